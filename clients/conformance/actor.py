@@ -1,0 +1,98 @@
+"""Starts an actor, which is a small program around a client, and sends calls to it. README.md has the protocol."""
+
+import itertools
+import json
+import subprocess
+import threading
+import time
+from concurrent.futures import Future
+
+# This limit only ends a scenario that hangs. It is far above the time that any call needs.
+ANSWER_SECONDS = 40
+
+
+class Call:
+    """A call that was sent to an actor."""
+
+    def __init__(self, number):
+        self.number = number
+        self.answer = Future()
+        # For a `lock` call, this gets the time at which the client reported the loss.
+        self.loss = Future()
+
+    def result(self):
+        answer = self.answer.result(ANSWER_SECONDS)
+        assert "error" not in answer, f"the call failed: {answer}"
+        return answer
+
+    def fails_with(self, *errors):
+        """Waits until the call fails with one of these errors, or with any error if there are none. Returns the message."""
+        answer = self.answer.result(ANSWER_SECONDS)
+        assert "error" in answer and (not errors or answer["error"] in errors), f"expected an error {errors}, but got {answer}"
+        return answer.get("message", "")
+
+    def lost_at(self):
+        return self.loss.result(ANSWER_SECONDS)
+
+    @property
+    def token(self):
+        return self.result()["token"]
+
+
+class Actor:
+    def __init__(self, command, environment, context, ttl):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+        self.process = subprocess.Popen(command, env=environment, **pipes)
+        self._calls, self._numbers = {}, itertools.count(1)
+        threading.Thread(target=self._read, daemon=True).start()
+        self._connected = self._send("connect", context=str(context), ttl_ms=int(ttl * 1000))
+
+    def send(self, do, **fields):
+        """Sends a call without waiting for its answer. If `connect` has failed, it returns that call instead."""
+        if "error" in self._connected.answer.result(ANSWER_SECONDS):
+            return self._connected
+        return self._send(do, **fields)
+
+    def lock(self, name, **options):
+        return self.send("lock", name=name, **options)
+
+    def hold(self, name, **options):
+        """Waits until the actor holds the lock."""
+        call = self.lock(name, **options)
+        call.result()
+        return call
+
+    def check(self, held):
+        return self.send("check", lock=held.number)
+
+    def unlock(self, held):
+        return self.send("unlock", lock=held.number)
+
+    def keeps(self, held, seconds):
+        """Checks that the actor has the lock for this long."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            time.sleep(0.25)
+            self.check(held).result()
+        assert not held.loss.done(), "the client has reported a loss"
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def _send(self, do, **fields):
+        call = Call(next(self._numbers))
+        self._calls[call.number] = call
+        print(json.dumps({"id": call.number, "do": do, **fields}), file=self.process.stdin, flush=True)
+        return call
+
+    def _read(self):
+        for line in self.process.stdout:
+            answer = json.loads(line)
+            if "event" in answer:
+                self._calls[answer["lock"]].loss.set_result(time.monotonic())
+            else:
+                self._calls[answer["id"]].answer.set_result(answer)
+        for call in list(self._calls.values()):
+            if not call.answer.done():
+                call.answer.set_exception(AssertionError("the actor has exited"))

@@ -1,0 +1,227 @@
+"""Starts three real nodes with TLS for a test, and kills, freezes and restarts them.
+
+Tests in Python use `Cluster`. Other tests run as a command, which finds the cluster through PALISADE_CONTEXT:
+
+    python3 clients/conformance/cluster.py COMMAND...
+
+PALISADE_BIN names the program `palisade`. The default is the debug build.
+"""
+
+import contextlib
+import http.client
+import itertools
+import json
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
+PROGRAM = Path(os.environ.get("PALISADE_BIN", TARGET / "debug/palisade")).resolve()
+NODES = range(3)
+
+_reservations = []
+
+
+def free_port():
+    """Returns a port that no other test takes while this process runs, even if nothing listens there for a while."""
+    # Outgoing connections use higher ports.
+    for port in range(9200, 10000):
+        reservation = socket.socket(socket.AF_UNIX)
+        try:
+            reservation.bind(f"\0palisade-test-port-{port}")
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            reservation.close()
+            continue
+        _reservations.append(reservation)
+        return port
+    raise RuntimeError("all ports for tests are in use")
+
+
+def wait_until(condition, what, seconds=60):
+    """Calls `condition` until its result is true, and returns that result."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"waited {seconds} s for this, but it didn't happen: {what}")
+        time.sleep(0.1)
+    return result
+
+
+class CallFailed(Exception):
+    """A node has answered with an error. `problem` is its problem document."""
+
+    def __init__(self, problem):
+        super().__init__(problem)
+        self.problem = problem
+
+
+class Cluster:
+    """Three nodes that run during a `with` block. Nodes 0 to 2 have the names n1 to n3.
+
+    `options` are more arguments of `palisade serve`. To give one node its own, add them to `self.options[node]` before it starts.
+    `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
+    """
+
+    def __init__(self, *options, authority=None):
+        if not PROGRAM.is_file():
+            raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
+        self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
+        self._authority = ["--authority", authority] if authority else []
+        self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
+        self.options = [list(options) for _ in NODES]
+        self.folder = Path(self._temporary.name)
+        self.key = self.folder / "cluster.key"
+        self.context = self.folder / "root.json"
+        self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in NODES] for _ in range(3))
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE_")}
+        self.environment |= {"PALISADE_BIN": str(PROGRAM), "XDG_CONFIG_HOME": str(self.folder / "config")}
+
+    def __enter__(self):
+        try:
+            self.run("key", "new", self.key)
+            endpoints = ",".join(self.endpoints)
+            self.run("context", "new", self.context, "--key", self.key, "--endpoints", endpoints, *self._authority)
+            self.environment["PALISADE_CONTEXT"] = str(self.context)
+            self.root = json.loads(self.context.read_text())
+            self.tls = ssl.create_default_context(cadata=self.root["authority"])
+            for node in NODES:
+                self.start(node)
+            self.wait_ready()
+        except BaseException:
+            print(self.logs(), file=sys.stderr)
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for node in list(self._processes):
+            self.kill(node)
+        self._temporary.cleanup()
+
+    def start(self, node):
+        """Starts a node. It doesn't wait until the node is ready."""
+        name = f"n{node + 1}"
+        members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
+        command = [PROGRAM, "serve", "--name", name, "--members", members, "--key", self.key]
+        command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
+        command += ["--metrics-listen", self.metrics[node], "--data-dir", self.folder / name, *self.options[node]]
+        with open(self.folder / f"{name}.log", "ab") as log:
+            self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+
+    def kill(self, node):
+        process = self._processes.pop(node)
+        process.kill()
+        process.wait()
+
+    @contextlib.contextmanager
+    def killed(self, *nodes):
+        """Kills nodes, and starts them again after the block."""
+        for node in nodes:
+            self.kill(node)
+        try:
+            yield
+        finally:
+            for node in nodes:
+                self.start(node)
+        self.wait_ready()
+
+    @contextlib.contextmanager
+    def frozen(self, *nodes):
+        """Stops nodes with SIGSTOP until the block ends."""
+        self._frozen.update(nodes)
+        for node in nodes:
+            self._processes[node].send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._frozen.difference_update(nodes)
+            for node in nodes:
+                self._processes[node].send_signal(signal.SIGCONT)
+
+    def wait_ready(self):
+        """Waits until all running nodes have a leader and have caught up."""
+        wait_until(lambda: all(self.request(node, "/health")[0] == 200 for node in self._running()), "the nodes are ready")
+
+    def leader(self):
+        return int(wait_until(lambda: self.call("get_status")["leader"], "there is a leader")[1:]) - 1
+
+    def connect(self, node):
+        return http.client.HTTPSConnection(self.endpoints[node], context=self.tls, timeout=10)
+
+    def headers(self, token=None):
+        return {"Authorization": f"Bearer {token or self.root['token']}", "Content-Type": "application/json"}
+
+    def request(self, node, path, fields=None, token=None):
+        """Sends one request to one node, and returns status and document. The status is 503 if the node doesn't answer."""
+        method, body = ("GET", None) if fields is None else ("POST", json.dumps(fields))
+        try:
+            with contextlib.closing(self.connect(node)) as connection:
+                connection.request(method, path, body, self.headers(token))
+                response = connection.getresponse()
+                return response.status, json.load(response)
+        except (OSError, http.client.HTTPException) as error:
+            return 503, {"detail": str(error)}
+
+    def call(self, operation, /, **fields):
+        """Calls an operation as root, and repeats it after temporary errors. Raises `CallFailed` for other errors."""
+        deadline = time.monotonic() + 60
+        for node in itertools.cycle(self._running()):
+            status, document = self.request(node, f"/v1/{operation}", fields)
+            if status < 300:
+                return document
+            if (status < 500 and status != 429) or time.monotonic() > deadline:
+                raise CallFailed(document)
+            time.sleep(0.1)
+        raise RuntimeError("no node is running")
+
+    def lock(self, name):
+        """Returns the state of a lock."""
+        return self.call("get_lock", lock=name)["lock"]
+
+    def run(self, *arguments):
+        """Runs `palisade` as root, and returns its output."""
+        result = subprocess.run([PROGRAM, *arguments], env=self.environment, capture_output=True, text=True, timeout=120)
+        if result.returncode != 0:
+            raise RuntimeError(f"palisade {' '.join(map(str, arguments))} failed: {result.stderr}")
+        return result.stdout
+
+    def write_context(self, **fields):
+        """Writes a copy of root's context with other fields, and returns its path. `None` removes a field."""
+        path = self.folder / f"context-{next(self._numbers)}.json"
+        path.touch(0o600)
+        path.write_text(json.dumps({name: value for name, value in (self.root | fields).items() if value is not None}))
+        return path
+
+    def add_principal(self, name, *rights):
+        """Adds a principal, waits until all running nodes know it, and returns the path of its context."""
+        token = json.loads(self.run("access", "add", name, *rights))["token"]
+        wait_until(lambda: all(self.accepted_by(token)), f"all nodes know {name}")
+        return self.write_context(token=token)
+
+    def accepted_by(self, token):
+        """Returns for each running node whether it accepts an access token."""
+        return [self.request(node, "/v1/get_status", token=token)[0] != 401 for node in self._running()]
+
+    def logs(self):
+        """Returns the last lines of each node's log."""
+        logs = sorted(self.folder.glob("n?.log"))
+        return "\n".join(f"{log.stem}: {line}" for log in logs for line in log.read_text().splitlines()[-8:])
+
+    def _running(self):
+        return sorted(self._processes.keys() - self._frozen)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    with Cluster() as cluster:
+        sys.exit(subprocess.run(sys.argv[1:], env=cluster.environment).returncode)

@@ -1,0 +1,186 @@
+"""Checks what a client does when nodes, the network or the client itself fail."""
+
+import contextlib
+import json
+import secrets
+import signal
+import socket
+import time
+
+from cluster import NODES, free_port, wait_until
+from scenario import MEDIUM_TTL, SHORT_TTL, scenario
+
+
+def survives(test, fault):
+    leader = test.cluster.leader()
+    context = test.context_that_starts_at(leader)
+    a, b = test.actor(context, MEDIUM_TTL), test.actor(context, MEDIUM_TTL)
+    held = a.hold(test.name)
+    waiting = b.lock(test.name)
+    test.wait_for_queue(1)
+    with fault(leader):
+        a.keeps(held, MEDIUM_TTL)
+        a.unlock(held).result()
+        assert waiting.token > held.token
+
+
+@scenario
+def lock_survives_a_killed_leader(test):
+    survives(test, test.cluster.killed)
+
+
+@scenario
+def lock_survives_a_frozen_leader(test):
+    survives(test, test.cluster.frozen)
+
+
+@scenario
+def holder_and_waiter_survive_a_restart_of_all_nodes(test):
+    a, b = test.actor(), test.actor(ttl=MEDIUM_TTL)
+    held = a.hold(test.name)
+    waiting = b.lock(test.name)
+    test.wait_for_queue(1)
+    # An HTTP client learns that it is in the queue after a third of its TTL.
+    a.keeps(held, MEDIUM_TTL * 2 / 3)
+    with test.cluster.killed(*NODES):
+        a.keeps(held, 1)
+    a.unlock(held).result()
+    assert waiting.token > held.token
+
+
+@scenario
+def holder_stops_within_its_lease_without_a_cluster(test):
+    actor = test.actor(ttl=SHORT_TTL)
+    held = actor.hold(test.name)
+    with test.cluster.frozen(*NODES):
+        began = time.monotonic()
+        time.sleep(SHORT_TTL * 0.95)
+        actor.check(held).fails_with("lost")
+        # `check` reads the clock, so it is exact. The notification needs a timer, which is late on a busy machine.
+        assert held.lost_at() - began < SHORT_TTL + 3
+    # The nodes now answer the renewals that were waiting.
+    test.cluster.wait_ready()
+    actor.check(held).fails_with("lost")
+    actor.unlock(held).fails_with("lost")
+
+
+@scenario
+def loss_and_timeout_are_reported_while_all_nodes_hang(test):
+    a, b = test.actor(ttl=SHORT_TTL), test.actor(ttl=SHORT_TTL)
+    b.hold(f"{test.name}/other")
+    held = a.hold(test.name)
+    with test.cluster.frozen(*NODES):
+        began = time.monotonic()
+        b.lock(test.name, timeout_ms=1000).fails_with()
+        assert time.monotonic() - began < 10
+        assert held.lost_at() - began < SHORT_TTL + 3
+
+
+@scenario
+def frozen_holder_detects_the_loss_when_it_resumes(test):
+    a, b = test.actor(ttl=SHORT_TTL), test.actor()
+    held = a.hold(test.name, lock_delay_ms=0)
+    a.process.send_signal(signal.SIGSTOP)
+    following = b.hold(test.name)
+    check = a.check(held)
+    a.process.send_signal(signal.SIGCONT)
+    check.fails_with("lost")
+    a.unlock(held).fails_with("lost")
+    state = test.state()
+    assert state["held"] and state["token"] == following.token > held.token
+
+
+@scenario
+def frozen_waiter_queues_again(test):
+    a, b = test.actor(), test.actor(ttl=SHORT_TTL)
+    held = a.hold(test.name)
+    waiting = b.lock(test.name)
+    test.wait_for_queue(1)
+    b.process.send_signal(signal.SIGSTOP)
+    test.wait_for_queue(0, seconds=60)
+    b.process.send_signal(signal.SIGCONT)
+    test.wait_for_queue(1)
+    a.unlock(held).result()
+    assert waiting.token > held.token
+
+
+@scenario
+def grant_that_expired_during_a_freeze_is_not_returned(test):
+    a, b = test.actor(), test.actor(ttl=SHORT_TTL)
+    held = a.hold(test.name)
+    waiting = b.lock(test.name, lock_delay_ms=0)
+    test.wait_for_queue(1)
+    b.process.send_signal(signal.SIGSTOP)
+    a.unlock(held).result()
+    # `b` gets the lock first. Its grant waits in its socket until the lease has ended.
+    held = a.hold(test.name)
+    b.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: waiting.answer.done() or test.state()["queue"], "the waiter queues again")
+    a.unlock(held).result()
+    assert waiting.token > held.token
+
+
+@scenario
+def lost_lock_is_not_released_while_the_work_runs(test):
+    relay, context = test.use_relay()
+    actor = test.actor(context, SHORT_TTL)
+    held = actor.hold(test.name)
+    # The cluster receives the renewals. So the session is still open when the client gives up.
+    with relay.responses_held_back():
+        held.lost_at()
+    test.wait_for_expiry()
+    actor.check(held).fails_with("lost")
+    assert test.state()["previous"]["ended"] == "expired", "a release would skip the lock-delay"
+
+
+@scenario
+def broken_lock_is_reported_as_lost(test):
+    actor = test.actor(ttl=MEDIUM_TTL)
+    held = actor.hold(test.name)
+    test.cluster.call("break_lock", lock=test.name, token=held.token)
+    held.lost_at()
+    actor.check(held).fails_with("lost")
+
+
+@scenario
+def unresponsive_node_is_skipped(test):
+    silent = test.enter_context(socket.create_server(("127.0.0.1", 0)))
+    endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", *test.cluster.endpoints]
+    actor = test.actor(test.cluster.write_context(endpoints=endpoints), MEDIUM_TTL)
+    held = actor.hold(test.name)
+    actor.keeps(held, MEDIUM_TTL)
+    actor.unlock(held).result()
+
+
+@scenario
+def missing_cluster_is_an_error_with_the_address(test):
+    endpoint = f"127.0.0.1:{free_port()}"
+    message = test.actor(test.cluster.write_context(endpoints=[endpoint]), SHORT_TTL).lock(test.name).fails_with()
+    assert endpoint in message, message
+
+
+@scenario
+def connections_are_reused_and_replaced(test):
+    relay, context = test.use_relay()
+    actor = test.actor(context)
+    for _ in range(30):
+        actor.unlock(actor.hold(test.name)).result()
+    assert 0 < len(relay.connections) < 15, f"60 calls needed {len(relay.connections)} connections"
+    held = actor.hold(test.name, lock_delay_ms=60_000)
+    relay.close_connections()
+    actor.unlock(held).result()
+    actor.hold(test.name)
+
+
+@scenario
+def delayed_lock_request_acquires_nothing_after_unlock(test):
+    """A node freezes with a `lock` call in its socket, and the caller unlocks elsewhere. All HTTP clients rely on this."""
+    cluster, key = test.cluster, secrets.token_hex(16)
+    node = (cluster.leader() + 1) % len(NODES)
+    late = test.enter_context(contextlib.closing(cluster.connect(node)))
+    late.connect()
+    with cluster.frozen(node):
+        late.request("POST", "/v1/lock", json.dumps({"key": key, "lock": test.name}), cluster.headers())
+        cluster.call("unlock", key=key)
+    assert late.getresponse().status >= 400
+    test.actor().hold(test.name, timeout_ms=0)

@@ -1,0 +1,54 @@
+"""Forwards TCP connections to the nodes, so that a scenario can count them, close them, and hold back responses."""
+
+import contextlib
+import socket
+import threading
+
+
+class Relay:
+    def __init__(self, targets):
+        self.connections = []
+        self._passes_responses = threading.Event()
+        self._passes_responses.set()
+        self.endpoints = []
+        for target in targets:
+            listener = socket.create_server(("127.0.0.1", 0))
+            self.endpoints.append(f"127.0.0.1:{listener.getsockname()[1]}")
+            threading.Thread(target=self._accept, args=(listener, target), daemon=True).start()
+
+    @contextlib.contextmanager
+    def responses_held_back(self):
+        """Lets requests reach the nodes, but delivers their responses only after the block."""
+        self._passes_responses.clear()
+        try:
+            yield
+        finally:
+            self._passes_responses.set()
+
+    def close_connections(self):
+        for connection in list(self.connections):
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def _accept(self, listener, target):
+        while True:
+            client, _ = listener.accept()
+            self.connections.append(client)
+            threading.Thread(target=self._forward, args=(client, target), daemon=True).start()
+
+    def _forward(self, client, target):
+        with contextlib.suppress(OSError), client, socket.create_connection(tuple(target.split(":"))) as node:
+            responses = threading.Thread(target=_copy, args=(node, client, self._passes_responses.wait), daemon=True)
+            responses.start()
+            _copy(client, node, lambda: None)
+            responses.join()
+
+
+def _copy(source, destination, wait):
+    with contextlib.suppress(OSError):
+        destination.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        while data := source.recv(65536):
+            wait()
+            destination.sendall(data)
+    with contextlib.suppress(OSError):
+        destination.shutdown(socket.SHUT_RDWR)

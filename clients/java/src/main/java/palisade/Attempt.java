@@ -1,0 +1,133 @@
+package palisade;
+
+import java.io.EOFException;
+import java.io.IOException;
+import java.net.ProtocolException;
+import java.net.SocketException;
+import java.net.SocketTimeoutException;
+import java.net.UnknownHostException;
+import javax.net.ssl.SSLException;
+
+/** Sends one copy of a request to one node. Another thread can cancel it. */
+final class Attempt {
+    /** How much longer than expected a node may take before its connection counts as broken. */
+    private static final long DELAY_MILLIS_MAX = 20_000;
+
+    final Endpoint endpoint;
+    final Moment started = Moment.now();
+    private final Nodes nodes;
+    private final Request request;
+    private Connection connection;
+    private boolean isCanceled;
+    private volatile boolean mayHaveArrived;
+
+    Attempt(Nodes nodes, Endpoint endpoint, Request request) {
+        this.nodes = nodes;
+        this.endpoint = endpoint;
+        this.request = request;
+    }
+
+    /** Returns the node's response, or throws {@code TLS_FAILED} or {@code UNAVAILABLE}. */
+    Response send() {
+        try {
+            Connection idle = nodes.takeIdle(endpoint).orElse(null);
+            if (idle != null) {
+                use(idle);
+                try {
+                    // A waiter must know whether it reached a node, and writing to a stale connection seems to succeed.
+                    if (!request.mayQueue() || !idle.isStale()) {
+                        return exchange(idle);
+                    }
+                } catch (IOException stale) {
+                    // Nodes close idle connections. Only a new connection shows whether the node has a problem.
+                }
+                idle.close();
+            }
+            var fresh = new Connection(endpoint);
+            use(fresh);
+            fresh.open(nodes.reloadTls());
+            return exchange(fresh);
+        } catch (IOException error) {
+            if (error instanceof ProtocolException || isTlsFailure(error)) {
+                mayHaveArrived = false;
+            }
+            throw explain(error);
+        } finally {
+            cancel();
+        }
+    }
+
+    /** Returns whether a node may have received the request. */
+    boolean mayHaveArrived() {
+        return mayHaveArrived;
+    }
+
+    synchronized void cancel() {
+        isCanceled = true;
+        if (connection != null) {
+            connection.close();
+        }
+    }
+
+    private synchronized void use(Connection next) throws SocketException {
+        connection = next;
+        if (isCanceled) {
+            throw new SocketException("the call has ended");
+        }
+    }
+
+    private synchronized void keepConnection() {
+        if (!isCanceled) {
+            nodes.keepIdle(connection);
+            connection = null;
+        }
+    }
+
+    private Response exchange(Connection open) throws IOException {
+        String body = Json.write(request.fields());
+        Moment sent = Moment.now();
+        mayHaveArrived = true;
+        HttpMessage message = open.post(request.operation(), body, 2 * request.patienceMillis() + DELAY_MILLIS_MAX);
+        var response = new Response(sent, message.status(), parseBody(message));
+        if (response.kind() == Response.Kind.UNAUTHENTICATED) {
+            // The other connections have the same credential. New ones read the context again.
+            nodes.closeIdle();
+        } else if (message.keepsConnection()) {
+            keepConnection();
+        }
+        return response;
+    }
+
+    private static Json parseBody(HttpMessage message) throws ProtocolException {
+        try {
+            Json body = Json.parse(message.body());
+            if (message.status() == 200 || message.status() == 202 || !body.text("title").isEmpty()) {
+                return body;
+            }
+        } catch (IllegalArgumentException notJson) {
+            // This has the same cause as an error without a name: another server has responded, such as a load balancer.
+        }
+        throw new ProtocolException("the response has status " + message.status() + ", and does not come from Palisade");
+    }
+
+    private PalisadeException explain(IOException error) {
+        if (!isTlsFailure(error)) {
+            String reason = error instanceof UnknownHostException ? "the host is unknown" : error.getMessage();
+            return new PalisadeException(PalisadeException.UNAVAILABLE, endpoint + ": " + reason, "");
+        }
+        if (!nodes.usesTls()) {
+            return new PalisadeException(PalisadeException.TLS_FAILED, endpoint + " uses TLS, but this client has no context for it",
+                    "Set PALISADE_CONTEXT to a context with the cluster's `authority`.");
+        }
+        return new PalisadeException(PalisadeException.TLS_FAILED,
+                "the TLS handshake with " + endpoint + " failed: " + error.getMessage(),
+                "Get a context with the certificate authority of this cluster. If the node runs without TLS, use no context.");
+    }
+
+    /** Java also throws an {@link SSLException} if the node stops during the handshake. That says nothing about certificates. */
+    private static boolean isTlsFailure(IOException error) {
+        Throwable cause = error.getCause();
+        return error instanceof SSLException
+                && !(cause instanceof EOFException || cause instanceof SocketException || cause instanceof SocketTimeoutException);
+    }
+}

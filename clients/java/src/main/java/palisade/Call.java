@@ -1,0 +1,181 @@
+package palisade;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.lang.System.Logger.Level;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.BooleanSupplier;
+
+/**
+ * Sends a request to one node after another, until one gives a final response.
+ *
+ * <p>If a node is slow, the next one gets a copy, and the first response wins. Waiting for one node would lose locks when that
+ * node freezes. Short timeouts would lose them on a slow machine. A node has at most two open copies.
+ */
+final class Call {
+    /** How long all nodes must fail before a call gives up. A follower may not know a new access token yet. */
+    private static final long FAILING_MILLIS_MAX = 3_000;
+    /** How often a call checks whether it should stop. */
+    private static final long TICK_MILLIS = 50;
+    private static final long PAUSE_MILLIS_MAX = 250;
+
+    /** Says which failures of all nodes end a call early. */
+    enum Persistence {
+        /** The call ends if no node can be reached, or if the nodes refuse the client. */
+        WHILE_REACHABLE,
+        /** The call ends if the nodes refuse the client. It waits for the end of an outage. */
+        WHILE_ACCEPTED,
+        /** The call continues until its caller stops it. */
+        ALWAYS
+    }
+
+    /** Has either a response or an error. */
+    private record Outcome(Attempt attempt, Response response, RuntimeException error) {}
+
+    private final Nodes nodes;
+    private final Request request;
+    private final Moment started = Moment.now();
+    /** The node that is asked next comes first. */
+    private final Deque<Endpoint> endpoints;
+    private final List<Attempt> open = new ArrayList<>();
+    /** Has at most one entry for each open attempt. */
+    private final BlockingQueue<Outcome> outcomes = new LinkedBlockingQueue<>();
+    /** The latest failure of each node. */
+    private final Map<Endpoint, PalisadeException> failures = new LinkedHashMap<>();
+    private Persistence persistence;
+    private Moment firstFailure;
+    private long nextAttemptMillis;
+    private long pauseMillis;
+    private boolean hasWarned;
+
+    Call(Nodes nodes, Request request, Persistence persistence) {
+        this.nodes = nodes;
+        this.request = request;
+        this.persistence = persistence;
+        endpoints = new ArrayDeque<>(nodes.endpoints());
+    }
+
+    /** Returns the first final response. Returns nothing if {@code shouldStop} becomes true before. */
+    Optional<Response> sendUntil(BooleanSupplier shouldStop) throws InterruptedException {
+        try {
+            while (!shouldStop.getAsBoolean()) {
+                if (started.ageMillis() >= nextAttemptMillis) {
+                    askNextNode();
+                }
+                Outcome outcome = outcomes.poll(Math.min(TICK_MILLIS, nextAttemptMillis - started.ageMillis()), MILLISECONDS);
+                if (outcome == null) {
+                    continue;
+                }
+                open.remove(outcome.attempt());
+                if (outcome.error() == null) {
+                    nodes.prefer(outcome.attempt().endpoint);
+                    return Optional.of(outcome.response());
+                }
+                if (!(outcome.error() instanceof PalisadeException failure)) {
+                    throw outcome.error();
+                }
+                handleFailure(outcome.attempt(), failure);
+            }
+            return Optional.empty();
+        } finally {
+            open.forEach(Attempt::cancel);
+        }
+    }
+
+    /** Returns the most helpful reason why there is no final response. */
+    PalisadeException failure() {
+        for (String name : List.of(PalisadeException.UNAUTHENTICATED, PalisadeException.TLS_FAILED)) {
+            for (PalisadeException failure : failures.values()) {
+                if (failure.name().equals(name)) {
+                    // A new exception has the stack trace of the caller.
+                    return new PalisadeException(name, failure.detail(), failure.advice());
+                }
+            }
+        }
+        List<String> reasons = nodes.endpoints().stream()
+                .map(endpoint -> failures.containsKey(endpoint) ? failures.get(endpoint).detail() : endpoint + ": no response")
+                .toList();
+        return new PalisadeException(PalisadeException.UNAVAILABLE,
+                "could not reach the cluster (" + String.join("; ", reasons) + ")",
+                "Check the endpoints, and whether most nodes are running. `palisade dev` starts a test cluster.");
+    }
+
+    private void askNextNode() {
+        for (int skipped = 0; skipped < endpoints.size(); skipped++) {
+            Endpoint endpoint = endpoints.removeFirst();
+            endpoints.addLast(endpoint);
+            List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
+            if (copies.size() == 1 && copies.get(0).started.ageMillis() >= 2 * request.patienceMillis()) {
+                // The network may have dropped our connections silently. A new one can still work.
+                nodes.closeIdle();
+            } else if (!copies.isEmpty()) {
+                continue;
+            }
+            var attempt = new Attempt(nodes, endpoint, request);
+            open.add(attempt);
+            Background.THREADS.execute(() -> outcomes.add(run(attempt)));
+            nextAttemptMillis = started.ageMillis() + request.patienceMillis();
+            return;
+        }
+        nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
+    }
+
+    private static Outcome run(Attempt attempt) {
+        try {
+            Response response = attempt.send();
+            return switch (response.kind()) {
+                case TRANSIENT, UNAUTHENTICATED -> new Outcome(attempt, null, response.error());
+                case DONE, QUEUED, BUSY, ENDED, FAILED -> new Outcome(attempt, response, null);
+            };
+        } catch (RuntimeException error) {
+            return new Outcome(attempt, null, error);
+        }
+    }
+
+    private void handleFailure(Attempt attempt, PalisadeException failure) {
+        failures.put(attempt.endpoint, failure);
+        nextAttemptMillis = Math.min(nextAttemptMillis, started.ageMillis() + pauseMillis);
+        pauseMillis = Math.min(pauseMillis + TICK_MILLIS, PAUSE_MILLIS_MAX);
+        if (request.mayQueue() && attempt.mayHaveArrived()) {
+            // The caller may have a place in the queue, although no node has said so yet.
+            persistence = Persistence.WHILE_ACCEPTED;
+        }
+        if (firstFailure == null) {
+            firstFailure = Moment.now();
+        }
+        boolean haveAllFailed = failures.size() == endpoints.size() && open.stream().noneMatch(Attempt::mayHaveArrived);
+        if (!haveAllFailed || firstFailure.ageMillis() < FAILING_MILLIS_MAX) {
+            return;
+        }
+        if (shouldGiveUp()) {
+            throw failure();
+        }
+        if (request.mayQueue() && !hasWarned) {
+            hasWarned = true;
+            Background.log(Level.WARNING, "still waiting for " + request.fields().get("lock") + ": " + failure().detail());
+        }
+    }
+
+    private boolean shouldGiveUp() {
+        long unauthenticated = countFailures(PalisadeException.UNAUTHENTICATED);
+        long untrusted = countFailures(PalisadeException.TLS_FAILED);
+        boolean hasNoAccess = unauthenticated + untrusted + countFailures(PalisadeException.UNAVAILABLE) == endpoints.size();
+        return switch (persistence) {
+            case WHILE_REACHABLE -> hasNoAccess;
+            case WHILE_ACCEPTED -> hasNoAccess && (unauthenticated > 0 || untrusted == endpoints.size());
+            case ALWAYS -> false;
+        };
+    }
+
+    private long countFailures(String name) {
+        return failures.values().stream().filter(failure -> failure.name().equals(name)).count();
+    }
+}

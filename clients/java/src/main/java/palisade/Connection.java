@@ -1,0 +1,82 @@
+package palisade;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.OutputStream;
+import java.net.InetSocketAddress;
+import java.net.Proxy;
+import java.net.Socket;
+import java.net.SocketTimeoutException;
+
+/**
+ * A connection to one node, for one request at a time. Other threads may only call {@link #close}.
+ *
+ * <p>The {@code HttpClient} of JDK 17 doesn't fit here. It can't be closed, and it has no setting for {@code server_name}. It also
+ * completes asynchronous calls in the common pool, where the application's parallel streams could delay a renewal.
+ */
+final class Connection {
+    /** Applies to the TCP connection and to each step of the TLS handshake. */
+    private static final int CONNECT_MILLIS_MAX = 10_000;
+
+    final Endpoint endpoint;
+    private final Socket socket = new Socket(Proxy.NO_PROXY);
+    private InputStream input;
+    private OutputStream output;
+    private String token;
+    private Moment lastUsed;
+
+    Connection(Endpoint endpoint) {
+        this.endpoint = endpoint;
+    }
+
+    void open(Tls tls) throws IOException {
+        socket.connect(new InetSocketAddress(endpoint.host(), endpoint.port()), CONNECT_MILLIS_MAX);
+        socket.setTcpNoDelay(true);
+        socket.setSoTimeout(CONNECT_MILLIS_MAX);
+        Socket secured = tls.start(socket, endpoint);
+        input = new BufferedInputStream(secured.getInputStream());
+        output = secured.getOutputStream();
+        token = tls.context().token();
+    }
+
+    HttpMessage post(String operation, String body, long timeoutMillis) throws IOException {
+        String request = "POST /v1/" + operation + " HTTP/1.1\r\n"
+                + "Host: " + endpoint + "\r\n"
+                + (token.isEmpty() ? "" : "Authorization: Bearer " + token + "\r\n")
+                + "Content-Type: application/json\r\n"
+                + "Content-Length: " + body.getBytes(UTF_8).length + "\r\n\r\n"
+                + body;
+        socket.setSoTimeout((int) Math.min(timeoutMillis, Integer.MAX_VALUE));
+        output.write(request.getBytes(UTF_8));
+        HttpMessage response = HttpMessage.read(input);
+        lastUsed = Moment.now();
+        return response;
+    }
+
+    /** Returns whether the node has closed this idle connection. Finding out takes 1 ms. */
+    boolean isStale() {
+        try {
+            socket.setSoTimeout(1);
+            input.read();
+            return true;
+        } catch (IOException error) {
+            return !(error instanceof SocketTimeoutException);
+        }
+    }
+
+    long idleMillis() {
+        return lastUsed.millisUntil(Moment.now());
+    }
+
+    /** Closes the TCP socket directly, because closing the TLS socket can wait for a frozen node. */
+    void close() {
+        try {
+            socket.close();
+        } catch (IOException ignored) {
+            // The connection is unusable either way.
+        }
+    }
+}

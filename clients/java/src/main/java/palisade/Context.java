@@ -1,0 +1,117 @@
+package palisade;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
+
+/**
+ * The content of a context file and of the files that it names (docs/contexts.md). Missing texts are empty.
+ *
+ * @param file the absolute path, or null if the client has only endpoints
+ */
+record Context(
+        Path file, List<String> endpoints, String authority, String serverName, String token, String certificate, String key) {
+    private static final Set<String> FIELDS =
+            Set.of("endpoints", "authority", "server_name", "token", "token_file", "certificate_file", "key_file");
+
+    /** Returns the first of: the named context, endpoints without TLS, the selected context, the local node without TLS. */
+    static Context find(String argument, List<String> endpoints, Map<String, String> environment) {
+        String named = argument.isEmpty() ? environment.getOrDefault("PALISADE_CONTEXT", "") : argument;
+        if (named.contains("/") || named.contains(".")) {
+            return read(Path.of(named).toAbsolutePath());
+        }
+        Optional<Path> folder = findFolder(environment);
+        if (!named.isEmpty()) {
+            return read(folder.orElseThrow(() -> invalid("there is no folder for contexts: set HOME or XDG_CONFIG_HOME"))
+                    .resolve(named + ".json"));
+        }
+        if (!endpoints.isEmpty()) {
+            return withoutTls(endpoints);
+        }
+        String listed = environment.getOrDefault("PALISADE_ENDPOINTS", "");
+        if (!listed.isBlank()) {
+            return withoutTls(List.of(listed.split(",")));
+        }
+        return folder.flatMap(Context::findSelected).map(Context::read).orElse(withoutTls(List.of("127.0.0.1:7170")));
+    }
+
+    static Context read(Path file) {
+        try {
+            Json json = Json.parse(readText(file));
+            for (Object field : json.fields().keySet()) {
+                require(FIELDS.contains(field), "the field \"" + field + "\" is unknown");
+            }
+            require(!json.has("token") || !json.has("token_file"), "it has both `token` and `token_file`");
+            require(json.has("certificate_file") == json.has("key_file"), "`certificate_file` and `key_file` need each other");
+            boolean hasToken = json.has("token") || json.has("token_file");
+            boolean needsTls = hasToken || json.has("certificate_file") || json.has("authority");
+            require(!needsTls || !json.text("authority").isEmpty(), "credentials are only sent over TLS; add the `authority`");
+            String token = json.has("token") ? json.text("token") : readNamed(file, json, "token_file").strip();
+            require(!hasToken || token.matches("[!-~]+"), "the access token must be one word of printable ASCII characters");
+            return new Context(file, json.list("endpoints", String.class), json.text("authority"), json.text("server_name"),
+                    token, readNamed(file, json, "certificate_file"), readNamed(file, json, "key_file"));
+        } catch (IllegalArgumentException error) {
+            throw invalid("the context " + file + " is invalid: " + error.getMessage());
+        }
+    }
+
+    static PalisadeException invalid(String detail) {
+        return new PalisadeException("BAD_CONTEXT", detail, "Correct the context. `palisade context` lists yours.");
+    }
+
+    boolean usesTls() {
+        return !authority.isEmpty();
+    }
+
+    /** Leaves out the credentials. */
+    @Override
+    public String toString() {
+        return "Context" + endpoints;
+    }
+
+    private static Context withoutTls(List<String> endpoints) {
+        return new Context(null, endpoints, "", "", "", "", "");
+    }
+
+    private static Optional<Path> findFolder(Map<String, String> environment) {
+        Path configured = Path.of(environment.getOrDefault("XDG_CONFIG_HOME", ""), "palisade");
+        Path usual = Path.of(environment.getOrDefault("HOME", ""), ".config", "palisade");
+        return Stream.of(configured, usual).filter(Path::isAbsolute).findFirst();
+    }
+
+    /** Returns the target of the link, so that a running client keeps its cluster when the user selects another one. */
+    private static Optional<Path> findSelected(Path folder) {
+        Path link = folder.resolve("current.json");
+        try {
+            return Optional.of(folder.resolve(Files.readSymbolicLink(link)));
+        } catch (IOException notALink) {
+            return Optional.of(link).filter(Files::exists);
+        }
+    }
+
+    private static String readNamed(Path context, Json json, String field) {
+        return json.has(field) ? readText(context.resolveSibling(json.text(field))) : "";
+    }
+
+    private static String readText(Path file) {
+        try {
+            return Files.readString(file);
+        } catch (NoSuchFileException error) {
+            throw invalid("could not read " + file + ": the file does not exist");
+        } catch (IOException error) {
+            throw invalid("could not read " + file + ": " + error);
+        }
+    }
+
+    private static void require(boolean isValid, String problem) {
+        if (!isValid) {
+            throw new IllegalArgumentException(problem);
+        }
+    }
+}

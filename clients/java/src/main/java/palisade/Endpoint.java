@@ -1,0 +1,21 @@
+package palisade;
+
+import java.util.regex.Pattern;
+
+/** The client port of a node. An IPv6 host has no brackets here. */
+record Endpoint(String host, int port) {
+    private static final Pattern FORM = Pattern.compile("(?:([\\w.-]+)|\\[([\\w:.%]+)]):(\\d{1,5})");
+
+    static Endpoint parse(String text) {
+        var parts = FORM.matcher(text.strip());
+        if (!parts.matches() || Integer.parseInt(parts.group(3)) > 65_535) {
+            throw Context.invalid("an endpoint must have the form host:port, but is \"" + text + "\"");
+        }
+        return new Endpoint(parts.group(1) != null ? parts.group(1) : parts.group(2), Integer.parseInt(parts.group(3)));
+    }
+
+    @Override
+    public String toString() {
+        return (host.contains(":") ? "[" + host + "]" : host) + ":" + port;
+    }
+}

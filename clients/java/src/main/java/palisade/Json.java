@@ -1,0 +1,71 @@
+package palisade;
+
+import java.util.List;
+import java.util.Map;
+import java.util.StringJoiner;
+
+/** A JSON object. Its methods throw {@link IllegalArgumentException} if a field has the wrong type. */
+record Json(Map<?, ?> fields) {
+    static Json parse(String text) {
+        return cast(JsonParser.parse(text), Json.class, "the document");
+    }
+
+    /** Writes maps, lists, strings, numbers, booleans and null. */
+    static String write(Object value) {
+        if (value instanceof Map<?, ?> map) {
+            var members = new StringJoiner(",", "{", "}");
+            map.forEach((name, member) -> members.add(write(name) + ":" + write(member)));
+            return members.toString();
+        }
+        if (value instanceof List<?> list) {
+            var items = new StringJoiner(",", "[", "]");
+            list.forEach(item -> items.add(write(item)));
+            return items.toString();
+        }
+        return value instanceof String text ? quote(text) : String.valueOf(value);
+    }
+
+    boolean has(String name) {
+        return fields.get(name) != null;
+    }
+
+    long number(String name) {
+        return cast(fields.get(name), Long.class, name);
+    }
+
+    /** Returns an empty string if the field is missing. */
+    String text(String name) {
+        return has(name) ? cast(fields.get(name), String.class, name) : "";
+    }
+
+    Json object(String name) {
+        return cast(fields.get(name), Json.class, name);
+    }
+
+    <T> List<T> list(String name, Class<T> type) {
+        List<?> items = cast(fields.get(name), List.class, name);
+        return items.stream().map(item -> cast(item, type, name)).toList();
+    }
+
+    private static <T> T cast(Object value, Class<T> type, String name) {
+        if (!type.isInstance(value)) {
+            throw new IllegalArgumentException(name + " is missing or has the wrong type");
+        }
+        return type.cast(value);
+    }
+
+    private static String quote(String text) {
+        var quoted = new StringBuilder("\"");
+        for (char c : text.toCharArray()) {
+            if (c == '"' || c == '\\') {
+                quoted.append('\\').append(c);
+            } else if (c < ' ' || Character.isSurrogate(c)) {
+                // UTF-8 would turn half of a surrogate pair into "?", so two different names would mean the same lock.
+                quoted.append(String.format("\\u%04x", (int) c));
+            } else {
+                quoted.append(c);
+            }
+        }
+        return quoted.append('"').toString();
+    }
+}

@@ -1,0 +1,51 @@
+package palisade;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+
+/** The options of one lock. Instances are immutable: each method returns a changed copy. */
+public final class LockOptions {
+    private static final LockOptions DEFAULTS = new LockOptions(Map.of());
+
+    /** The options as fields of the request. The cluster checks their ranges. */
+    final Map<String, Object> fields;
+
+    private LockOptions(Map<String, Object> fields) {
+        this.fields = Map.copyOf(fields);
+    }
+
+    /** Returns the options of an exclusive lock with the cluster's lock-delay and without metadata. */
+    public static LockOptions defaults() {
+        return DEFAULTS;
+    }
+
+    /** Makes the lock a semaphore with this number of slots. All its users must give the same number. */
+    public LockOptions capacity(int capacity) {
+        if (capacity < 1) {
+            throw new IllegalArgumentException("the capacity must be at least 1, but is " + capacity);
+        }
+        return with("capacity", capacity);
+    }
+
+    /** Allows other shared holders at the same time. They all have the same token. */
+    public LockOptions shared() {
+        return with("mode", "shared");
+    }
+
+    /** Publishes up to 4 KiB about the holder, such as its address. Others read it with {@link Palisade#holder}. */
+    public LockOptions metadata(String metadata) {
+        return with("metadata", metadata);
+    }
+
+    /** Sets how long nobody can acquire the lock after this holder disappeared. The cluster's default is 15 s. */
+    public LockOptions lockDelay(Duration delay) {
+        return with("lock_delay_ms", delay.toMillis());
+    }
+
+    private LockOptions with(String field, Object value) {
+        var changed = new HashMap<>(fields);
+        changed.put(field, value);
+        return new LockOptions(changed);
+    }
+}

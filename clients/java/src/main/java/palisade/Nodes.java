@@ -1,0 +1,89 @@
+package palisade;
+
+import java.lang.System.Logger.Level;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Deque;
+import java.util.List;
+import java.util.Optional;
+
+/** The endpoints of a client, its idle connections, and the credentials for new ones. */
+final class Nodes {
+    /** Limits how many of the nodes' connections a client keeps after a burst of calls. */
+    private static final int IDLE_CONNECTIONS_MAX = 32;
+    /** Firewalls forget idle connections without telling either side. */
+    private static final long IDLE_MILLIS_MAX = 60_000;
+
+    private final List<Endpoint> endpoints;
+    /** The connection that was used last comes first. */
+    private final Deque<Connection> idle = new ArrayDeque<>();
+    private boolean isClosed;
+    private volatile Endpoint preferred;
+    private volatile Tls tls;
+
+    Nodes(Context context, List<String> endpoints) {
+        if (endpoints.isEmpty()) {
+            throw Context.invalid("the list of endpoints is empty");
+        }
+        this.endpoints = endpoints.stream().map(Endpoint::parse).distinct().toList();
+        preferred = this.endpoints.get(0);
+        tls = Tls.of(context);
+    }
+
+    /** Returns all endpoints, starting with the one that responded last. */
+    List<Endpoint> endpoints() {
+        var ordered = new ArrayList<>(endpoints);
+        Collections.rotate(ordered, -endpoints.indexOf(preferred));
+        return ordered;
+    }
+
+    void prefer(Endpoint endpoint) {
+        preferred = endpoint;
+    }
+
+    boolean usesTls() {
+        return tls.context().usesTls();
+    }
+
+    /** Reads the context again. Keeps the previous one if that fails, because somebody may be replacing the file. */
+    Tls reloadTls() {
+        Context previous = tls.context();
+        try {
+            Context current = previous.file() == null ? previous : Context.read(previous.file());
+            if (!current.equals(previous)) {
+                tls = Tls.of(current);
+            }
+        } catch (PalisadeException error) {
+            Background.log(Level.DEBUG, error.detail() + "; the client keeps the previous context");
+        }
+        return tls;
+    }
+
+    synchronized Optional<Connection> takeIdle(Endpoint endpoint) {
+        while (!idle.isEmpty() && idle.getLast().idleMillis() > IDLE_MILLIS_MAX) {
+            idle.removeLast().close();
+        }
+        var found = idle.stream().filter(connection -> connection.endpoint.equals(endpoint)).findFirst();
+        found.ifPresent(idle::remove);
+        return found;
+    }
+
+    synchronized void keepIdle(Connection connection) {
+        idle.addFirst(connection);
+        if (isClosed || idle.size() > IDLE_CONNECTIONS_MAX) {
+            idle.removeLast().close();
+        }
+    }
+
+    synchronized void closeIdle() {
+        idle.forEach(Connection::close);
+        idle.clear();
+    }
+
+    /** Stops keeping connections. Calls still work, because a lock can be released after its client was closed. */
+    synchronized void close() {
+        isClosed = true;
+        closeIdle();
+    }
+}

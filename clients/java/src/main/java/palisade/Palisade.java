@@ -1,0 +1,230 @@
+package palisade;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * A client of a Palisade cluster. Create one for your program, and share it between threads.
+ *
+ * <pre>{@code
+ * try (Palisade palisade = Palisade.connect();
+ *      Lock lock = palisade.lock("orders/shard-7")) {
+ *     save(report, lock.token());
+ * }
+ * }</pre>
+ *
+ * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself.
+ */
+public final class Palisade implements AutoCloseable {
+    /** Each lock that is held, requested or being released needs a thread, and usually a connection. */
+    private static final int SESSIONS_MAX = 1_000;
+    private static final long READ_MILLIS_MAX = 10_000;
+    private static final long CLOSE_MILLIS_MAX = 5_000;
+    /** Stands for a wait without a timeout, and leaves room to add to it. */
+    private static final long FOREVER_MILLIS = Long.MAX_VALUE / 2;
+
+    private final Nodes nodes;
+    private final long ttlMillis;
+    private final String clientName;
+    /** Its monitor makes sure that no session is added after the client was closed. */
+    private final Set<Session> sessions = ConcurrentHashMap.newKeySet();
+    /** Leaves held locks alone, because the application's threads continue to work during the shutdown. */
+    private final Thread shutdownHook = new Thread(this::leaveQueues, "palisade-shutdown");
+    private volatile boolean isClosed;
+
+    private Palisade(Builder builder) {
+        Context context = Context.find(builder.context, builder.endpoints, System.getenv());
+        nodes = new Nodes(context, builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints);
+        ttlMillis = builder.ttl.toMillis();
+        clientName = builder.clientName.isEmpty() ? findHostName() + ":" + ProcessHandle.current().pid() : builder.clientName;
+        try {
+            Runtime.getRuntime().addShutdownHook(shutdownHook);
+        } catch (IllegalStateException shuttingDown) {
+            // The application's own shutdown hooks may need a client, too.
+        }
+    }
+
+    /** Returns a client with the default settings, as {@code builder().connect()} does. */
+    public static Palisade connect() {
+        return builder().connect();
+    }
+
+    /** Returns a builder for a client with another context, TTL or name. */
+    public static Builder builder() {
+        return new Builder();
+    }
+
+    /** Waits for an exclusive lock, as {@link #lock(String, LockOptions)} does. */
+    public Lock lock(String name) throws InterruptedException {
+        return lock(name, LockOptions.defaults());
+    }
+
+    /**
+     * Waits for a lock as long as it takes. Once it is in the queue, it also waits through an outage of the cluster.
+     *
+     * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
+     * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
+     */
+    public Lock lock(String name, LockOptions options) throws InterruptedException {
+        return acquire(name, FOREVER_MILLIS, options).orElseThrow();
+    }
+
+    /** Acquires an exclusive lock if it is free, as {@link #tryLock(String, Duration, LockOptions)} does with a timeout of zero. */
+    public Optional<Lock> tryLock(String name) throws InterruptedException {
+        return tryLock(name, Duration.ZERO);
+    }
+
+    /** Waits for an exclusive lock, as {@link #tryLock(String, Duration, LockOptions)} does. */
+    public Optional<Lock> tryLock(String name, Duration timeout) throws InterruptedException {
+        return tryLock(name, timeout, LockOptions.defaults());
+    }
+
+    /**
+     * Waits for a lock, and returns nothing if it wasn't free in time. With a timeout of zero, it doesn't join the queue.
+     *
+     * <p>If no node responds at all, the call fails about 2 s after the timeout. It gives the nodes at least 5 s.
+     *
+     * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
+     * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
+     */
+    public Optional<Lock> tryLock(String name, Duration timeout, LockOptions options) throws InterruptedException {
+        return acquire(name, Math.max(0, Math.min(MILLISECONDS.convert(timeout), FOREVER_MILLIS)), options);
+    }
+
+    /**
+     * Returns the current holder of a lock, or the first one if there are several. Use it to find the leader of an election.
+     *
+     * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
+     */
+    public Optional<Holder> holder(String name) throws InterruptedException {
+        Moment started = Moment.now();
+        var call = new Call(nodes, Request.immediate("get_lock", Map.of("lock", name), ttlMillis), Call.Persistence.WHILE_REACHABLE);
+        Response response = call.sendUntil(() -> isClosed || started.ageMillis() >= READ_MILLIS_MAX)
+                .orElseThrow(() -> isClosed ? Session.canceled() : call.failure());
+        if (response.kind() != Response.Kind.DONE) {
+            throw response.error();
+        }
+        return response.body().object("lock").list("slots", Json.class).stream()
+                .filter(slot -> slot.has("held"))
+                .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
+                .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
+                .findFirst();
+    }
+
+    /**
+     * Ends all waits with the error {@code CANCELLED}, and closes the connections.
+     *
+     * <p>Locks that are still open are lost. They aren't released until you close them, because their work may still run.
+     */
+    @Override
+    public void close() {
+        synchronized (sessions) {
+            isClosed = true;
+        }
+        sessions.forEach(session -> session.cancel().ifPresent(lock -> lock.lose("its client was closed")));
+        leaveQueues();
+        nodes.close();
+        try {
+            Runtime.getRuntime().removeShutdownHook(shutdownHook);
+        } catch (IllegalStateException shuttingDown) {
+            // The hook is already running.
+        }
+    }
+
+    private Optional<Lock> acquire(String name, long timeoutMillis, LockOptions options) throws InterruptedException {
+        if (Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        var fields = new HashMap<>(options.fields);
+        fields.put("client", clientName);
+        var session = new Session(nodes, Objects.requireNonNull(name, "name"), ttlMillis, sessions::remove);
+        synchronized (sessions) {
+            if (isClosed) {
+                throw Session.canceled();
+            }
+            if (sessions.size() >= SESSIONS_MAX) {
+                throw new PalisadeException("LIMIT_REACHED", "this client already holds or waits for " + SESSIONS_MAX + " locks",
+                        "Close each lock after its work, also if it was lost.");
+            }
+            sessions.add(session);
+        }
+        return session.acquire(fields, timeoutMillis);
+    }
+
+    /** Cancels all waits, and gives the releases in the background some time to finish. */
+    private void leaveQueues() {
+        Moment started = Moment.now();
+        List<Session> ending = sessions.stream().filter(session -> session.cancel().isEmpty()).toList();
+        ending.forEach(session -> session.awaitEnd(CLOSE_MILLIS_MAX - started.ageMillis()));
+    }
+
+    /** Avoids {@code InetAddress.getLocalHost}, which can wait for DNS. */
+    private static String findHostName() {
+        try {
+            return Files.readAllLines(Path.of("/proc/sys/kernel/hostname")).get(0);
+        } catch (IOException notLinux) {
+            return System.getenv().getOrDefault("HOSTNAME", "java");
+        }
+    }
+
+    /** The settings of a new client. */
+    public static final class Builder {
+        private String context = "";
+        private List<String> endpoints = List.of();
+        private Duration ttl = Duration.ofSeconds(10);
+        private String clientName = "";
+
+        private Builder() {}
+
+        /** Uses this context instead of {@code PALISADE_CONTEXT}. A value with a slash or a dot is a file, any other is a name. */
+        public Builder context(String nameOrFile) {
+            context = Objects.requireNonNull(nameOrFile, "nameOrFile");
+            return this;
+        }
+
+        /** Uses these nodes, as {@code host:port}. Unless a context is named, the client uses neither TLS nor an access token. */
+        public Builder endpoints(String... endpoints) {
+            this.endpoints = List.of(endpoints);
+            return this;
+        }
+
+        /** Sets how long the cluster keeps a lock without a renewal: 2 s to 24 h. The default is 10 s. */
+        public Builder ttl(Duration ttl) {
+            // The cluster checks the range, but it would replace 0 with its own default.
+            if (ttl.toMillis() <= 0) {
+                throw new IllegalArgumentException("the TTL must be between 2 s and 24 h, but is " + ttl.toMillis() + " ms");
+            }
+            this.ttl = ttl;
+            return this;
+        }
+
+        /** Sets the name that {@code palisade who} shows for this client. The default is the host and the process ID. */
+        public Builder clientName(String clientName) {
+            this.clientName = Objects.requireNonNull(clientName, "clientName");
+            return this;
+        }
+
+        /**
+         * Reads the context and returns the client. The first call opens a connection, so the cluster may still be down.
+         *
+         * <p>The client uses the first of these that exists: {@link #context}, {@code PALISADE_CONTEXT}, {@link #endpoints},
+         * {@code PALISADE_ENDPOINTS}, the selected context, and {@code 127.0.0.1:7170}.
+         *
+         * @throws PalisadeException if the context is missing or invalid
+         */
+        public Palisade connect() {
+            return new Palisade(this);
+        }
+    }
+}

@@ -1,0 +1,168 @@
+package palisade;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.lang.System.Logger.Level;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.CountDownLatch;
+import java.util.function.Consumer;
+import palisade.Call.Persistence;
+
+/** The session of one lock, from the first request until the release. It makes the three calls of docs/http.md. */
+final class Session {
+    /** How long the client tries to release a lock. Afterwards the lock expires by itself. */
+    static final long UNLOCK_MILLIS_MAX = 10_000;
+    /** How long a caller waits for the release after a failure. The release then continues in the background. */
+    static final long CLEANUP_MILLIS_MAX = 500;
+    /** The cluster gets this long for its first response, so that a short timeout can still acquire a free lock. */
+    private static final long FIRST_RESPONSE_MILLIS = 5_000;
+    /** The cluster ends the wait itself, and gets this much longer than the timeout to say so. */
+    private static final long GRACE_MILLIS = 2_000;
+
+    final String name;
+    private final Nodes nodes;
+    private final long ttlMillis;
+    private final Consumer<Session> onEnded;
+    private final CountDownLatch ended = new CountDownLatch(1);
+    private volatile String key = UUID.randomUUID().toString();
+    private volatile boolean isCanceled;
+    /** Is null before the grant, and again from the start of the release. */
+    private volatile Lock held;
+    private volatile String lossAtRelease;
+
+    Session(Nodes nodes, String name, long ttlMillis, Consumer<Session> onEnded) {
+        this.nodes = nodes;
+        this.name = name;
+        this.ttlMillis = ttlMillis;
+        this.onEnded = onEnded;
+    }
+
+    static PalisadeException canceled() {
+        return new PalisadeException("CANCELLED", "the client was closed, or the JVM is shutting down", "");
+    }
+
+    Optional<Lock> acquire(Map<String, Object> options, long timeoutMillis) throws InterruptedException {
+        try {
+            return awaitGrant(options, timeoutMillis).map(this::hold);
+        } finally {
+            if (held == null) {
+                // A copy of the request may be in the queue or on its way. It would take the lock with nobody to release it.
+                release();
+                awaitEnd(CLEANUP_MILLIS_MAX);
+            }
+        }
+    }
+
+    /** Ends the wait. Returns the lock if the application already has it. */
+    synchronized Optional<Lock> cancel() {
+        isCanceled = true;
+        return Optional.ofNullable(held);
+    }
+
+    Call createRenewal() {
+        return new Call(nodes, Request.immediate("renew", Map.of("key", key), ttlMillis), Persistence.ALWAYS);
+    }
+
+    /** Starts the release. It skips the lock-delay, so the application's work must have ended. */
+    void release() {
+        // After a failed wait, the caller already gets an error.
+        Level level = held == null ? Level.DEBUG : Level.WARNING;
+        held = null;
+        Background.THREADS.execute(() -> {
+            try {
+                unlock();
+            } catch (PalisadeException | InterruptedException error) {
+                Background.log(level, "could not release " + name + ", so it expires after its TTL: " + error.getMessage());
+            } finally {
+                onEnded.accept(this);
+                ended.countDown();
+            }
+        });
+    }
+
+    /** Waits for the release. An interrupt ends the wait and stays set. */
+    void awaitEnd(long millis) {
+        try {
+            ended.await(millis, MILLISECONDS);
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /** Returns the reason if the release has shown that the lock was lost since the last renewal. */
+    Optional<String> lossAtRelease() {
+        return Optional.ofNullable(lossAtRelease);
+    }
+
+    private Optional<Response> awaitGrant(Map<String, Object> options, long timeoutMillis) throws InterruptedException {
+        Moment started = Moment.now();
+        Request request = createLockRequest(options, timeoutMillis);
+        boolean hasResponded = false;
+        boolean isQueued = false;
+        while (true) {
+            long limitMillis = isQueued ? timeoutMillis : Math.max(timeoutMillis + GRACE_MILLIS, FIRST_RESPONSE_MILLIS);
+            var call = new Call(nodes, request, hasResponded ? Persistence.WHILE_ACCEPTED : Persistence.WHILE_REACHABLE);
+            Optional<Response> result = call.sendUntil(() -> isCanceled || started.ageMillis() >= limitMillis);
+            if (isCanceled) {
+                throw canceled();
+            }
+            if (result.isEmpty() && hasResponded) {
+                return Optional.empty();
+            }
+            Response response = result.orElseThrow(call::failure);
+            hasResponded = true;
+            switch (response.kind()) {
+                case DONE -> {
+                    if (!response.lease().hasEnded()) {
+                        return result;
+                    }
+                    // The grant arrived too late to rely on it. Repeating the request renews it, or shows that it has expired.
+                }
+                case QUEUED -> isQueued = true;
+                case BUSY -> {
+                    return Optional.empty();
+                }
+                case ENDED -> {
+                    // The session expired before the work began, so it is safe to queue again.
+                    key = UUID.randomUUID().toString();
+                    request = createLockRequest(options, timeoutMillis - started.ageMillis());
+                }
+                case TRANSIENT, UNAUTHENTICATED, FAILED -> throw response.error();
+            }
+        }
+    }
+
+    private Request createLockRequest(Map<String, Object> options, long waitMillis) {
+        var fields = new HashMap<>(options);
+        fields.putAll(Map.of("key", key, "lock", name, "ttl_ms", ttlMillis));
+        return Request.lock(fields, ttlMillis, waitMillis);
+    }
+
+    private synchronized Lock hold(Response grant) {
+        if (isCanceled) {
+            throw canceled();
+        }
+        var lock = new Lock(this, grant);
+        Background.THREADS.execute(lock::keepAlive);
+        held = lock;
+        return lock;
+    }
+
+    private void unlock() throws InterruptedException {
+        Moment started = Moment.now();
+        var call = new Call(nodes, Request.immediate("unlock", Map.of("key", key), ttlMillis), Persistence.WHILE_REACHABLE);
+        Response response = call.sendUntil(() -> started.ageMillis() >= UNLOCK_MILLIS_MAX).orElseThrow(call::failure);
+        if (response.kind() == Response.Kind.FAILED) {
+            throw response.error();
+        }
+        // Another copy of this request can close the session. It can only expire after the local lease, which Lock has checked.
+        boolean isHarmless = Set.of("SESSION_CLOSED", "SESSION_EXPIRED").contains(response.body().text("title"));
+        if (response.kind() == Response.Kind.ENDED && !isHarmless) {
+            lossAtRelease = response.describeError();
+        }
+    }
+}

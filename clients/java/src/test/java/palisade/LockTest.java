@@ -1,0 +1,34 @@
+package palisade;
+
+import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertThrows;
+import static org.junit.Assert.assertTrue;
+
+import java.util.Map;
+import org.junit.Test;
+
+/** Checks a lock right after a pause of the JVM, before its renewing thread has run again. */
+public class LockTest {
+    private final Lock expired = new Lock(new Session(null, "orders", 10_000, session -> {}), respond(0));
+
+    @Test
+    public void checkFailsWithoutTheRenewingThread() {
+        assertThrows(LockLostException.class, expired::check);
+    }
+
+    @Test
+    public void lockStaysLostAfterALateRenewal() {
+        expired.applyRenewal(respond(60_000));
+        assertFalse(expired.isHeld());
+    }
+
+    @Test
+    public void listenerLearnsOfAnEarlierLoss() {
+        expired.interruptOnLoss();
+        assertTrue(Thread.interrupted());
+    }
+
+    private static Response respond(long safeMillis) {
+        return new Response(Moment.now(), 200, new Json(Map.of("token", 7L, "slot", 0L, "safe_ms", safeMillis, "renew_ms", 0L)));
+    }
+}

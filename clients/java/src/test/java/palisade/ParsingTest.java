@@ -1,0 +1,74 @@
+package palisade;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertThrows;
+
+import java.io.ByteArrayInputStream;
+import java.io.EOFException;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.ProtocolException;
+import java.util.List;
+import java.util.Map;
+import org.junit.Test;
+
+public class ParsingTest {
+    private static final String OK = "HTTP/1.1 200 OK\r\n";
+    private static final String SIZED = OK + "Content-Length: 3\r\n\r\naü";
+    private static final String CHUNKED = OK + "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n1\r\na\r\n1;x\r\nb\r\n0\r\n\r\n";
+
+    @Test
+    public void jsonKeepsTextsAndLargeTokens() {
+        var fields = Map.of("text", "\"\\\n\0ü🔒", "token", (1L << 53) - 1, "list", List.of(true, -1.5, List.of()));
+        assertEquals(fields, Json.parse(Json.write(fields)).fields());
+        assertEquals("\b\f\n\r\t/", JsonParser.parse(" \"\\b\\f\\n\\r\\t\\/\" "));
+    }
+
+    @Test
+    public void invalidJsonIsRefused() {
+        for (String text : List.of("", "{", "{} x", "[1 2]", "[1,]", "{\"a\" 1}", "\"\\x\"", "\"\\u12", "[".repeat(100_000))) {
+            assertThrows(IllegalArgumentException.class, () -> JsonParser.parse(text));
+        }
+    }
+
+    @Test
+    public void responsesEndAtTheirLastByte() throws IOException {
+        InputStream input = stream(SIZED + CHUNKED);
+        assertEquals(new HttpMessage(200, "aü", true), HttpMessage.read(input));
+        assertEquals(new HttpMessage(200, "ab", false), HttpMessage.read(input));
+        assertEquals(-1, input.read());
+    }
+
+    @Test
+    public void everyTruncatedResponseIsAnError() {
+        for (String response : List.of(SIZED, CHUNKED)) {
+            for (int length = 0; length < response.length(); length++) {
+                InputStream input = stream(response.substring(0, length));
+                assertThrows(EOFException.class, () -> HttpMessage.read(input));
+            }
+        }
+    }
+
+    @Test
+    public void oversizedAndForeignResponsesAreRefused() {
+        var responses = List.of("SSH-2.0\r\n", OK + "\r\n", OK + "x".repeat(10_000), OK + "a: b\r\n".repeat(200),
+                OK + "Content-Length: 999999999\r\n\r\n", OK + "Content-Length: -1\r\n\r\n");
+        for (String response : responses) {
+            assertThrows(ProtocolException.class, () -> HttpMessage.read(stream(response)));
+        }
+    }
+
+    @Test
+    public void endpointHasOnlyHostAndPort() {
+        assertEquals(new Endpoint("::1", 7170), Endpoint.parse("[::1]:7170"));
+        assertEquals(new Endpoint("node_1", 7170), Endpoint.parse(" node_1:7170"));
+        for (String text : List.of("node", "https://node:7170", "node:70000", "a\r\nb:7170")) {
+            assertThrows(PalisadeException.class, () -> Endpoint.parse(text));
+        }
+    }
+
+    private static InputStream stream(String text) {
+        return new ByteArrayInputStream(text.getBytes(UTF_8));
+    }
+}

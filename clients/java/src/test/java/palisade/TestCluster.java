@@ -1,0 +1,46 @@
+package palisade;
+
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertTrue;
+
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Callable;
+
+/** Inspects the cluster that clients/java/check starts for the integration tests, whose names end in IT. */
+final class TestCluster {
+    private static final long WAIT_MILLIS_MAX = 60_000;
+    private static final Context CONTEXT = Context.find(System.getenv("PALISADE_CONTEXT"), List.of(), Map.of());
+    private static final Nodes NODES = new Nodes(CONTEXT, CONTEXT.endpoints());
+
+    private TestCluster() {}
+
+    static Json readLock(String name) throws InterruptedException {
+        Response response = call("get_lock", Map.of("lock", name));
+        assertEquals(response.toString(), 200, response.status());
+        return response.body().object("lock");
+    }
+
+    /** Ignores the response, because it can come from a second copy of the request, which finds no holder. */
+    static void breakLock(String name) throws InterruptedException {
+        call("break_lock", Map.of("lock", name, "token", readLock(name).number("token"), "lock_delay_ms", 0));
+    }
+
+    static void awaitQueue(String name, int length) throws Exception {
+        await("the queue has " + length + " waiters", () -> readLock(name).list("queue", Json.class).size() == length);
+    }
+
+    static void await(String what, Callable<Boolean> condition) throws Exception {
+        Moment started = Moment.now();
+        while (!condition.call()) {
+            assertTrue("waited in vain until " + what, started.ageMillis() < WAIT_MILLIS_MAX);
+            Thread.sleep(50);
+        }
+    }
+
+    private static Response call(String operation, Map<String, Object> fields) throws InterruptedException {
+        Moment started = Moment.now();
+        var call = new Call(NODES, new Request(operation, fields, 5_000), Call.Persistence.ALWAYS);
+        return call.sendUntil(() -> started.ageMillis() > WAIT_MILLIS_MAX).orElseThrow(call::failure);
+    }
+}

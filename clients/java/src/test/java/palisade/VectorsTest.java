@@ -1,0 +1,81 @@
+package palisade;
+
+import static org.junit.Assert.assertEquals;
+import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertTrue;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import org.junit.Test;
+
+/** Checks the rules that all clients share. */
+public class VectorsTest {
+    @Test
+    public void renewalIsDueBeforeTheLeaseEnds() throws IOException {
+        for (Json vector : read("lease")) {
+            long renew = vector.number("renew_ms");
+            assertEquals(renew, new Lease(at(0), vector.number("safe_ms"), renew).millisUntilRenewal(at(0)));
+            var first = new Lease(at(0), vector.number("first_safe_ms"), renew);
+            assertTrue(first.millisUntilRenewal(at(0)) < first.safeMillis());
+        }
+    }
+
+    @Test
+    public void remainingTimeFollowsTheFasterClock() throws IOException {
+        for (Json vector : read("remaining")) {
+            List<Long> steady = vector.list("steady", Long.class);
+            List<Long> wall = vector.list("wall", Long.class);
+            var lease = new Lease(new Moment(steady.get(0), wall.get(0)), vector.number("safe_ms"), 0);
+            long remaining = lease.remainingMillis(new Moment(steady.get(1), wall.get(1)));
+            assertEquals(vector.text("why"), vector.number("remaining_ms"), remaining);
+        }
+    }
+
+    @Test
+    public void lateResponseKeepsTheLongerLease() throws IOException {
+        for (Json vector : read("renewals")) {
+            Lease lease = vector.list("answers", Json.class).stream()
+                    .map(answer -> new Lease(at(answer.number("sent")), answer.number("safe_ms"), 0))
+                    .reduce((current, next) -> current.extend(next, at(0)))
+                    .orElseThrow();
+            assertEquals(vector.number("safe_until"), lease.remainingMillis(at(0)));
+        }
+    }
+
+    @Test
+    public void patienceDependsOnTheTtl() throws IOException {
+        for (Json vector : read("patience")) {
+            long ttl = vector.number("ttl_ms");
+            assertEquals(vector.number("renew"), Request.immediate("renew", Map.of(), ttl).patienceMillis());
+            assertEquals(vector.number("lock"), Request.lock(Map.of(), ttl, Long.MAX_VALUE).patienceMillis());
+        }
+    }
+
+    @Test
+    public void responsesAreClassified() throws IOException {
+        for (Json vector : read("answers")) {
+            String action = switch (new Response(at(0), (int) vector.number("status"), vector).kind()) {
+                case DONE -> "done";
+                case QUEUED -> "same call again";
+                case TRANSIENT, UNAUTHENTICATED -> "another node";
+                case BUSY -> "timeout";
+                case ENDED -> "lost";
+                case FAILED -> "error";
+            };
+            assertEquals(vector.toString(), vector.text("do"), action);
+        }
+    }
+
+    private static List<Json> read(String group) throws IOException {
+        List<Json> cases = Json.parse(Files.readString(Path.of("../vectors.json"))).object(group).list("cases", Json.class);
+        assertFalse(cases.isEmpty());
+        return cases;
+    }
+
+    private static Moment at(long millis) {
+        return new Moment(millis, millis);
+    }
+}

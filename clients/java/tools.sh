@@ -1,0 +1,14 @@
+# shellcheck shell=bash
+# The scripts in this folder share these settings.
+
+# These programs run for seconds, so the optimizing compiler and parallel garbage collection would only cost CPU time.
+jvm_options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData)
+
+compile() {
+    # Debian's jar files name optional ones that may be missing, so warnings about the class path are off.
+    javac "${jvm_options[@]/#/-J}" --release 17 -encoding UTF-8 -g -Xlint:all,-path -Werror "$@"
+}
+
+run_java() {
+    java "${jvm_options[@]}" "$@"
+}

@@ -1,1 +1,58 @@
-export {};
+// The two actions that change the cluster: breaking a lock and ending a session. Both ask first.
+
+import { caught, post } from './api.js';
+import { h, named, phrase } from './dom.js';
+
+/** The request names the token, so it can't hit a holder that got the lock while the dialog was open. */
+export function askToBreak(lock, { client, slot, token, mode }) {
+  const loses = mode === 'shared' ? 'All shared holders lose' : phrase`${named(client)} loses`;
+  ask({
+    question: phrase`Break ${named(lock)}?`,
+    effect: phrase`${loses} the lock with token ${token}, but may continue to work for a while. So nobody can acquire
+      it until the holder’s TTL and lock-delay have passed.`,
+    verb: 'Break the lock',
+    send: () => post('break_lock', { lock, slot, token }),
+  });
+}
+
+export function askToEndSession({ client, session }) {
+  ask({
+    question: phrase`End the session of ${named(client)}?`,
+    effect: `Session ${session} loses all its locks, not only this one, and leaves all queues. The client may continue
+      to work for a while. So nobody can acquire these locks until its TTL and their lock-delays have passed.`,
+    verb: 'End the session',
+    send: () => post('end_session', { session }),
+  });
+}
+
+function ask({ question, effect, verb, send }) {
+  const failure = h('p', { class: 'bad', role: 'alert' });
+  // Cancel comes first, so that it has the focus.
+  const cancel = h('button', { onclick: () => dialog.close() }, 'Cancel');
+  const dialog = h(
+    'dialog',
+    { 'aria-labelledby': 'question', 'aria-describedby': 'effect', onclose: () => dialog.remove() },
+    h('h2', { id: 'question' }, question),
+    h('p', { id: 'effect' }, effect),
+    failure,
+    h('div', { class: 'buttons' }, cancel, h('button', { class: 'danger', onclick: confirm }, verb)),
+  );
+  async function confirm({ target: button }) {
+    button.disabled = true;
+    failure.textContent = '';
+    try {
+      await send();
+      dialog.close();
+    } catch (error) {
+      const { status, message } = caught(error);
+      const isRefused = status >= 400 && status < 500;
+      failure.textContent = isRefused
+        ? `The cluster refused this: ${message}.`
+        : `The outcome is unknown: ${message}. You can safely try again.`;
+      button.disabled = false;
+      cancel.focus();
+    }
+  }
+  document.body.append(dialog);
+  dialog.showModal();
+}

@@ -1,1 +1,23 @@
-export {};
+// Shows the state of the cluster in the words of `palisade status`, and as the logo.
+
+import { h } from './dom.js';
+
+const STATES = {
+  healthy: { tone: 'good', headline: 'Healthy' },
+  degraded: { tone: 'warn', headline: 'Degraded' },
+  no_quorum: { tone: 'bad', headline: 'No quorum' },
+  starting: { tone: 'warn', headline: 'Starting' },
+};
+
+export const health = (status) => STATES[status.state];
+export const isReachable = (node) => node.role !== 'unreachable';
+
+/** Draws the logo with one stake for each node. The stake of an unreachable node is an outline. */
+export function stakes(status) {
+  const roles = status?.nodes.length ? status.nodes.map((node) => node.role) : Array(3).fill('unknown');
+  return h(
+    'svg:svg',
+    { class: 'stakes', viewBox: `0 0 ${roles.length * 10} 30`, 'aria-hidden': 'true' },
+    roles.map((role, i) => h('svg:path', { class: role, d: `M${i * 10 + 1.5} 29V8l3.5 -6l3.5 6V29z` })),
+  );
+}

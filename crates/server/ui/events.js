@@ -1,1 +1,75 @@
-export {};
+// Lists the story of a lock as a table. It has what the timeline shows, with complete tokens and for screen readers.
+
+import { column, h, lockAddress, named, note, phrase, table } from './dom.js';
+import { LOSSES, ZONE, duration, moment, plural } from './format.js';
+
+const ROWS_MAX = 100;
+/** The link of an event shows this much time before and after it. */
+const AROUND_MS = 15_000;
+
+const WAIT_ENDS = {
+  ...LOSSES,
+  timed_out: 'its timeout passed',
+  deadlocked: 'it was part of a deadlock',
+  refused: 'the cluster refused its request',
+};
+
+/** The events that are no part of a span. */
+const OTHERS = {
+  broken: ({ by }) => phrase`${named(by)} broke the lock`,
+  capacity_set: ({ capacity }) => `An admin set the capacity to ${capacity}`,
+  floor_confirmed: ({ by }) => phrase`${named(by)} confirmed that it rejects the old token`,
+};
+
+/** Yields the rows. Those of one log entry have the same time, so causes come before their effects here. */
+function* rowsOf({ holds, waits, delays, accepted, late }, events) {
+  // `text` is a function, so that only the visible rows create elements.
+  const row = (at, subject, text, tone) => ({ at, token: subject.token, tone, text });
+  const byClient = (at, subject, text, tone) => row(at, subject, () => [named(subject.client), ' ', text], tone);
+  for (const event of events) if (event.kind in OTHERS) yield row(event.at, event, () => OTHERS[event.kind](event));
+  for (const wait of waits) {
+    if (wait.from < wait.to) yield byClient(wait.from, wait, 'began to wait');
+    if (wait.ended) yield byClient(wait.to, wait, `stopped waiting: ${WAIT_ENDS[wait.ended] ?? 'it gave up'}`);
+  }
+  for (const hold of holds) {
+    if (hold.queuedAt) yield byClient(hold.queuedAt, { client: hold.client }, 'began to wait');
+    if (hold.isLost) yield byClient(hold.to, hold, `lost the lock: ${LOSSES[hold.ended]}`, 'warn');
+    else if (hold.ended) yield byClient(hold.to, hold, `released the lock after ${duration(hold.to - hold.from)}`);
+  }
+  for (const delay of delays) {
+    yield row(delay.from, delay, () => 'The lock-delay began');
+    if (!delay.isActive) yield row(delay.to, delay, () => `The lock-delay ended after ${duration(delay.to - delay.from)}`);
+  }
+  for (const hold of holds) {
+    yield byClient(hold.from, hold, hold.slot ? `got slot ${hold.slot}` : 'got the lock');
+    if (hold.last_heard_at_us) yield byClient(hold.silentSince, hold, 'was last heard from');
+  }
+  const byResource = (at, write, text, tone) =>
+    row(at, write, () => phrase`${named(write.resource)} ${text} of ${named((write.hold ?? write).client)}`, tone);
+  for (const write of accepted) {
+    yield byResource(write.from, write, `accepted ${write.count ? plural(write.count, 'write') : 'writes'}`);
+  }
+  for (const write of late) {
+    const text = write.isRejected ? `rejected ${plural(write.count, 'late write')}` : 'accepted a late write';
+    yield byResource(write.from, write, text, 'bad');
+  }
+}
+
+export function eventTable(name, shown, events) {
+  const rows = [...rowsOf(shown, events)].filter(({ at }) => at >= shown.from && at <= shown.to);
+  if (!rows.length) return note('The cluster remembers no event in this time.');
+  rows.sort((a, b) => a.at - b.at).reverse();
+  const onclick = () => scrollTo(0, 0);
+  const line = ({ at, token, tone, text }) =>
+    h(
+      'tr',
+      h('td', h('a', { href: lockAddress(name, { from: at - AROUND_MS, to: at + AROUND_MS }), onclick }, moment(at))),
+      h('td', { class: tone }, text()),
+      h('td', { class: 'wide mono' }, token || ''),
+    );
+  const columns = [column(`Time (${ZONE})`), column('What happened'), column('Token', { class: 'wide' })];
+  return [
+    table('events', columns, rows.slice(0, ROWS_MAX).map(line)),
+    rows.length > ROWS_MAX && note(`These are the latest ${ROWS_MAX} events. Zoom in to see earlier ones.`),
+  ];
+}

@@ -1,1 +1,86 @@
-export {};
+// Maps time to pixels for the timeline.
+//
+// A lease takes seconds, a late write can follow within milliseconds, and then nothing may happen for hours. A linear
+// scale would hide what matters. So this one shortens long periods without events, and widens the steps of an incident.
+
+import { clock, day, exactClock } from './format.js';
+
+/** A period without events is shortened if it is longer than this, and much longer than most others. */
+const QUIET_MIN_MS = 30_000;
+const TICK_DISTANCE = 96;
+const DAY_MS = 86_400_000;
+const TICK_STEPS_MS = [1, 5, 20, 100, 500].concat(
+  [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600].map((seconds) => seconds * 1000),
+);
+
+const total = (pieces) => pieces.reduce((sum, piece) => sum + piece.weight, 0);
+export const clamp = (value, low, high) => Math.min(high, Math.max(low, value));
+
+/**
+ * Returns a scale from the times `from` and `to` to the pixels `left` and `right`. `times` are the moments of all
+ * events. Each span of `emphasized` gets about its `share` of the width, or more.
+ */
+export function timeScale({ from, to, left, right }, times, emphasized) {
+  const bounds = [...new Set([from, to, ...times.filter((time) => time > from && time < to)])].sort((a, b) => a - b);
+  const pieces = bounds.slice(1).map((end, i) => ({ from: bounds[i], to: end, weight: end - bounds[i] }));
+  shortenQuietPieces(pieces);
+  const isStretched = stretch(pieces, emphasized);
+  const pixelsPerMs = (right - left) / total(pieces);
+  pieces.forEach((piece, i) => {
+    piece.left = pieces[i - 1]?.right ?? left;
+    piece.right = piece.left + piece.weight * pixelsPerMs;
+  });
+  const mapping = (start, end, newStart, newEnd) => (value) => {
+    const piece = pieces.find((candidate) => value <= candidate[end]) ?? pieces.at(-1);
+    const fraction = clamp((value - piece[start]) / (piece[end] - piece[start]), 0, 1);
+    return piece[newStart] + fraction * (piece[newEnd] - piece[newStart]);
+  };
+  const [x, timeAt] = [mapping('from', 'to', 'left', 'right'), mapping('left', 'right', 'from', 'to')];
+  return { x, timeAt, pieces, pixelsPerMs, isStretched };
+}
+
+function shortenQuietPieces(pieces) {
+  const median = pieces.map((piece) => piece.weight).sort((a, b) => a - b)[(pieces.length - 1) >> 1];
+  for (const piece of pieces) piece.isQuiet = piece.weight > Math.max(QUIET_MIN_MS, 12 * median);
+  const weight = Math.max(1000, total(pieces.filter((piece) => !piece.isQuiet)) / 5);
+  for (const piece of pieces) {
+    piece.isQuiet &&= weight < piece.weight;
+    if (piece.isQuiet) piece.weight = weight;
+  }
+}
+
+/** Widens the pieces of spans that are too narrow, and returns whether there were any. */
+function stretch(pieces, spans) {
+  let isStretched = false;
+  // Widening one span narrows all others, so it takes some rounds.
+  for (let round = 0; round < 10; round += 1) {
+    for (const { from, to, share } of spans) {
+      const inside = pieces.filter((piece) => piece.from >= from && piece.to <= to);
+      const factor = (share * total(pieces)) / total(inside);
+      if (!inside.length || factor <= 1) continue;
+      for (const piece of inside) piece.weight *= factor;
+      isStretched = true;
+    }
+  }
+  return isStretched;
+}
+
+/** Returns the labels of the axis. Round times would suggest a linear scale, so a stretched one labels `moments`. */
+export function ticks({ x, pieces, pixelsPerMs, isStretched }, moments) {
+  const needed = TICK_DISTANCE / pixelsPerMs;
+  const step = TICK_STEPS_MS.find((size) => size >= needed) ?? Math.ceil(needed / DAY_MS) * DAY_MS;
+  const roundTimes = [];
+  pieces.forEach(({ from, to, isQuiet }, i) => {
+    if (isQuiet) return;
+    if (pieces[i - 1]?.isQuiet) roundTimes.push(from);
+    for (let time = Math.ceil(from / step) * step; time <= to; time += step) roundTimes.push(time);
+  });
+  let format = isStretched || step < 1000 ? exactClock : clock;
+  if (pieces.at(-1).to - pieces[0].from > DAY_MS) format = (time) => `${day(time)}, ${clock(time).slice(0, 5)}`;
+  const labels = [];
+  for (const time of isStretched ? moments : roundTimes) {
+    const hasRoom = !labels.length || x(time) - labels.at(-1).x >= TICK_DISTANCE - 1;
+    if (hasRoom) labels.push({ x: x(time), text: format(time) });
+  }
+  return labels;
+}

@@ -1,1 +1,120 @@
-export {};
+// Turns what the API knows about one lock into spans of time, each with `from` and `to`.
+//
+// Holds come from the history and the current state, which all nodes share. Events only add details, such as waits
+// without a grant, because a node forgets its events much sooner.
+
+import { fromMicros } from './api.js';
+import { LOSSES } from './format.js';
+import { acquisitionOf } from './locks.js';
+
+/** Returns the holders of a lock, each with its slot. */
+export const holdersOf = (lock) =>
+  lock.slots.flatMap(({ slot, held }) => (held?.holders ?? []).map((holder) => ({ ...holder, slot })));
+
+/**
+ * Returns these lists. `events` are those of a watch, each with the `index` and the time `at` of its log entry.
+ *   holds      ordered by their grants
+ *   waits      that ended without a grant, or still last
+ *   delays     lock-delays
+ *   accepted   the writes of one holder that one resource accepted
+ *   late       the writes of one stale holder at one resource, which were rejected (`isRejected`) or accepted
+ */
+export function story({ lock, history, reports, writes }, events, now) {
+  const queued = new Map(events.filter(({ kind }) => kind === 'queued').map((event) => [acquisitionOf(event), event.at]));
+  // A hold that ended between two calls is in both lists. The history was read later, so it wins.
+  const byKey = new Map([...holdersOf(lock), ...history].map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
+  const holds = [...byKey.values()].map((hold) => holdSpan(hold, queued, now));
+  holds.sort((a, b) => a.grant_index - b.grant_index);
+  const accepted = writes.map((row) => writeSpan(row.resource, row.accepted, row.accepted));
+  const rejected = reports.rejections
+    .filter(({ stale }) => stale.lock === lock.name)
+    .map((row) => ({ ...writeSpan(row.resource, row.stale, row), isRejected: true, newer: row.stale.lowest_accepted }));
+  const late = [...rejected, ...takeLateWrites(accepted)].map((write) => ({ ...write, hold: writerOf(write, holds) }));
+  return {
+    holds,
+    waits: waitSpans(lock, events, queued, now),
+    delays: delaySpans(lock, holds, events, now),
+    accepted: accepted.filter((write) => write.from <= write.to),
+    late: late.sort((a, b) => a.from - b.from),
+  };
+}
+
+function holdSpan(hold, queued, now) {
+  const from = fromMicros(hold.granted_at_us);
+  const to = Math.max(from, hold.ended ? fromMicros(hold.ended_at_us) : now);
+  // A new leader doesn't know the last keepalive. The holder was then silent for at least its TTL.
+  const silentSince = hold.ended === 'expired' ? fromMicros(hold.last_heard_at_us) || to - hold.ttl_ms : null;
+  const queuedAt = fromMicros(hold.queued_at_us) || queued.get(acquisitionOf(hold));
+  return { ...hold, from, to, queuedAt, silentSince, isLost: hold.ended in LOSSES };
+}
+
+function waitSpans(lock, events, queued, now) {
+  const ended = events.filter(({ kind }) => kind === 'wait_ended');
+  const spans = [
+    ...lock.queue.map((waiter) => ({ ...waiter, from: fromMicros(waiter.enqueued_at_us), to: now })),
+    ...ended.map((event) => ({ ...event, from: queued.get(acquisitionOf(event)) ?? event.at, to: event.at })),
+  ];
+  return [...new Map(spans.map((wait) => [acquisitionOf(wait), wait])).values()];
+}
+
+/** Returns the next holder of the same slot. */
+export const successorOf = (hold, holds) => holds.find(({ slot, token }) => slot === hold.slot && token > hold.token);
+
+function delaySpans(lock, holds, events, now) {
+  const delays = new Map();
+  function begin(slot, index, from, plannedMs) {
+    const next = holds.find((hold) => hold.slot === slot && hold.grant_index >= index);
+    delays.set(`${slot}:${index}`, { slot, index, from, to: Math.min(from + plannedMs, next?.from ?? now) });
+  }
+  const update = (slot, index, fields) => Object.assign(delays.get(`${slot}:${index}`) ?? {}, fields);
+  // The lock-delay of a shared hold starts only when the last holder has left, which the history doesn't say.
+  for (const hold of holds) {
+    if (hold.lock_delay_ms && hold.mode !== 'shared') begin(hold.slot, hold.end_index, hold.to, hold.lock_delay_ms);
+  }
+  for (const event of events) {
+    if (event.kind === 'delay_started') begin(event.slot, event.index, event.at, event.delay_ms);
+    if (event.kind === 'delay_ended') update(event.slot, event.begin_index, { to: event.at });
+  }
+  for (const { slot, lock_delay } of lock.slots) update(slot, lock_delay?.begin_index, { to: now, isActive: true });
+  return [...delays.values()];
+}
+
+function writeSpan(resource, writer, { first_at_us, last_at_us }) {
+  return { ...writer, resource, from: fromMicros(first_at_us), to: fromMicros(last_at_us) };
+}
+
+/** Finds writes that a resource accepted after those of a newer holder, and cuts them off their spans in `accepted`. */
+function takeLateWrites(accepted) {
+  return accepted.flatMap((write) => {
+    const isSamePlace = (other) => other.resource === write.resource && other.slot === write.slot;
+    const overtaking = accepted.filter((other) => other.token > write.token && other.from < write.to);
+    const [newer] = overtaking.filter(isSamePlace).sort((a, b) => a.from - b.from);
+    if (!newer) return [];
+    // Reports are sums, so only the last write is known to be late.
+    const late = { ...write, from: write.to, isRejected: false, newer: newer.token };
+    Object.assign(write, { to: newer.from, count: null });
+    return [late];
+  });
+}
+
+/** Returns the ended hold that sent a late write. Shared holders have the same token, so they need more to match. */
+function writerOf(write, holds) {
+  const isWriter = (hold) => (write.session ? hold.session === write.session : hold.client === write.client);
+  const candidates = holds.filter((hold) => hold.ended && hold.token === write.token && hold.slot === write.slot);
+  return candidates.find((hold) => hold.mode !== 'shared' || isWriter(hold));
+}
+
+/** Keeps the spans that touch a range of time, and the holds whose late writes do. */
+export function clip({ holds, waits, delays, accepted, late }, { from, to }) {
+  const isInside = (span) => span.to >= from && (span.queuedAt ?? span.from) <= to;
+  const writers = new Set(late.filter(isInside).map((write) => write.hold));
+  return {
+    from,
+    to,
+    holds: holds.filter((hold) => isInside(hold) || writers.has(hold)),
+    waits: waits.filter(isInside),
+    delays: delays.filter(isInside),
+    accepted: accepted.filter(isInside),
+    late: late.filter(isInside),
+  };
+}

@@ -1,0 +1,30 @@
+"""Distributed locks that stay safe when their holder freezes.
+
+    import palisade_locks
+
+    client = palisade_locks.connect()
+    with client.lock("orders/shard-7") as held:
+        save(report, token=held.token)
+
+The client renews the lock while the block runs. Send the token with every write, so that your storage can reject an earlier
+holder. `palisade_locks.fence` does this in databases, and `palisade_locks.web` in services.
+"""
+
+from ._client import AsyncClient, Client, Holder, connect, connect_async
+from ._errors import LockLost, LockTimeout, PalisadeError
+from ._held import Held
+from ._lock import AsyncLock, Lock
+
+__all__ = [
+    "AsyncClient",
+    "AsyncLock",
+    "Client",
+    "Held",
+    "Holder",
+    "Lock",
+    "LockLost",
+    "LockTimeout",
+    "PalisadeError",
+    "connect",
+    "connect_async",
+]

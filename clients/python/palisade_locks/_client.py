@@ -1,0 +1,131 @@
+"""Offers the clients for threads and for asyncio."""
+
+import asyncio
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from . import _context
+from ._engine import engine
+from ._lock import AsyncLock, Lock
+from ._nodes import Nodes
+
+L = TypeVar("L", Lock, AsyncLock)
+
+
+@dataclass(frozen=True)
+class Holder:
+    """The holder of a lock, as others see it."""
+
+    token: int
+    client: str
+    metadata: str
+
+
+class BaseClient(Generic[L]):
+    _lock_type: type[L]
+
+    def __init__(self, nodes: Nodes, client_name: str | None) -> None:
+        if not 2 <= nodes.ttl <= 86_400:
+            raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
+        self._nodes, self._client_name = nodes, client_name
+
+    def lock(
+        self,
+        name: str,
+        *,
+        timeout: float | None = None,
+        capacity: int = 1,
+        shared: bool = False,
+        metadata: str = "",
+        lock_delay: float | None = None,
+    ) -> L:
+        """Returns a context manager that holds the lock during its block. It also works as a decorator.
+
+        Args:
+            timeout: Raise `LockTimeout` after this many seconds. 0 doesn't wait, and `None` waits forever.
+            capacity: The number of slots of a semaphore. All its users must give the same number.
+            shared: Hold the lock together with other shared holders.
+            metadata: Text that others can read with `holder`, for example your address.
+            lock_delay: The seconds for which nobody gets the lock if you disappear. `None` means the cluster's setting.
+        """
+        request = {
+            "lock": name,
+            "client": self._client_name,
+            "ttl_ms": round(self._nodes.ttl * 1000),
+            "capacity": capacity,
+            "mode": "shared" if shared else "exclusive",
+            "metadata": metadata,
+        }
+        if lock_delay is not None:
+            request["lock_delay_ms"] = round(lock_delay * 1000)
+        return self._lock_type(self._nodes, request, timeout)
+
+    async def _holder(self, name: str) -> Holder | None:
+        for slot in (await self._nodes.ask("get_lock", {"lock": name}))["lock"]["slots"]:
+            if slot["held"] and slot["held"]["holders"]:
+                first = slot["held"]["holders"][0]
+                return Holder(first["token"], first["client"], first["metadata"])
+        return None
+
+    async def _cluster_id(self) -> str:
+        return str((await self._nodes.ask("get_status", {"local": True}))["cluster_id"])
+
+
+class Client(BaseClient[Lock]):
+    """Acquires locks. Threads can share a client, and it continues to work after a fork. Create it with `connect`."""
+
+    _lock_type = Lock
+
+    def holder(self, name: str) -> Holder | None:
+        """Returns the current holder, or the first of several. It may have changed by the time you use the result."""
+        return engine().submit(self._holder(name)).result()
+
+    def cluster_id(self) -> str:
+        """Asks a node for the ID of its cluster, which a fence needs."""
+        return engine().submit(self._cluster_id()).result()
+
+
+class AsyncClient(BaseClient[AsyncLock]):
+    """Acquires locks in asyncio. Several event loops can share a client. Create it with `connect_async`."""
+
+    _lock_type = AsyncLock
+
+    async def holder(self, name: str) -> Holder | None:
+        """Works like `Client.holder`."""
+        return await asyncio.wrap_future(engine().submit(self._holder(name)))
+
+    async def cluster_id(self) -> str:
+        """Works like `Client.cluster_id`."""
+        return await asyncio.wrap_future(engine().submit(self._cluster_id()))
+
+
+def connect(
+    endpoints: Sequence[str] | None = None,
+    *,
+    context: str | os.PathLike[str] | None = None,
+    ttl: float = 10.0,
+    client_name: str | None = None,
+) -> Client:
+    """Returns a client. This reads the context, but sends nothing yet.
+
+    Args:
+        endpoints: The nodes as "host:port". They replace those of a named context. Without one, the client doesn't use TLS.
+        context: The name or path of a context. The default is PALISADE_CONTEXT, and then the selected context.
+        ttl: The seconds for which the cluster keeps a lock without a renewal. Choose at least twice the time of your longest
+            call that blocks all Python threads, such as sorting a huge list.
+        client_name: The name that others see. The default has the host, the program and the process ID.
+    """
+    return Client(Nodes(_context.find(context, endpoints), ttl), client_name)
+
+
+def connect_async(
+    endpoints: Sequence[str] | None = None,
+    *,
+    context: str | os.PathLike[str] | None = None,
+    ttl: float = 10.0,
+    client_name: str | None = None,
+) -> AsyncClient:
+    """Works like `connect`, and returns a client for asyncio. You don't await this function."""
+    return AsyncClient(Nodes(_context.find(context, endpoints), ttl), client_name)

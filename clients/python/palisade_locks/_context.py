@@ -1,0 +1,106 @@
+"""Finds and reads the context: the endpoints of a cluster, the authority of its certificates, and a credential."""
+
+import json
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from ._errors import PalisadeError
+
+TEXT_FIELDS = ("authority", "server_name", "token", "token_file", "certificate_file", "key_file")
+
+
+@dataclass(frozen=True)
+class Context:
+    endpoints: tuple[str, ...]
+    path: Path | None = None
+    authority: str | None = field(default=None, repr=False)
+    server_name: str | None = None
+    token: str | None = field(default=None, repr=False)
+    certificate_file: Path | None = None
+    key_file: Path | None = None
+
+    def tls(self) -> ssl.SSLContext | None:
+        """Returns settings that trust only the context's authority, or `None` for a context without TLS."""
+        if self.authority is None:
+            return None
+        tls = ssl.create_default_context(cadata=self.authority)
+        if self.certificate_file:
+            # Without a password, OpenSSL would ask at the terminal if the key is encrypted.
+            tls.load_cert_chain(self.certificate_file, self.key_file, password="")
+        return tls
+
+    def read_again(self) -> "Context":
+        """Returns the current credential. Keeps the old one if the file is unusable, because it may be half written."""
+        try:
+            return replace(read(self.path), endpoints=self.endpoints) if self.path else self
+        except PalisadeError:
+            return self
+
+
+def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) -> Context:
+    """Returns the first that exists: the named context, endpoints without TLS, the selected context, or the local node."""
+    named = named or os.environ.get("PALISADE_CONTEXT")
+    base = os.environ.get("XDG_CONFIG_HOME", "")
+    folder = Path(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "palisade")
+    if named:
+        is_name = isinstance(named, str) and not re.search(r"[/.\\]", named)
+        context = read(folder / f"{named}.json" if is_name else Path(named))
+        return replace(context, endpoints=_parse_endpoints(endpoints)) if endpoints else context
+    if endpoints := endpoints or os.environ.get("PALISADE_ENDPOINTS"):
+        return Context(_parse_endpoints(endpoints))
+    if os.path.exists(selected := folder / "current.json"):
+        # A running client must stay with its cluster when the user selects another context.
+        return read(folder / selected.readlink() if selected.is_symlink() else selected)
+    return Context(("127.0.0.1:7170",))
+
+
+def read(path: Path) -> Context:
+    # Links stay in the path, because Kubernetes updates a mounted secret by changing a link.
+    path = path.absolute()
+    try:
+        context = _parse(path, json.loads(path.read_bytes()))
+        context.tls()
+        return context
+    except (OSError, ValueError, TypeError) as error:
+        # Only the text is kept, because an error of the JSON parser contains the whole file.
+        reason = str(error)
+    raise PalisadeError("BAD_CONTEXT", f"could not use the context {path}: {reason}", "Correct it, or choose another context.")
+
+
+def _parse(path: Path, fields: Any) -> Context:
+    if not isinstance(fields, dict) or not isinstance(endpoints := fields.pop("endpoints", None), list) or not endpoints:
+        raise ValueError("it must be a JSON object with a list of `endpoints`")
+    for name, value in fields.items():
+        if name not in TEXT_FIELDS:
+            raise ValueError(f"the field `{name}` is unknown")
+        # With an empty authority, Python would trust the authorities of the system.
+        if value == "" or not isinstance(value, str | None):
+            raise ValueError(f"`{name}` must be a text that isn't empty")
+    fields |= {name: path.parent / value for name, value in fields.items() if value and name.endswith("_file")}
+    if token_file := fields.pop("token_file", None):
+        if fields.get("token"):
+            raise ValueError("it has both `token` and `token_file`")
+        fields["token"] = token_file.read_text("utf-8").strip()
+    context = Context(_parse_endpoints(endpoints), path, **fields)
+    if context.token is not None and not re.fullmatch("[!-~]+", context.token):
+        raise ValueError("the access token must be one word of printable ASCII characters")
+    if (context.token or context.certificate_file) and not context.authority:
+        raise ValueError("a credential is only sent over TLS, so it needs the `authority` of the cluster")
+    if bool(context.certificate_file) != bool(context.key_file):
+        raise ValueError("a client certificate needs both `certificate_file` and `key_file`")
+    return context
+
+
+def _parse_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
+    if isinstance(endpoints, str):
+        endpoints = [endpoint.strip() for endpoint in endpoints.split(",")]
+    for endpoint in endpoints:
+        match = re.fullmatch(r"(?:[\w.-]+|\[[\w:.%]+\]):(\d{1,5})", endpoint, re.ASCII)
+        if not match or int(match[1]) > 65535:
+            raise ValueError(f"an endpoint must have the form host:port, but is {endpoint!r}")
+    return tuple(dict.fromkeys(endpoints))

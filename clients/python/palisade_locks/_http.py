@@ -1,0 +1,174 @@
+"""Sends HTTP/1.1 requests, and keeps connections for reuse. It follows no redirects and uses no proxies."""
+
+import asyncio
+import contextlib
+import json
+import socket
+import ssl
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._context import Context
+
+Document = dict[str, Any]
+
+# The state of a lock with many holders has a few MiB.
+RESPONSE_BYTES_MAX = 16 << 20
+IDLE_CONNECTIONS_MAX = 32
+# Firewalls drop idle connections without a notice.
+IDLE_SECONDS_MAX = 30
+TLS_ALERT = b"\x15"
+
+
+@dataclass(eq=False)
+class Connection:
+    endpoint: str
+    context: Context
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+    last_used: float = field(default_factory=time.monotonic)
+
+    async def post(self, operation: str, body: bytes) -> tuple[int, Document]:
+        """Returns status and document. Raises `OSError` or `ValueError`, after which the connection must be closed."""
+        head = f"POST /v1/{operation} HTTP/1.1\r\nHost: {self.endpoint}\r\n"
+        head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+        # The access token stays out of local variables, because error trackers record them.
+        self.writer.write((head + self._authorization() + "\r\n").encode() + body)
+        try:
+            return await self._read_response()
+        except EOFError:
+            raise ConnectionError("the connection was closed") from None
+        except asyncio.LimitOverrunError:
+            raise ValueError("the headers of the response are too long") from None
+
+    def is_usable(self) -> bool:
+        return not (self.reader.at_eof() or self.writer.is_closing() or time.monotonic() - self.last_used > IDLE_SECONDS_MAX)
+
+    def close(self) -> None:
+        # An orderly end of TLS would wait for a frozen node.
+        if not self.writer.is_closing():
+            self.writer.transport.abort()
+
+    def _authorization(self) -> str:
+        return f"Authorization: Bearer {self.context.token}\r\n" if self.context.token else ""
+
+    async def _read_response(self) -> tuple[int, Document]:
+        if await self.reader.readexactly(1) == TLS_ALERT:
+            raise ssl.SSLError(0, "the node uses TLS, but this client has no context with an authority")
+        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower().split("\r\n")
+        status = int(first.partition(" ")[2][:3])
+        headers = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
+        if headers.get("transfer-encoding") == "chunked":
+            body = await self._read_chunks()
+        else:
+            body = await self._read_bytes(int(headers.get("content-length", 0)), RESPONSE_BYTES_MAX)
+        if headers.get("connection") == "close":
+            self.close()
+        self.last_used = time.monotonic()
+        with contextlib.suppress(ValueError, RecursionError):
+            document = json.loads(body)
+            if isinstance(document, dict) and (status < 300 or "title" in document):
+                return status, document
+        raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
+
+    async def _read_chunks(self) -> bytes:
+        body = bytearray()
+        while size := int((await self.reader.readline()).partition(b";")[0], 16):
+            body += await self._read_bytes(size, RESPONSE_BYTES_MAX - len(body))
+            await self.reader.readline()
+        while (await self.reader.readline()).strip():
+            pass
+        return bytes(body)
+
+    async def _read_bytes(self, size: int, limit: int) -> bytes:
+        if size > limit:
+            raise ValueError(f"the response has more than {RESPONSE_BYTES_MAX} bytes")
+        return await self.reader.readexactly(size)
+
+
+class Pool:
+    """The connections of all clients of a process. So a client needs no `close`."""
+
+    def __init__(self) -> None:
+        self._idle: list[Connection] = []
+        self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        self._lookups: dict[tuple[str, str], asyncio.Future[Any]] = {}
+
+    def take(self, endpoint: str, context: Context) -> Connection | None:
+        for connection in self._idle[::-1]:
+            if not connection.is_usable():
+                self._idle.remove(connection)
+                connection.close()
+            elif (connection.endpoint, connection.context) == (endpoint, context):
+                self._idle.remove(connection)
+                return connection
+        return None
+
+    def put(self, connection: Connection) -> None:
+        self._idle.append(connection)
+        if len(self._idle) > IDLE_CONNECTIONS_MAX:
+            self._idle.pop(0).close()
+
+    async def open(self, endpoint: str, context: Context) -> Connection:
+        host, _, port = endpoint.rpartition(":")
+        host, tls = host.strip("[]"), context.tls()
+        name = (context.server_name or host) if tls else None
+        streams = await asyncio.open_connection(sock=await self._connect(host, port), ssl=tls, server_hostname=name)
+        return Connection(endpoint, context, *streams)
+
+    def close_in_child(self) -> None:
+        """Closes the inherited sockets after a fork. It sends nothing, because the parent still uses the TLS sessions."""
+        for inherited in list(self._sockets):
+            inherited.close()
+
+    async def _connect(self, host: str, port: str) -> socket.socket:
+        addresses = await self._resolve(host, port)
+        failure = OSError(f"{host} has no address")
+        for number, (family, kind, protocol, _, address) in enumerate(addresses, 1):
+            try:
+                with contextlib.ExitStack() as cleanup:
+                    new = cleanup.enter_context(socket.socket(family, kind, protocol))
+                    self._sockets.add(new)
+                    new.setblocking(False)
+                    # A name can stand for all nodes, and the first one may be down.
+                    async with asyncio.timeout(1 if number < len(addresses) else None):
+                        await asyncio.get_running_loop().sock_connect(new, address)
+                    cleanup.pop_all()
+                    return new
+            except OSError as error:
+                failure = error
+        raise failure
+
+    async def _resolve(self, host: str, port: str) -> Any:
+        """Looks up a name. The resolver of asyncio stops when the main thread ends, but other threads may still hold locks."""
+        with contextlib.suppress(socket.gaierror):
+            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        loop = asyncio.get_running_loop()
+
+        def look_up() -> None:
+            result: object
+            try:
+                result = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            except OSError as error:
+                result = error
+            loop.call_soon_threadsafe(lambda: self._lookups.pop((host, port)).set_result(result))
+
+        if (host, port) not in self._lookups:
+            self._lookups[host, port] = loop.create_future()
+            run_in_thread(look_up)
+        result = await asyncio.shield(self._lookups[host, port])
+        if isinstance(result, OSError):
+            raise result
+        return result
+
+
+def run_in_thread(work: Callable[[], object]) -> None:
+    try:
+        threading.Thread(target=work, name="palisade-worker", daemon=True).start()
+    except RuntimeError:
+        # Python can't start threads while it exits.
+        work()

@@ -1,0 +1,63 @@
+"""Implements the rules that all Palisade clients share. Times are in seconds."""
+
+import time
+from typing import Literal, NamedTuple, Self
+
+Action = Literal["done", "same call again", "another node", "timeout", "lost", "error"]
+
+
+class Moment(NamedTuple):
+    """A point in time on two clocks, because the monotonic clock can stop while the machine is suspended."""
+
+    steady: float
+    wall: float
+
+    @classmethod
+    def now(cls) -> Self:
+        return cls(time.monotonic(), time.time())
+
+    def since(self, earlier: Self) -> float:
+        return max(self.steady - earlier.steady, self.wall - earlier.wall)
+
+
+class Lease(NamedTuple):
+    """A local lease. It lasts for `safe` seconds after the call was sent."""
+
+    sent: Moment
+    safe: float
+
+    def remaining(self, now: Moment) -> float:
+        return max(0.0, self.safe - now.since(self.sent))
+
+    def longer(self, other: Self, now: Moment) -> Self:
+        return other if other.remaining(now) > self.remaining(now) else self
+
+
+def renewal_due(response: dict[str, int]) -> float:
+    """Returns the time from a call until the next renewal. The first lease of a long TTL can end before `renew_ms`."""
+    return min(response["renew_ms"], response["safe_ms"] / 2) / 1000
+
+
+def patience(ttl: float) -> float:
+    """Returns how long the client waits for a node before it also asks the next one."""
+    return min(2.0, max(0.25, ttl / 10))
+
+
+def poll_patience(ttl: float) -> float:
+    """Returns the same for a call that waits in the queue. A node answers it after a third of the TTL."""
+    return ttl / 3 + 1
+
+
+def classify(status: int, title: str | None) -> Action:
+    """Returns what the client does with a response."""
+    if status == 200:
+        return "done"
+    if status == 202:
+        return "same call again"
+    if status == 429 or status >= 500:
+        return "another node"
+    if title in ("WAIT_TIMED_OUT", "LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY"):
+        return "timeout"
+    if status == 410 or title in ("NOT_HELD", "ALREADY_ENDED"):
+        return "lost"
+    return "error"

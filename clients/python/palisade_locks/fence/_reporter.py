@@ -1,0 +1,70 @@
+"""Adds up rejections, and reports them to the cluster in the background."""
+
+import asyncio
+from collections import Counter
+from dataclasses import dataclass, field
+
+from .._client import AsyncClient, Client
+from .._engine import Engine, engine, log
+from .._errors import PalisadeError
+from .._held import Held
+from .._http import Document
+from ._sequencer import Sequencer, claims_of
+
+# The cluster accepts this many stale holders in a report. The others are only counted.
+STALE_HOLDERS_MAX = 256
+REPORT_SECONDS = 1
+
+
+@dataclass
+class Batch:
+    engine: Engine
+    stale: dict[tuple[object, ...], Document] = field(default_factory=dict)
+    unnamed: int = 0
+    others: Counter[str] = field(default_factory=Counter)
+
+
+class Reporter:
+    """Reports the rejections of fences at most once a second, for `palisade who` and `palisade incidents`.
+
+    `resource` is the name that they show. The client needs the right `fence`. A report that fails is logged and dropped.
+    """
+
+    def __init__(self, client: Client | AsyncClient, resource: str) -> None:
+        self._nodes, self._resource = client._nodes, resource
+        # Only the engine's loop uses the batch.
+        self._batch: Batch | None = None
+
+    def _count_stale(self, held: Held | Sequencer, lowest_accepted: int) -> None:
+        claims = claims_of(held.sequencer)
+        holder: Document = {"lock": held.name, "slot": held.slot, "token": held.token, "client": held.client}
+        holder |= {"session": claims.get("sid", 0), "number": claims.get("num", 0)}
+
+        def count() -> None:
+            batch, key = self._open_batch(), tuple(holder.values())
+            if key in batch.stale or len(batch.stale) < STALE_HOLDERS_MAX:
+                earlier = batch.stale.get(key, {}).get("count", 0)
+                batch.stale[key] = holder | {"lowest_accepted": lowest_accepted, "count": earlier + 1}
+            else:
+                batch.unnamed += 1
+
+        engine().loop.call_soon_threadsafe(count)
+
+    def _count_other(self, reason: str) -> None:
+        engine().loop.call_soon_threadsafe(lambda: self._open_batch().others.update([reason]))
+
+    def _open_batch(self) -> Batch:
+        if not self._batch or self._batch.engine.is_inherited:
+            self._batch = Batch(engine())
+            engine().finish_before_exit(self._report(self._batch))
+        return self._batch
+
+    async def _report(self, batch: Batch) -> None:
+        await asyncio.sleep(REPORT_SECONDS)
+        self._batch = None
+        others = [{"reason": reason, "count": count} for reason, count in batch.others.items()]
+        report = {"resource": self._resource, "stale": list(batch.stale.values()), "unnamed": batch.unnamed, "others": others}
+        try:
+            await self._nodes.ask("report_rejections", report, is_idempotent=False)
+        except PalisadeError as error:
+            log.warning("could not report the rejected writes of %s: %s", self._resource, error)

@@ -1,0 +1,44 @@
+"""Represents the holder that has sent a request to a service."""
+
+import base64
+import json
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._errors import LockLost
+from .._held import STOP
+from ._errors import FenceError
+
+
+@dataclass
+class Sequencer:
+    """A grant whose signature was verified. It may be stale, so pass it to a fence when you write. The fields are as in `Held`."""
+
+    name: str
+    token: int
+    slot: int
+    shared: bool
+    client: str
+    sequencer: str = field(repr=False)
+    _is_rejected: bool = field(default=False, init=False, repr=False)
+
+    def check(self) -> None:
+        """Raises a `FenceError` if a fence has already rejected this token."""
+        if self._is_rejected:
+            raise FenceError("NOT_HOLDING", f"token {self.token} of {self.name} was rejected before", STOP)
+
+    def _lose(self, _loss: LockLost) -> None:
+        self._is_rejected = True
+
+
+def decode(part: str) -> bytes:
+    """Decodes base64url. Raises `ValueError` unless it is canonical, so that each sequencer has only one text."""
+    decoded = base64.urlsafe_b64decode(part + "==")
+    if base64.urlsafe_b64encode(decoded).rstrip(b"=").decode() != part:
+        raise ValueError("it isn't canonical base64url")
+    return decoded
+
+
+def claims_of(trusted: str) -> dict[str, Any]:
+    """Returns the claims of a sequencer that was verified, or that came from the cluster. An empty text has none."""
+    return dict(json.loads(decode(trusted.split(".")[1]))) if trusted else {}

@@ -1,0 +1,33 @@
+-- Fencing for SQLite 3.37 or newer, from any programming language.
+--
+-- Check the token at the start of each transaction that writes:
+--
+--     BEGIN IMMEDIATE;
+--     INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, 0, ?);
+--     ... your own statements ...
+--     COMMIT;
+--
+-- If the token is stale, the INSERT fails with 'palisade: stale token'. Then roll back, stop working and acquire the lock again.
+--
+-- A new holder claims before it reads. To claim, run the same INSERT in a separate transaction, and commit it.
+--
+-- Run this file once, when you start to fence a database. If the tables disappear later, the high-water marks are lost. Before you
+-- create the tables again, stop all writers. Then set the marks to the tokens of the current holders.
+
+CREATE TABLE palisade_marks (
+    cluster TEXT NOT NULL,
+    lock TEXT NOT NULL,
+    slot INTEGER NOT NULL CHECK (slot >= 0),
+    mark INTEGER NOT NULL CHECK (mark BETWEEN 1 AND 9007199254740991),
+    PRIMARY KEY (cluster, lock, slot)
+) STRICT, WITHOUT ROWID;
+
+CREATE VIEW palisade_admit AS SELECT cluster, lock, slot, mark AS token FROM palisade_marks;
+
+CREATE TRIGGER palisade_admission INSTEAD OF INSERT ON palisade_admit
+BEGIN
+    SELECT RAISE(ABORT, 'palisade: stale token') FROM palisade_marks
+        WHERE cluster = NEW.cluster AND lock = NEW.lock AND slot = NEW.slot AND mark > NEW.token;
+    INSERT INTO palisade_marks (cluster, lock, slot, mark) VALUES (NEW.cluster, NEW.lock, NEW.slot, NEW.token)
+        ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = excluded.mark;
+END;

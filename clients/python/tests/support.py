@@ -1,0 +1,57 @@
+"""Has the helpers that several test files use."""
+
+import contextlib
+import subprocess
+import sys
+from pathlib import Path
+
+from cluster import CallFailed, wait_until
+
+from palisade_locks.fence import Sequencer
+
+ROOT = Path(__file__).resolve().parents[1]
+# This limit only ends a test that hangs.
+SECONDS = 120
+
+
+@contextlib.contextmanager
+def python(*arguments, **options):
+    """Runs another interpreter until the block ends."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen([sys.executable, *arguments], **pipes | options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def output_of(process, code=0):
+    output = process.communicate(timeout=SECONDS)[0]
+    assert process.returncode == code, output
+    return output
+
+
+def run(*arguments, **options):
+    with python(*arguments, **options) as process:
+        return output_of(process)
+
+
+def past_grant(client, name, **options):
+    """Returns a holder that doesn't know that its hold has ended."""
+    with client.lock(name, **options) as held:
+        return Sequencer(held.name, held.token, held.slot, held.shared, held.client, held.sequencer)
+
+
+def break_lock(cluster, held):
+    # The call fails if it was repeated after a change of leader.
+    with contextlib.suppress(CallFailed):
+        cluster.call("break_lock", lock=held.name, token=held.token, lock_delay_ms=0)
+
+
+def wait_for_queue(cluster, name, length):
+    # The limit is below the TTL, so that a waiter that only expires doesn't count as having left.
+    wait_until(lambda: len(cluster.lock(name)["queue"]) == length, f"the queue has {length} waiters", 45)
+
+
+def wait_for_release(cluster, name):
+    wait_until(lambda: not cluster.lock(name)["held"], "the lock is released", 45)

@@ -1,0 +1,64 @@
+"""Runs the examples, and the code in README.md and FENCING.md."""
+
+import re
+import shlex
+import socket
+import subprocess
+
+import pytest
+from cluster import PROGRAM, free_port, wait_until
+from support import ROOT, SECONDS, python, run
+
+EXAMPLES = {
+    "1_lock.py": "writing the report",
+    "2_timeout.py": "cleaning up",
+    "3_fenced_write.py": "refused: STALE: ",
+    "4_semaphore.py": "download 5 has slot",
+    "5_leader.py": "the leader is at 10.0.0.7:8080",
+    "6_async.py": "shard 2 done",
+}
+SERVERS = {
+    "flask": "-m flask --app with_flask run --port",
+    "fastapi": "-m uvicorn with_fastapi:app --port",
+    "django": "-m django runserver --noreload --settings settings",
+}
+
+
+def blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
+
+
+def is_listening(server, port):
+    assert server.poll() is None, "the server has exited"
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.mark.parametrize("example", sorted(path.name for path in ROOT.glob("examples/*.py")))
+def test_example_runs(cluster, example):
+    assert EXAMPLES[example] in run(ROOT / "examples" / example)
+
+
+def test_code_of_the_readme_runs(cluster, tmp_path):
+    output = run("-c", "\n".join(blocks("README.md", "python")), cwd=tmp_path)
+    for line in ("wrote 1 under token", "sending to b@", "cleaning up", "leads at 10.0.0.7:8080", "done under token"):
+        assert line in output
+
+
+@pytest.mark.parametrize("framework", SERVERS)
+def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework):
+    monkeypatch.setenv("DATABASE_URL", database_url)
+    monkeypatch.chdir(tmp_path)
+    for block in blocks("FENCING.md", "python"):
+        (tmp_path / block.split()[1]).write_text(block)
+    databases = {"default": {"ENGINE": "django.db.backends.postgresql", "HOST": postgres, "USER": "postgres", "NAME": "postgres"}}
+    settings = f"SECRET_KEY = 'test'\nALLOWED_HOSTS = ['*']\nROOT_URLCONF = 'with_django'\nDATABASES = {databases}"
+    (tmp_path / "settings.py").write_text(settings)
+    run("-c", "import migrate, runpy; runpy.run_module('orders', run_name='__main__')")
+
+    port = free_port()
+    _, *arguments = shlex.split(blocks("FENCING.md", "sh")[-1].replace("\\\n", "").replace("8080", str(port)))
+    with python(*SERVERS[framework].split(), str(port), stdout=None, stderr=None) as server:
+        wait_until(lambda: is_listening(server, port), "the service listens")
+        result = subprocess.run([PROGRAM, *arguments], env=cluster.environment, capture_output=True, text=True, timeout=SECONDS)
+    assert result.returncode == 0 and " 0 failed, 1 skipped" in result.stdout, result.stdout + result.stderr

@@ -1,0 +1,46 @@
+"""Checks the rules that all clients share."""
+
+import json
+
+import pytest
+from support import ROOT
+
+from palisade_locks._rules import Lease, Moment, classify, patience, poll_patience, renewal_due
+
+VECTORS = json.loads((ROOT.parent / "vectors.json").read_text())
+
+
+def cases(section):
+    return pytest.mark.parametrize("case", VECTORS[section]["cases"])
+
+
+@cases("lease")
+def test_renewal_is_due_before_the_lease_ends(case):
+    assert renewal_due(case) == case["renew_ms"] / 1000
+    assert renewal_due(case | {"safe_ms": case["first_safe_ms"]}) < case["first_safe_ms"] / 1000
+
+
+@cases("remaining")
+def test_lease_follows_the_faster_clock(case):
+    sent, now = map(Moment, case["steady"], case["wall"])
+    assert Lease(sent, case["safe_ms"]).remaining(now) == case["remaining_ms"]
+
+
+@cases("renewals")
+def test_longest_renewal_counts(case):
+    start = Moment(0, 0)
+    lease = Lease(start, 0)
+    for answer in case["answers"]:
+        lease = lease.longer(Lease(Moment(answer["sent"], answer["sent"]), answer["safe_ms"]), start)
+    assert lease.remaining(start) == case["safe_until"]
+
+
+@cases("patience")
+def test_patience_depends_on_the_ttl(case):
+    ttl = case["ttl_ms"] / 1000
+    assert (int(patience(ttl) * 1000), int(poll_patience(ttl) * 1000)) == (case["renew"], case["lock"])
+
+
+@cases("answers")
+def test_each_response_has_its_action(case):
+    assert classify(case["status"], case.get("title")) == case["do"]

@@ -1,0 +1,203 @@
+// Package palisade acquires distributed locks with fencing tokens.
+//
+//	lock, err := client.Lock(ctx, "orders/shard-7")
+//	if err != nil {
+//		return err
+//	}
+//	defer lock.Unlock()
+//	return save(lock.Context(ctx), report, lock.Token())
+//
+// Start with [Connect]. Send [Lock.Token] with every write, so that your storage can reject the writes of earlier holders.
+package palisade
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+const (
+	defaultTTL = 10 * time.Second
+	// callTimeout limits the calls that don't wait in a queue. It leaves time for several elections.
+	callTimeout = 15 * time.Second
+	// cleanupWait is how long a failed call waits for its unlock request. The program may exit right after the error.
+	cleanupWait = 500 * time.Millisecond
+)
+
+// Config has the settings of a client. The zero value finds the cluster in the same way as the palisade program.
+type Config struct {
+	// Context is the name or the path of a context file, which has the endpoints, the authority and the access token.
+	// The default is PALISADE_CONTEXT, then PALISADE_ENDPOINTS, then the selected context, then 127.0.0.1:7170.
+	Context string
+	// Endpoints are the nodes, as host:port. They replace those of Context or PALISADE_CONTEXT.
+	// If neither is set, the client uses these endpoints without TLS.
+	Endpoints []string
+	// TTL is how long the cluster keeps a lock without a renewal: between 2 s and 24 h. The default is 10 s.
+	TTL time.Duration
+	// ClientName tells others who holds a lock. The default has the program, the host and the process ID.
+	ClientName string
+}
+
+// A Client acquires locks in one cluster. It is safe for concurrent use, so a program needs only one.
+type Client struct {
+	cluster *cluster
+	ttl     time.Duration
+	name    string
+}
+
+// Connect reads the context file and returns a client. The client opens its connections when it needs them.
+func Connect(config Config) (*Client, error) {
+	if config.TTL == 0 {
+		config.TTL = defaultTTL
+	}
+	if config.TTL < 2*time.Second || config.TTL > 24*time.Hour {
+		return nil, badArgument("the TTL must be between 2 s and 24 h, but is %v", config.TTL)
+	}
+	if config.ClientName == "" {
+		host, _ := os.Hostname()
+		config.ClientName = fmt.Sprintf("%.15s@%.50s:%d", filepath.Base(os.Args[0]), host, os.Getpid())
+	}
+	settings, err := findSettings(config)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName}, nil
+}
+
+// CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
+func (c *Client) CloseIdleConnections() { c.cluster.transport.http.CloseIdleConnections() }
+
+type lockRequest struct {
+	Key         string `json:"key"`
+	Lock        string `json:"lock"`
+	Client      string `json:"client"`
+	TTLMs       int64  `json:"ttl_ms"`
+	Wait        bool   `json:"wait,omitempty"`
+	Poll        bool   `json:"poll,omitempty"`
+	Capacity    *int   `json:"capacity,omitempty"`
+	Mode        string `json:"mode,omitempty"`
+	Metadata    string `json:"metadata,omitempty"`
+	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
+}
+
+type keyRequest struct {
+	Key string `json:"key"`
+}
+
+// An Option changes the request of [Client.Lock] or [Client.TryLock].
+type Option func(*lockRequest)
+
+// Capacity makes the lock a semaphore with this number of slots. All its users must give the same number.
+func Capacity(slots int) Option { return func(r *lockRequest) { r.Capacity = &slots } }
+
+// Shared allows other shared holders at the same time, but no exclusive one.
+func Shared() Option { return func(r *lockRequest) { r.Mode = "shared" } }
+
+// Metadata sets up to 4 KiB of text that others can read with [Client.Holder], such as the holder's address.
+func Metadata(text string) Option { return func(r *lockRequest) { r.Metadata = text } }
+
+// LockDelay sets how long nobody can acquire the lock if its holder disappears. The default is the cluster's setting.
+func LockDelay(delay time.Duration) Option {
+	milliseconds := delay.Milliseconds()
+	return func(r *lockRequest) { r.LockDelayMs = &milliseconds }
+}
+
+// Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
+//
+// ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
+func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
+	return c.acquire(ctx, lockRequest{Lock: name, Wait: true, Poll: true}, options)
+}
+
+// TryLock is like [Client.Lock], but doesn't wait for other holders. If the lock isn't free, the error matches [ErrHeld].
+func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*Lock, error) {
+	return c.acquire(ctx, lockRequest{Lock: name}, options)
+}
+
+func (c *Client) acquire(ctx context.Context, request lockRequest, options []Option) (*Lock, error) {
+	request.Client, request.TTLMs = c.name, c.ttl.Milliseconds()
+	for _, option := range options {
+		option(&request)
+	}
+	limits := limits{patience: patienceMax, timeout: callTimeout}
+	if request.Wait {
+		limits.patience, limits.timeout = lockPatience(c.ttl), 0
+	}
+	for ctx.Err() == nil {
+		var key [16]byte
+		if _, err := rand.Read(key[:]); err != nil {
+			return nil, fmt.Errorf("palisade: could not create a session key: %w", err)
+		}
+		request.Key = hex.EncodeToString(key[:])
+		grant, err := c.awaitGrant(ctx, request, &limits)
+		if err == nil {
+			return hold(c, request, grant), nil
+		}
+		c.abandon(request.Key)
+		if !errors.Is(err, ErrLost) {
+			return nil, err
+		}
+		// The session ended before the caller got the lock, so it's safe to start again.
+	}
+	return nil, ctx.Err()
+}
+
+// awaitGrant repeats the request until it is granted. Each repeat also renews the session.
+func (c *Client) awaitGrant(ctx context.Context, request lockRequest, limits *limits) (*response, error) {
+	for {
+		reply, err := c.cluster.call(ctx, "lock", request, *limits)
+		if err != nil {
+			return nil, err
+		}
+		// A grant can arrive late, for example after a freeze. It must leave enough time for the first renewal.
+		if lease := reply.lease(); !reply.isQueued && lease.remaining(now()) > lease.safe/4 {
+			return reply, nil
+		}
+		limits.outlastsOutages = true
+	}
+}
+
+// release ends the session of a key, and with it the hold or the wait.
+func (c *Client) release(key string) error {
+	limits := limits{patience: renewPatience(c.ttl), timeout: callTimeout}
+	_, err := c.cluster.call(context.Background(), "unlock", keyRequest{key}, limits)
+	return err
+}
+
+// abandon is like release, but continues in the background if the cluster is slow.
+func (c *Client) abandon(key string) {
+	ctx, done := context.WithTimeout(context.Background(), cleanupWait)
+	go func() {
+		defer done()
+		_ = c.release(key) // If this fails, the session expires.
+	}()
+	<-ctx.Done()
+}
+
+// A Holder describes the client that holds a lock.
+type Holder struct {
+	Token    int64  `json:"token"`
+	Client   string `json:"client"`
+	Metadata string `json:"metadata"`
+}
+
+// Holder returns the holder of a lock, or nil if there is none. If there are several, it returns the first one.
+// The holder can change at any moment, so use the result to find a leader, and never to permit a write.
+func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
+	limits := limits{patience: renewPatience(c.ttl), timeout: callTimeout}
+	reply, err := c.cluster.call(ctx, "get_lock", map[string]string{"lock": name}, limits)
+	if err != nil {
+		return nil, err
+	}
+	for _, slot := range reply.Lock.Slots {
+		if len(slot.Held.Holders) > 0 {
+			return &slot.Held.Holders[0], nil
+		}
+	}
+	return nil, nil
+}

@@ -1,0 +1,136 @@
+// The actor runs the Go client in the scenarios of clients/conformance.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"palisade.example/palisade"
+)
+
+type command struct {
+	ID, Of, Lock                int
+	Do, Context, Name, Metadata string
+	Capacity                    *int
+	Shared                      bool
+	TTL                         time.Duration  `json:"ttl_ms"`
+	Timeout                     *time.Duration `json:"timeout_ms"`
+	LockDelay                   *time.Duration `json:"lock_delay_ms"`
+}
+
+type message map[string]any
+
+var (
+	client *palisade.Client
+	locks  sync.Map
+)
+
+func main() {
+	cancels := map[int]context.CancelFunc{}
+	for input := json.NewDecoder(os.Stdin); ; {
+		var c command
+		if input.Decode(&c) != nil {
+			return
+		}
+		switch c.Do {
+		case "connect":
+			var err error
+			client, err = palisade.Connect(palisade.Config{Context: c.Context, TTL: c.TTL * time.Millisecond})
+			answer(c, message{}, err)
+		case "cancel":
+			cancels[c.Of]()
+			answer(c, message{}, nil)
+		default:
+			ctx, cancel := context.WithCancel(context.Background())
+			cancels[c.ID] = cancel
+			go func() {
+				result, err := perform(ctx, c)
+				answer(c, result, err)
+			}()
+		}
+	}
+}
+
+func perform(ctx context.Context, c command) (message, error) {
+	held, _ := locks.Load(c.Lock)
+	switch c.Do {
+	case "lock":
+		return lock(ctx, c)
+	case "check":
+		return message{}, held.(*palisade.Lock).Err()
+	case "unlock":
+		return message{}, held.(*palisade.Lock).Unlock()
+	case "holder":
+		holder, err := client.Holder(ctx, c.Name)
+		return message{"holder": holder}, err
+	}
+	return nil, fmt.Errorf("the command %q is unknown", c.Do)
+}
+
+func lock(ctx context.Context, c command) (message, error) {
+	options := []palisade.Option{palisade.Metadata(c.Metadata)}
+	if c.Capacity != nil {
+		options = append(options, palisade.Capacity(*c.Capacity))
+	}
+	if c.Shared {
+		options = append(options, palisade.Shared())
+	}
+	if c.LockDelay != nil {
+		options = append(options, palisade.LockDelay(*c.LockDelay*time.Millisecond))
+	}
+	acquire := client.Lock
+	if c.Timeout != nil && *c.Timeout == 0 {
+		acquire = client.TryLock
+	} else if c.Timeout != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, *c.Timeout*time.Millisecond)
+		defer cancel()
+	}
+	held, err := acquire(ctx, c.Name, options...)
+	if err != nil {
+		return nil, err
+	}
+	locks.Store(c.ID, held)
+	go func() {
+		<-held.Context(context.Background()).Done()
+		if errors.Is(held.Err(), palisade.ErrLost) {
+			say(message{"event": "lost", "lock": c.ID})
+		}
+	}()
+	return message{"token": held.Token(), "slot": held.Slot(), "sequencer": held.Sequencer()}, nil
+}
+
+func answer(c command, result message, err error) {
+	if err != nil {
+		say(message{"id": c.ID, "error": classify(err), "message": err.Error()})
+		return
+	}
+	result["id"], result["ok"] = c.ID, true
+	say(result)
+}
+
+func classify(err error) string {
+	var named *palisade.Error
+	switch {
+	case errors.Is(err, palisade.ErrHeld), errors.Is(err, context.DeadlineExceeded):
+		return "timeout"
+	case errors.Is(err, palisade.ErrLost), errors.Is(err, palisade.ErrUnlocked):
+		return "lost"
+	case errors.Is(err, context.Canceled):
+		return "canceled"
+	case errors.As(err, &named):
+		return named.Name
+	}
+	return "unknown"
+}
+
+func say(line message) {
+	if err := json.NewEncoder(os.Stdout).Encode(line); err != nil {
+		panic(err)
+	}
+}

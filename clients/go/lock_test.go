@@ -1,0 +1,92 @@
+//go:build cluster
+
+// These tests need a cluster, which ./check starts. They cover what the conformance suite can't see.
+
+package palisade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+var background = context.Background()
+
+func connect(t *testing.T) *Client {
+	client, err := Connect(Config{TTL: 30 * time.Second})
+	must(t, err)
+	t.Cleanup(client.CloseIdleConnections)
+	return client
+}
+
+func breakLock(t *testing.T, client *Client, name string) {
+	holder, err := client.Holder(background, name)
+	must(t, err)
+	request := map[string]any{"lock": name, "token": holder.Token, "lock_delay_ms": 0}
+	// A repeated request fails if the first one took effect. The callers notice if the lock wasn't broken.
+	_, _ = client.cluster.call(background, "break_lock", request, limits{patience: callTimeout})
+}
+
+func TestGoroutinesExcludeEachOtherAndLeaveNothing(t *testing.T) {
+	const workers = 12
+	client, before, results := connect(t), runtime.NumGoroutine(), make(chan error)
+	var highest atomic.Int64
+	work := func() error {
+		lock, err := client.Lock(background, t.Name())
+		if err != nil {
+			return err
+		}
+		if highest.Swap(lock.Token()) >= lock.Token() || lock.Context(background).Err() != nil {
+			return fmt.Errorf("%v isn't the newest holder", lock)
+		}
+		return lock.Unlock()
+	}
+	for i := 0; i < workers; i++ {
+		go func() { results <- work() }()
+	}
+	for i := 0; i < workers; i++ {
+		must(t, <-results)
+	}
+	for began := time.Now(); runtime.NumGoroutine() > before; time.Sleep(10 * ms) {
+		client.CloseIdleConnections()
+		expect(t, "all goroutines end", time.Since(began) < time.Minute, true)
+	}
+}
+
+func TestHoldOutlastsTheContextOfTheWait(t *testing.T) {
+	waiting, cancel := context.WithCancel(background)
+	lock, err := connect(t).Lock(waiting, t.Name())
+	cancel()
+	must(t, err)
+	work := lock.Context(background)
+	must(t, work.Err())
+	must(t, lock.Unlock())
+	<-work.Done()
+	expect(t, "the lock is unlocked", errors.Is(lock.Err(), ErrUnlocked), true)
+	expect(t, "a new context has ended", lock.Context(background).Err() != nil, true)
+	expect(t, "the remaining time", lock.Remaining(), 0)
+}
+
+func TestUnlockReportsALossThatOnlyTheClusterKnows(t *testing.T) {
+	client := connect(t)
+	lock, err := client.Lock(background, t.Name())
+	must(t, err)
+	breakLock(t, client, t.Name())
+	expect(t, "the lock is lost", errors.Is(lock.Unlock(), ErrLost), true)
+}
+
+func TestLogsHaveNoSecrets(t *testing.T) {
+	client := connect(t)
+	lock, err := client.Lock(background, t.Name())
+	must(t, err)
+	defer lock.Unlock()
+	text := fmt.Sprintf("%+v %#v %+v", client, client, lock)
+	for _, secret := range []string{client.cluster.transport.settings.Load().token, lock.key, lock.Sequencer()} {
+		expect(t, "the text has a secret", strings.Contains(text, secret), false)
+	}
+}

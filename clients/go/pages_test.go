@@ -1,0 +1,122 @@
+//go:build cluster
+
+// These tests run the examples, and the code in the README and in docs/kubernetes-controllers.md.
+
+package palisade
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// snippetProgram gets the functions of the page about controllers, and the statements of the README.
+const snippetProgram = `package main
+import ("context"; "database/sql"; "errors"; "fmt"; "time"; "palisade.example/palisade")
+%s
+func save(ctx context.Context, token int64) error { return ctx.Err() }
+func must(err error) { if err != nil { panic(err) } }
+func main() {
+	client, err := palisade.Connect(palisade.Config{})
+	must(err)
+	must(lead(context.Background(), save))
+	%s
+}`
+
+func blocks(t *testing.T, page string) (found []string) {
+	for _, match := range regexp.MustCompile("(?s)(<!-- not compiled[^\n]*\n)?```go\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1) {
+		if match[1] == "" {
+			found = append(found, match[2])
+		}
+	}
+	return found
+}
+
+func build(t *testing.T, source string) string {
+	program := filepath.Join(t.TempDir(), "program")
+	if output, err := exec.Command("go", "build", "-o", program, source).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	return program
+}
+
+type process struct {
+	*exec.Cmd
+	input  io.Closer
+	output *bufio.Scanner
+}
+
+func start(t *testing.T, program string) process {
+	command := exec.Command(program)
+	input, err := command.StdinPipe()
+	must(t, err)
+	output, err := command.StdoutPipe()
+	must(t, err)
+	command.Dir, command.Stderr = filepath.Dir(program), command.Stdout
+	must(t, command.Start())
+	kill := func() { _ = command.Process.Kill() }
+	time.AfterFunc(2*time.Minute, kill)
+	t.Cleanup(kill)
+	return process{command, input, bufio.NewScanner(output)}
+}
+
+func (p process) prints(t *testing.T, want string) {
+	t.Helper()
+	for p.output.Scan() {
+		t.Log(p.output.Text())
+		if strings.Contains(p.output.Text(), want) {
+			return
+		}
+	}
+	t.Fatalf("the program didn't print %q", want)
+}
+
+func TestCodeOfThePagesRuns(t *testing.T) {
+	functions, statements := strings.Join(blocks(t, "../../docs/kubernetes-controllers.md"), "\n"), ""
+	for _, block := range blocks(t, "README.md") {
+		if strings.Contains(block, "package main") {
+			expect(t, "the complete job", block, readFile(t, "examples/fenced/main.go"))
+		} else {
+			statements += "must(func(ctx context.Context) error {\n" + block + "}(context.Background()))\n"
+		}
+	}
+	source := filepath.Join(t.TempDir(), "main.go")
+	must(t, os.WriteFile(source, []byte(fmt.Sprintf(snippetProgram, functions, statements)), 0o600))
+	program := start(t, build(t, source))
+	program.prints(t, "the leader is at 10.0.0.5:8080")
+	must(t, program.Wait())
+}
+
+func TestDatabaseRejectsTheStaleJob(t *testing.T) {
+	program := build(t, "./examples/fenced")
+	first := start(t, program)
+	first.prints(t, "read 0")
+	breakLock(t, connect(t), "counter")
+	second := start(t, program)
+	second.prints(t, "read 0")
+	must(t, first.input.Close())
+	first.prints(t, "rejected")
+	must(t, second.input.Close())
+	second.prints(t, "wrote 1")
+	must(t, second.Wait())
+}
+
+func TestLeaderQueuesAgainAndResigns(t *testing.T) {
+	client, leader := connect(t), start(t, build(t, "./examples/leader"))
+	leader.prints(t, "leading with token")
+	breakLock(t, client, "scheduler/leader")
+	leader.prints(t, "no longer leading")
+	leader.prints(t, "leading with token")
+	must(t, leader.Process.Signal(os.Interrupt))
+	must(t, leader.Wait())
+	holder, err := client.Holder(background, "scheduler/leader")
+	must(t, err)
+	expect(t, "the holder", holder, nil)
+}

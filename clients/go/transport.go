@@ -1,0 +1,154 @@
+package palisade
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// connectTimeout includes the TLS handshake.
+	connectTimeout = 5 * time.Second
+	// responseBytesMax is above the size of the largest description of a lock.
+	responseBytesMax = 16 << 20
+	// idleConnectionsMax and idleTimeout limit the unused connections to each node.
+	idleConnectionsMax = 32
+	idleTimeout        = time.Minute
+)
+
+// A response has the fields that the client reads from the responses of all operations.
+type response struct {
+	Token     int64
+	Slot      int
+	Sequencer string
+	SafeMs    int64 `json:"safe_ms"`
+	RenewMs   int64 `json:"renew_ms"`
+	Lock      struct {
+		Slots []struct{ Held struct{ Holders []Holder } }
+	}
+	sent     instant
+	isQueued bool
+}
+
+func (r *response) lease() lease {
+	return lease{r.sent, time.Duration(r.SafeMs) * time.Millisecond, time.Duration(r.RenewMs) * time.Millisecond}
+}
+
+// A transport sends one request to one node. It uses neither proxies nor redirects, so only the nodes see the access token.
+// It uses HTTP/1.1, where canceling a request closes its connection. So a dead connection is never used again.
+type transport struct {
+	http     *http.Transport
+	settings atomic.Pointer[settings]
+}
+
+func newTransport(initial *settings) *transport {
+	t := &transport{}
+	t.settings.Store(initial)
+	t.http = &http.Transport{
+		DialContext: t.dial, DialTLSContext: t.dial,
+		MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleTimeout,
+	}
+	return t
+}
+
+// reload reads the context again. It keeps the previous settings if the files are invalid, as they can be during a change.
+func (t *transport) reload() *settings {
+	previous := t.settings.Load()
+	if previous.tls == nil {
+		return previous
+	}
+	current, err := readSettings(previous.path)
+	if err != nil || current.tls == nil {
+		return previous
+	}
+	t.settings.Store(current)
+	return current
+}
+
+// A dialError means that the request wasn't sent.
+type dialError struct{ error }
+
+func (t *transport) dial(ctx context.Context, network, endpoint string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: connectTimeout}
+	dial := dialer.DialContext
+	if config := t.reload().tls; config != nil {
+		dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
+	}
+	connection, err := dial(ctx, network, endpoint)
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return connection, nil
+}
+
+func (t *transport) post(ctx context.Context, endpoint, operation string, body []byte, timeout time.Duration) (*response, *Error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	settings, scheme := t.settings.Load(), "http://"
+	if settings.tls != nil {
+		scheme = "https://"
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+endpoint+"/v1/"+operation, bytes.NewReader(body))
+	if err != nil {
+		return nil, explain(endpoint, dialError{err})
+	}
+	request.Header.Set("Content-Type", "application/json")
+	if settings.token != "" {
+		request.Header.Set("Authorization", "Bearer "+settings.token)
+	}
+	sent := now()
+	reply, err := t.http.RoundTrip(request)
+	if err != nil {
+		return nil, explain(endpoint, err)
+	}
+	defer reply.Body.Close()
+	content, err := io.ReadAll(io.LimitReader(reply.Body, responseBytesMax))
+	if err != nil {
+		return nil, explain(endpoint, err)
+	}
+	if reply.StatusCode == http.StatusUnauthorized {
+		t.reload()
+		// A new client certificate only takes effect on a new connection.
+		t.http.CloseIdleConnections()
+	}
+	return decode(endpoint, reply.StatusCode, content, sent)
+}
+
+func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
+	reply := &response{sent: sent, isQueued: status == http.StatusAccepted}
+	if (status == http.StatusOK || reply.isQueued) && json.Unmarshal(content, reply) == nil {
+		return reply, nil
+	}
+	failure := &Error{status: status, mayHaveArrived: status >= 500}
+	if status >= 400 && json.Unmarshal(content, failure) == nil && failure.Name != "" {
+		return nil, failure
+	}
+	return nil, unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)
+}
+
+// explain tells TLS errors from network errors. It reads their text, because most TLS errors have no exported type.
+func explain(endpoint string, err error) *Error {
+	switch text := err.Error(); {
+	case strings.Contains(text, "does not look like a TLS handshake"):
+		detail := endpoint + " runs without TLS, but the context has an authority"
+		return &Error{Name: tlsFailed, Detail: detail, Advice: "Connect with endpoints only, or start the node with TLS."}
+	case strings.Contains(text, `malformed HTTP response "\x15\x03`):
+		detail := endpoint + " uses TLS, but this client has no context with an authority"
+		return &Error{Name: tlsFailed, Detail: detail, Advice: "Set PALISADE_CONTEXT to a context of this cluster."}
+	case strings.Contains(text, "tls: ") || strings.Contains(text, "x509: "):
+		detail := fmt.Sprintf("the TLS handshake with %s failed: %v", endpoint, err)
+		return &Error{Name: tlsFailed, Detail: detail, Advice: "Get a current context of this cluster."}
+	}
+	failure := unreachable("could not reach %s: %v", endpoint, err)
+	failure.mayHaveArrived = !errors.As(err, &dialError{})
+	return failure
+}

@@ -1,0 +1,93 @@
+/// <reference lib="esnext.disposable" />
+
+/** Reads the context and returns a client. The client opens its connections when it needs them. */
+export function connect(options?: ConnectOptions): Client;
+
+export interface ConnectOptions {
+  /**
+   * The name or the path of a context file, which has the endpoints, the authority and the access token.
+   * The default is `PALISADE_CONTEXT`, then `PALISADE_ENDPOINTS`, then the selected context, then 127.0.0.1:7170.
+   */
+  context?: string | undefined;
+  /** The nodes, as `host:port`. They replace those of `context` or `PALISADE_CONTEXT`. If neither is set, there is no TLS. */
+  endpoints?: readonly string[] | undefined;
+  /** How long the cluster keeps a lock without a renewal, in milliseconds: between 2 s and 24 h. The default is 10,000. */
+  ttl?: number | undefined;
+  /** Tells others who holds a lock. The default has the program, the host and the process ID. */
+  clientName?: string | undefined;
+}
+
+export interface LockOptions {
+  /** The longest wait in milliseconds. 0 tries once, without waiting for other holders. The default is no limit. */
+  timeout?: number | undefined;
+  /** Ends the wait with the signal's reason. It has no effect after the grant. */
+  signal?: AbortSignal | undefined;
+  /** Makes the lock a semaphore with this number of slots. All its users must give the same number. */
+  capacity?: number | undefined;
+  /** Allows other shared holders at the same time, but no exclusive one. */
+  shared?: boolean | undefined;
+  /** Up to 4 KiB of text that others can read with {@link Client.holder}, such as the holder's address. */
+  metadata?: string | undefined;
+  /** How long nobody can acquire the lock if its holder disappears, in milliseconds. The default is the cluster's setting. */
+  lockDelay?: number | undefined;
+}
+
+/** Acquires locks in one cluster. It needs no closing, because idle connections don't keep the process alive. */
+export interface Client {
+  /** Waits for a lock, and renews it until you unlock it. Locks aren't reentrant. Rejects with {@link LockTimeout}. */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+  /** Holds a lock until `work` has settled, and returns its result. Rejects with {@link LockLost} if the lock was lost. */
+  withLock<T>(name: string, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
+  withLock<T>(name: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
+  /** Returns the first holder of a lock, or `null`. Use the result to find a leader, and never to permit a write. */
+  holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
+}
+
+/** One hold of a lock. It keeps the process alive until it is lost or unlocked. */
+export interface Lock extends AsyncDisposable {
+  readonly name: string;
+  /** The fencing token, which is higher than that of every earlier holder. It is a safe integer. */
+  readonly token: number;
+  /** The slot of a semaphore, or 0 for an ordinary lock. Storage needs one high-water mark for each slot. */
+  readonly slot: number;
+  /** A signed JWT that proves the grant to other services. It is empty if the cluster has no key. */
+  readonly sequencer: string;
+  /** Aborts with a {@link LockLost} when the lock is lost or unlocked. In the second case, its code is `UNLOCKED`. */
+  readonly signal: AbortSignal;
+  /** How many milliseconds the local lease lasts without another renewal, or 0 if the lock isn't held. */
+  readonly remaining: number;
+  /** Throws {@link LockLost} unless the lock is held. It reads the clocks, so it is correct immediately after a freeze. */
+  check(): void;
+  /**
+   * Releases the lock. The next holder starts without a lock-delay, so wait until all your work has stopped.
+   * Rejects with {@link LockLost} if the lock was lost before. After any other error, the lock expires by itself.
+   * Further calls do nothing.
+   */
+  unlock(): Promise<void>;
+}
+
+export interface Holder {
+  token: number;
+  client: string;
+  metadata: string;
+}
+
+export class PalisadeError extends Error {
+  constructor(code: string, detail: string, advice?: string);
+  /** The stable name of the error, for example `PERMISSION_DENIED` or `TLS_FAILED`. */
+  readonly code: string;
+  /** Says what happened. Its text can change. */
+  readonly detail: string;
+  /** Says what to do. It can be empty. */
+  readonly advice: string;
+}
+
+/** The lock wasn't granted within the timeout. */
+export class LockTimeout extends PalisadeError {
+  readonly name: "LockTimeout";
+}
+
+/** Another client may hold the lock by now. Stop the work. */
+export class LockLost extends PalisadeError {
+  readonly name: "LockLost";
+}

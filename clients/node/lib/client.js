@@ -1,0 +1,125 @@
+// Checks the arguments of the caller, and waits for locks. index.d.ts describes the public members.
+
+import { hostname } from "node:os";
+import { basename } from "node:path";
+import process from "node:process";
+import { CALL_TIMEOUT_MS, Cluster, lockPatience, PATIENCE_MAX_MS, renewPatience } from "./cluster.js";
+import { badArgument, LockLost, LockTimeout } from "./errors.js";
+import { Lease } from "./lease.js";
+import { Lock } from "./lock.js";
+import { Session } from "./session.js";
+import { findSettings } from "./settings.js";
+
+const TTL_DEFAULT_MS = 10_000;
+const TTL_MIN_MS = 2_000;
+const TTL_MAX_MS = 86_400_000;
+/** A longer timer would fire immediately. */
+const TIMEOUT_MAX_MS = 2 ** 31 - 1;
+
+export function connect(options = {}) {
+  checkOptions(options, ["context", "endpoints", "ttl", "clientName"]);
+  const { ttl = TTL_DEFAULT_MS, clientName = defaultName() } = options;
+  checkTime("ttl", ttl, { min: TTL_MIN_MS, max: TTL_MAX_MS });
+  return new Client(new Cluster(findSettings(options)), Math.round(ttl), clientName);
+}
+
+class Client {
+  #cluster;
+  #ttl;
+  #name;
+
+  constructor(cluster, ttl, name) {
+    this.#cluster = cluster;
+    this.#ttl = ttl;
+    this.#name = name;
+  }
+
+  async lock(name, options = {}) {
+    checkOptions(options, ["timeout", "signal", "capacity", "shared", "metadata", "lockDelay"]);
+    const { timeout = Infinity, signal, capacity, shared, metadata, lockDelay } = options;
+    if (timeout !== Infinity) checkTime("timeout", timeout, { min: 0, max: TIMEOUT_MAX_MS });
+    signal?.throwIfAborted();
+    const mode = shared ? "shared" : "exclusive";
+    const request = { lock: name, client: this.#name, mode, capacity, metadata, lock_delay_ms: lockDelay };
+    if (timeout === 0) return await this.#acquire(request, { patience: PATIENCE_MAX_MS, timeout: CALL_TIMEOUT_MS, signal });
+
+    const waiting = new AbortController();
+    let lastFailure = "";
+    const onFailure = (error) => (lastFailure = `; the last error was ${error.message}`);
+    const cancel = () => waiting.abort(signal.reason);
+    const expire = () =>
+      waiting.abort(new LockTimeout("WAIT_TIMED_OUT", `${name} wasn't granted within ${timeout} ms${lastFailure}`));
+    const timer = timeout === Infinity ? undefined : setTimeout(expire, timeout);
+    signal?.addEventListener("abort", cancel);
+    try {
+      const limits = { patience: lockPatience(this.#ttl), signal: waiting.signal, onFailure };
+      return await this.#acquire({ ...request, wait: true, poll: true }, limits);
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", cancel);
+    }
+  }
+
+  async withLock(name, options, work) {
+    if (work === undefined) [options, work] = [{}, options];
+    if (typeof work !== "function") throw badArgument("the last argument of withLock must be a function");
+    const lock = await this.lock(name, options);
+    let result;
+    try {
+      result = await work(lock);
+    } catch (error) {
+      await lock.unlock().catch(() => {});
+      // Many functions of Node.js wrap the reason of a signal in an AbortError.
+      throw error?.name === "AbortError" && error.cause instanceof LockLost ? error.cause : error;
+    }
+    await lock[Symbol.asyncDispose]();
+    return result;
+  }
+
+  async holder(name, options = {}) {
+    checkOptions(options, ["signal"]);
+    const limits = { patience: renewPatience(this.#ttl), timeout: CALL_TIMEOUT_MS, signal: options.signal };
+    const { body } = await this.#cluster.call("get_lock", { lock: name }, limits);
+    const [holder] = body.lock.slots.flatMap((slot) => slot.held?.holders ?? []);
+    return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
+  }
+
+  /** Repeats the request until it is granted. Each repeat also renews the session. */
+  async #acquire(request, limits) {
+    let session = new Session(this.#cluster, this.#ttl);
+    for (let outlastsOutages = false;; outlastsOutages = true) {
+      try {
+        const response = await session.lock(request, { ...limits, outlastsOutages });
+        // A grant can arrive late, for example after a freeze. It must leave enough time for the first renewal.
+        const lease = new Lease(response);
+        if (!response.isQueued && lease.remaining() > lease.safe / 4) return new Lock(request.lock, session, response);
+      } catch (error) {
+        await session.abandon();
+        if (!(error instanceof LockLost)) throw error;
+        // The caller's signal can belong to another lock, so its reason can also be a LockLost.
+        limits.signal?.throwIfAborted();
+        // The session ended before the caller got the lock, so it's safe to start again.
+        session = new Session(this.#cluster, this.#ttl);
+      }
+    }
+  }
+}
+
+function defaultName() {
+  return `${basename(process.argv[1] ?? "node").slice(0, 15)}@${hostname().slice(0, 50)}:${process.pid}`;
+}
+
+/** Rejects unknown options. Otherwise a misspelled timeout would wait forever. */
+function checkOptions(options, known) {
+  if (typeof options !== "object" || options === null || Array.isArray(options)) {
+    throw badArgument(`the options must be an object with any of these fields: ${known.join(", ")}`);
+  }
+  const unknown = Object.keys(options).find((option) => !known.includes(option));
+  if (unknown) throw badArgument(`the option "${unknown}" is unknown; the options are ${known.join(", ")}`);
+}
+
+function checkTime(option, value, { min, max }) {
+  if (typeof value !== "number" || !(value >= min && value <= max)) {
+    throw badArgument(`${option} must be a number between ${min} and ${max} milliseconds, but is ${value}`);
+  }
+}

@@ -1,0 +1,36 @@
+// Defines the errors of the client.
+
+export class PalisadeError extends Error {
+  name = "PalisadeError";
+
+  constructor(code, detail, advice = "") {
+    super(advice ? `${code}: ${detail}. ${advice}` : `${code}: ${detail}`);
+    this.code = code;
+    // These aren't enumerable, because a log would otherwise show both texts twice.
+    Object.defineProperties(this, { detail: { value: detail }, advice: { value: advice } });
+  }
+}
+
+export class LockTimeout extends PalisadeError {
+  name = "LockTimeout";
+}
+
+export class LockLost extends PalisadeError {
+  name = "LockLost";
+}
+
+export const UNAVAILABLE = "UNAVAILABLE";
+
+export function badArgument(detail) {
+  return new PalisadeError("BAD_ARGUMENT", detail);
+}
+
+export function unreachable(detail) {
+  const advice = "Check that the nodes run and that the endpoints are right. `palisade dev` starts a test cluster.";
+  return new PalisadeError(UNAVAILABLE, detail, advice);
+}
+
+/** Returns whether the node and the client don't accept each other's credentials. */
+export function isDenial(error) {
+  return error?.code === "TLS_FAILED" || error?.code === "UNAUTHENTICATED";
+}

@@ -1,0 +1,113 @@
+// Renews a held lock, and notices its loss. index.d.ts describes the public members.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { LockLost } from "./errors.js";
+import { Lease } from "./lease.js";
+
+/** The longest time between two readings of the clocks. Timers don't notice that the machine was suspended. */
+const CLOCK_INTERVAL_MS = 1_000;
+/** The pause after the cluster refused a renewal. */
+const RETRY_MS = 250;
+
+export class Lock {
+  #session;
+  #lease;
+  #sequencer;
+  /** Aborts when the lock is lost or unlocked. Its first reason stays. */
+  #held = new AbortController();
+  /** The last error of a node since the last renewal. It explains a loss. */
+  #failure;
+  /** The promise of the first call of `unlock`. */
+  #unlocking;
+
+  constructor(name, session, grant) {
+    this.name = name;
+    this.token = grant.body.token;
+    this.slot = grant.body.slot;
+    this.#sequencer = grant.body.sequencer;
+    this.#session = session;
+    this.#lease = new Lease(grant);
+    this.#renew();
+    this.#watchLease();
+  }
+
+  /** This is a getter, so that logs of the lock don't have the sequencer. */
+  get sequencer() {
+    return this.#sequencer;
+  }
+
+  get signal() {
+    this.#isHeld();
+    return this.#held.signal;
+  }
+
+  get remaining() {
+    return this.#isHeld() ? this.#lease.remaining() : 0;
+  }
+
+  check() {
+    if (!this.#isHeld()) throw this.#held.signal.reason;
+  }
+
+  async unlock() {
+    if (this.#unlocking) return void (await this.#unlocking.catch(() => {}));
+    const wasHeld = this.#isHeld();
+    // The listeners of the signal run before the request is sent.
+    this.#unlocking = Promise.resolve().then(() => (wasHeld ? this.#session.unlock() : this.#session.abandon()));
+    this.#held.abort(new LockLost("UNLOCKED", `${this.name} was already unlocked`));
+    await this.#unlocking;
+    if (!wasHeld) throw this.#held.signal.reason;
+  }
+
+  /** Reports only a loss. If the release fails, the work was still done under the lock, and the lock expires by itself. */
+  async [Symbol.asyncDispose]() {
+    try {
+      await this.unlock();
+    } catch (error) {
+      if (error instanceof LockLost) throw error;
+    }
+  }
+
+  /** Also aborts the signal if the local lease has just ended. */
+  #isHeld() {
+    if (this.#held.signal.aborted) return false;
+    if (this.#lease.remaining() > 0) return true;
+    const detail = this.#failure
+      ? `it wasn't renewed in time (${this.#failure.code}: ${this.#failure.detail})`
+      : "it wasn't renewed in time, because the event loop was blocked, this process was paused, or no node responded";
+    this.#lose({ code: "LOCK_LOST", detail, advice: "Stop the work, and acquire the lock again." });
+    return false;
+  }
+
+  #lose({ code, detail, advice }) {
+    this.#held.abort(new LockLost(code, `lost ${this.name} (token ${this.token}): ${detail}`, advice));
+  }
+
+  /** Aborts the signal when the local lease ends, even if a renewal is stuck. */
+  async #watchLease() {
+    while (this.#isHeld()) await this.#sleep(this.#lease.remaining());
+  }
+
+  async #renew() {
+    while (this.#isHeld()) {
+      const wait = this.#lease.untilRenewal();
+      await (wait > 0 ? this.#sleep(wait) : this.#renewOnce());
+    }
+  }
+
+  async #renewOnce() {
+    try {
+      const response = await this.#session.renew(this.#held.signal, (error) => (this.#failure = error));
+      if (this.#isHeld()) this.#lease = this.#lease.extended(new Lease(response));
+      this.#failure = undefined;
+    } catch (error) {
+      if (error instanceof LockLost) this.#lose(error);
+      else await this.#sleep(RETRY_MS);
+    }
+  }
+
+  /** Returns early after CLOCK_INTERVAL_MS, or when the hold ends. */
+  #sleep(time) {
+    return sleep(Math.min(time, CLOCK_INTERVAL_MS), undefined, { signal: this.#held.signal }).catch(() => {});
+  }
+}

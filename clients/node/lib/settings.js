@@ -1,0 +1,106 @@
+// Finds and reads contexts, as docs/contexts.md describes. The files are read synchronously, because a renewal must not wait
+// for a thread pool that the program keeps busy.
+
+import { X509Certificate } from "node:crypto";
+import { existsSync, readFileSync, readlinkSync } from "node:fs";
+import { homedir } from "node:os";
+import { dirname, isAbsolute, resolve } from "node:path";
+import process from "node:process";
+import { createSecureContext } from "node:tls";
+import { badArgument } from "./errors.js";
+
+const LOCAL_ENDPOINT = "127.0.0.1:7170";
+const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
+const TEXT_FIELDS = ["authority", "server_name", "token", "token_file", "certificate_file", "key_file"];
+
+/** Returns `{ endpoints, path, secureContext, serverName, token }`. Invariant: there is only a token if there is TLS. */
+export function findSettings({ context, endpoints }, environment = process.env) {
+  context ||= environment.PALISADE_CONTEXT;
+  if (!context) endpoints ??= environment.PALISADE_ENDPOINTS?.match(/[^,\s]+/g);
+  if (!context && !endpoints) context = selectedContext(environment);
+  const settings = context ? readSettings(contextPath(context, environment)) : { endpoints: [LOCAL_ENDPOINT] };
+  endpoints ??= settings.endpoints;
+  if (!Array.isArray(endpoints) || endpoints.length === 0) {
+    throw badArgument("`endpoints` must be an array with at least one host:port");
+  }
+  for (const endpoint of endpoints) {
+    if (!ENDPOINT.test(endpoint)) throw badArgument(`an endpoint must have the form host:port, but is "${endpoint}"`);
+  }
+  return { ...settings, endpoints: [...endpoints] };
+}
+
+/** Keeps links in the path, because Kubernetes updates a mounted secret by changing a link. */
+function contextPath(named, { XDG_CONFIG_HOME = "", HOME }) {
+  // Any other error would print the content, including the access token.
+  if (typeof named !== "string" || /^\s*\{/.test(named)) {
+    throw badArgument("could not use the context: give its name or path instead of its content");
+  }
+  if (/[/\\.]/.test(named)) return resolve(named);
+  const folder = isAbsolute(XDG_CONFIG_HOME) ? XDG_CONFIG_HOME : resolve(HOME || homedir(), ".config");
+  return resolve(folder, "palisade", `${named}.json`);
+}
+
+/** Follows the link, so that a running client keeps its cluster when the user selects another one. */
+function selectedContext(environment) {
+  const link = contextPath("current", environment);
+  try {
+    return resolve(dirname(link), readlinkSync(link));
+  } catch {
+    return existsSync(link) ? link : undefined;
+  }
+}
+
+export function readSettings(path) {
+  const read = (file) => readFileSync(resolve(dirname(path), file), "utf8");
+  try {
+    const file = parse(read(path));
+    return {
+      path,
+      endpoints: file.endpoints,
+      serverName: file.server_name,
+      secureContext: secureContext(file, read),
+      token: accessToken(file, read),
+    };
+  } catch (error) {
+    throw badArgument(`could not use the context ${path}: ${error.message}`);
+  }
+}
+
+function parse(text) {
+  let file;
+  try {
+    file = { ...JSON.parse(text) };
+  } catch {
+    // The message of the parser quotes the file, which has the access token.
+    throw new Error("it isn't valid JSON");
+  }
+  for (const [field, value] of Object.entries(file)) {
+    if (field === "endpoints") continue;
+    if (!TEXT_FIELDS.includes(field)) throw new Error(`it has the unknown field "${field}"`);
+    if (value !== null && (typeof value !== "string" || !value)) throw new Error(`\`${field}\` must be a nonempty string`);
+  }
+  return file;
+}
+
+function secureContext({ authority, certificate_file, key_file }, read) {
+  if ((certificate_file || key_file) && !(certificate_file && key_file && authority)) {
+    throw new Error("a certificate needs `certificate_file`, `key_file` and `authority`");
+  }
+  if (!authority) return undefined;
+  try {
+    new X509Certificate(authority);
+  } catch {
+    throw new Error("`authority` must have a certificate in PEM format");
+  }
+  const identity = certificate_file ? { cert: read(certificate_file), key: read(key_file) } : {};
+  return createSecureContext({ ca: authority, minVersion: "TLSv1.3", ...identity });
+}
+
+function accessToken({ authority, token, token_file }, read) {
+  if (!token && !token_file) return undefined;
+  if (token && token_file) throw new Error("it has both `token` and `token_file`; remove one of them");
+  if (!authority) throw new Error("an access token is only sent over TLS; add the `authority` of the cluster");
+  token ??= read(token_file).trim();
+  if (!/^[!-~]+$/.test(token)) throw new Error("the access token must be one word of printable ASCII characters");
+  return token;
+}

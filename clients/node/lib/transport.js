@@ -1,0 +1,140 @@
+// Sends one request to one node. It doesn't use `fetch`, which can't trust the authority of a context.
+// It uses neither proxies nor redirects, so only the nodes see the access token.
+
+import { Buffer } from "node:buffer";
+import http from "node:http";
+import net from "node:net";
+import tls from "node:tls";
+import { isDenial, LockLost, LockTimeout, PalisadeError, unreachable } from "./errors.js";
+import { now } from "./lease.js";
+import { readSettings } from "./settings.js";
+
+/** Includes the TLS handshake. */
+const CONNECT_TIMEOUT_MS = 5_000;
+/** This is above the size of the largest description of a lock. */
+const RESPONSE_BYTES_MAX = 16 << 20;
+/** These limit the unused connections to each node. */
+const IDLE_CONNECTIONS_MAX = 32;
+const IDLE_TIMEOUT_MS = 60_000;
+/** The first byte of a TLS alert. */
+const TLS_ALERT = 0x15;
+const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT"];
+
+export class Transport {
+  #settings;
+  #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
+  #connected = new WeakSet();
+
+  constructor(settings) {
+    this.#settings = settings;
+    // The agent only keeps the connections. `#connect` adds TLS, with the current content of the context.
+    this.#agent.createConnection = (options) => this.#connect(options);
+  }
+
+  /** Returns `{ body, sent, isQueued }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects. */
+  async post(endpoint, operation, content, { signal, timeout }) {
+    const sent = now();
+    let request, socket;
+    const abort = () => request.destroy(new Error("it didn't respond in time"));
+    const timer = setTimeout(abort, timeout);
+    signal.addEventListener("abort", abort);
+    try {
+      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent: this.#agent });
+      request.setHeader("Content-Type", "application/json");
+      if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
+      request.on("socket", (assigned) => (socket = assigned));
+      const response = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(content));
+      const text = await readBody(response);
+      if (response.statusCode === 401) {
+        this.#reload();
+        // A new client certificate only takes effect on a new connection.
+        for (const idle of Object.values(this.#agent.freeSockets).flat()) idle.destroy();
+      }
+      return { sent, ...decode(endpoint, response.statusCode, text) };
+    } catch (cause) {
+      const error = explain(endpoint, cause, socket);
+      return { error, mayHaveArrived: this.#connected.has(socket) && !isDenial(error) };
+    } finally {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", abort);
+    }
+  }
+
+  #connect({ host, port }) {
+    this.#reload();
+    const { secureContext, serverName } = this.#settings;
+    const name = serverName ?? host;
+    const socket = !secureContext ? net.connect({ host, port }) : tls.connect({
+      host,
+      port,
+      secureContext,
+      servername: net.isIP(name) ? undefined : name,
+      checkServerIdentity: (_, certificate) => tls.checkServerIdentity(name, certificate),
+      // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0 would send the access token to anybody.
+      rejectUnauthorized: true,
+    });
+    const timer = setTimeout(() => socket.destroy(new Error("the connection timed out")), CONNECT_TIMEOUT_MS);
+    socket.once("close", () => clearTimeout(timer));
+    socket.once(secureContext ? "secureConnect" : "connect", () => {
+      clearTimeout(timer);
+      this.#connected.add(socket);
+    });
+    return socket.setNoDelay(true);
+  }
+
+  #reload() {
+    if (!this.#settings.secureContext) return;
+    try {
+      const current = readSettings(this.#settings.path);
+      if (current.secureContext) this.#settings = current;
+    } catch {
+      // The files can be incomplete while they are replaced, so the previous settings stay in use.
+    }
+  }
+}
+
+async function readBody(response) {
+  const chunks = [];
+  let size = 0;
+  for await (const chunk of response) {
+    size += chunk.length;
+    if (size > RESPONSE_BYTES_MAX) throw new Error(`its response has more than ${RESPONSE_BYTES_MAX} bytes`);
+    chunks.push(chunk);
+  }
+  return Buffer.concat(chunks).toString();
+}
+
+export function decode(endpoint, status, text) {
+  let body;
+  try {
+    body = JSON.parse(text);
+  } catch {
+    body = null;
+  }
+  if (body && (status === 200 || status === 202)) return { body, isQueued: status === 202 };
+  if (status < 400 || typeof body?.title !== "string") {
+    return { error: unreachable(`${endpoint} sent status ${status}, but not the response of a Palisade node`) };
+  }
+  const isLost = status === 410 || body.title === "NOT_HELD";
+  const Kind = isLost ? LockLost : NOT_FREE.includes(body.title) ? LockTimeout : PalisadeError;
+  const error = new Kind(body.title, body.detail, body.advice);
+  return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
+}
+
+/** Tells TLS errors from network errors. */
+function explain(endpoint, cause, socket) {
+  const text = cause.reason || cause.message || cause.code;
+  if (/wrong version number|packet length too long/.test(text)) {
+    const detail = `${endpoint} runs without TLS, but the context has an authority`;
+    return new PalisadeError("TLS_FAILED", detail, "Connect with endpoints only, or start the node with TLS.");
+  }
+  if (cause.rawPacket?.[0] === TLS_ALERT) {
+    const detail = `${endpoint} uses TLS, but this client has no context with an authority`;
+    return new PalisadeError("TLS_FAILED", detail, "Set PALISADE_CONTEXT to a context of this cluster.");
+  }
+  if (socket?.authorizationError || /^(ERR_SSL_|EPROTO$)/.test(cause.code)) {
+    const detail = `the TLS handshake with ${endpoint} failed: ${text}`;
+    return new PalisadeError("TLS_FAILED", detail, "Get a current context of this cluster.");
+  }
+  return unreachable(`could not reach ${endpoint}: ${text}`);
+}

@@ -1,0 +1,44 @@
+// Has the setup that several tests share.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { connect } from "../index.js";
+import { CALL_TIMEOUT_MS, Cluster } from "../lib/cluster.js";
+import { findSettings } from "../lib/settings.js";
+
+export function temporaryFolder(t) {
+  const folder = mkdtempSync(join(tmpdir(), "palisade-"));
+  t.after(() => rmSync(folder, { recursive: true }));
+  return folder;
+}
+
+export async function breakLock(lock) {
+  const request = { lock, token: (await connect().holder(lock)).token, lock_delay_ms: 0 };
+  // A repeated request fails if the first one took effect. The callers notice if the lock wasn't broken.
+  await new Cluster(findSettings({})).call("break_lock", request, { patience: CALL_TIMEOUT_MS }).catch(() => {});
+}
+
+/** Starts Node.js. Its time limit is below the idle timeout, so a connection that keeps it alive fails the test. */
+export function start(t, cwd, ...options) {
+  const child = spawn(process.execPath, options, { cwd, timeout: 55_000, killSignal: "SIGKILL" });
+  t.after(() => child.kill("SIGKILL"));
+  const closed = once(child, "close");
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  let errors = "";
+  child.stderr.on("data", (text) => (errors += text));
+  return Object.assign(child, {
+    async prints(pattern) {
+      assert.match((await lines.next()).value ?? errors, pattern);
+    },
+    async exitsWith(code) {
+      assert.deepEqual(await closed, [code, null], errors);
+      return errors;
+    },
+  });
+}

@@ -1,0 +1,63 @@
+// These tests need a cluster, which ../check starts. They cover what the conformance suite can't see.
+
+import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
+import { connect, LockLost } from "../index.js";
+import { findSettings } from "../lib/settings.js";
+import { breakLock } from "./helpers.js";
+
+const client = connect({ ttl: 30_000 });
+
+test("withLock releases after a result and after an error", async () => {
+  assert.equal(await client.withLock("result", () => 7), 7);
+  await assert.rejects(client.withLock("error", () => Promise.reject(new RangeError())), RangeError);
+  assert.deepEqual([await client.holder("result"), await client.holder("error")], [null, null]);
+});
+
+test("withLock reports a loss that the work didn't notice", async () => {
+  await assert.rejects(client.withLock("unnoticed", () => breakLock("unnoticed")), LockLost);
+});
+
+test("a blocked event loop loses the lock", async () => {
+  const work = (lock) => {
+    const sleeping = sleep(60_000, undefined, { signal: lock.signal });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
+    assert.throws(() => lock.check(), LockLost);
+    return sleeping;
+  };
+  await assert.rejects(connect({ ttl: 3_000 }).withLock("blocked", { lockDelay: 0 }, work), LockLost);
+});
+
+test("the hold outlasts the signal of the wait", async () => {
+  const waiting = new AbortController();
+  const lock = await client.lock("signal", { signal: waiting.signal });
+  assert.deepEqual(getEventListeners(waiting.signal, "abort"), []);
+  waiting.abort();
+  lock.check();
+  await lock[Symbol.asyncDispose]();
+  assert.deepEqual([lock.signal.reason.code, lock.remaining, await client.holder("signal")], ["UNLOCKED", 0, null]);
+});
+
+test("the signal of another lock ends a wait", async () => {
+  await client.withLock("inner", async () => {
+    const outer = await client.lock("outer");
+    await Promise.all([assert.rejects(client.lock("inner", { signal: outer.signal }), LockLost), outer.unlock()]);
+  });
+});
+
+test("wrong options are rejected", async () => {
+  for (const options of [{ ttl: 10 }, ["a:1"]]) assert.throws(() => connect(options), { code: "BAD_ARGUMENT" });
+  for (const options of [{ timeoutMs: 1 }, { timeout: NaN }, { timeout: 2 ** 31 }, 5]) {
+    await assert.rejects(client.withLock("options", options, () => {}), { code: "BAD_ARGUMENT" });
+  }
+});
+
+test("logs have no secrets", async () => {
+  await client.withLock("logs", (lock) => {
+    const text = inspect([client, lock], { depth: null }) + JSON.stringify([client, lock]);
+    for (const secret of [findSettings({}).token, lock.sequencer]) assert.ok(!text.includes(secret));
+  });
+});

@@ -1,0 +1,47 @@
+// Checks the rules in clients/vectors.json.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { lockPatience, renewPatience } from "../lib/cluster.js";
+import { Lease } from "../lib/lease.js";
+import { decode } from "../lib/transport.js";
+
+const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url)));
+const at = (steady, wall = steady) => ({ steady, wall });
+const lease = (sent, safe_ms, renew_ms) => new Lease({ sent, body: { safe_ms, renew_ms } });
+
+test("a renewal is due within the lease", () => {
+  for (const { safe_ms, first_safe_ms, renew_ms } of vectors.lease.cases) {
+    assert.equal(lease(at(0), safe_ms, renew_ms).untilRenewal(at(0)), renew_ms);
+    assert.ok(lease(at(0), first_safe_ms, renew_ms).untilRenewal(at(0)) < first_safe_ms);
+  }
+});
+
+test("the remaining time uses both clocks", () => {
+  for (const { why, safe_ms, steady, wall, remaining_ms } of vectors.remaining.cases) {
+    assert.equal(lease(at(steady[0], wall[0]), safe_ms).remaining(at(steady[1], wall[1])), remaining_ms, why);
+  }
+});
+
+test("a late answer keeps the longer lease", () => {
+  for (const { answers, safe_until } of vectors.renewals.cases) {
+    const leases = answers.map(({ sent, safe_ms }) => lease(at(sent), safe_ms));
+    assert.equal(leases.reduce((current, next) => current.extended(next, next.sent)).remaining(at(0)), safe_until);
+  }
+});
+
+test("the patience follows the TTL", () => {
+  for (const { ttl_ms, renew, lock } of vectors.patience.cases) {
+    assert.deepEqual([renewPatience(ttl_ms), lockPatience(ttl_ms)], [renew, lock]);
+  }
+});
+
+test("answers are classified", () => {
+  const actions = { LockTimeout: "timeout", LockLost: "lost", PalisadeError: "error" };
+  for (const { status, title, do: expected } of vectors.answers.cases) {
+    const { error, isQueued, isFinal } = decode("node", status, JSON.stringify({ title }));
+    if (error) assert.equal(isFinal ? actions[error.name] : "another node", expected, title);
+    else assert.equal(isQueued ? "same call again" : "done", expected);
+  }
+});

@@ -70,3 +70,8 @@ func unreachable(format string, values ...any) *Error {
 	const advice = "Check that the nodes run and that the endpoints are right. `palisade dev` starts a test cluster."
 	return &Error{Name: unavailable, Detail: fmt.Sprintf(format, values...), Advice: advice}
 }
+
+func badContext(format string, values ...any) error {
+	const advice = "`palisade context` lists your contexts."
+	return &Error{Name: "BAD_CONTEXT", Detail: fmt.Sprintf(format, values...), Advice: advice}
+}

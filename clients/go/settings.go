@@ -46,14 +46,14 @@ func findSettings(config Config) (*settings, error) {
 			found, err = readSettings(path)
 		}
 		if err != nil {
-			return nil, badArgument("could not use the context: %v", err)
+			return nil, badContext("could not use the context: %v", err)
 		}
 	}
 	if len(endpoints) > 0 {
 		found.endpoints = endpoints
 	}
 	if len(found.endpoints) == 0 {
-		return nil, badArgument("the context %s has no endpoints", found.path)
+		return nil, badContext("the context %s has no endpoints", found.path)
 	}
 	for _, endpoint := range found.endpoints {
 		if !endpointPattern.MatchString(endpoint) {

@@ -25,6 +25,10 @@ export function badArgument(detail) {
   return new PalisadeError("BAD_ARGUMENT", detail);
 }
 
+export function badContext(detail) {
+  return new PalisadeError("BAD_CONTEXT", detail, "`palisade context` lists your contexts.");
+}
+
 export function unreachable(detail) {
   const advice = "Check that the nodes run and that the endpoints are right. `palisade dev` starts a test cluster.";
   return new PalisadeError(UNAVAILABLE, detail, advice);

@@ -7,7 +7,7 @@ import { homedir } from "node:os";
 import { dirname, isAbsolute, resolve } from "node:path";
 import process from "node:process";
 import { createSecureContext } from "node:tls";
-import { badArgument } from "./errors.js";
+import { badArgument, badContext } from "./errors.js";
 
 const LOCAL_ENDPOINT = "127.0.0.1:7170";
 const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
@@ -33,7 +33,7 @@ export function findSettings({ context, endpoints }, environment = process.env) 
 function contextPath(named, { XDG_CONFIG_HOME = "", HOME }) {
   // Any other error would print the content, including the access token.
   if (typeof named !== "string" || /^\s*\{/.test(named)) {
-    throw badArgument("could not use the context: give its name or path instead of its content");
+    throw badContext("could not use the context: give its name or path instead of its content");
   }
   if (/[/\\.]/.test(named)) return resolve(named);
   const folder = isAbsolute(XDG_CONFIG_HOME) ? XDG_CONFIG_HOME : resolve(HOME || homedir(), ".config");
@@ -62,7 +62,7 @@ export function readSettings(path) {
       token: accessToken(file, read),
     };
   } catch (error) {
-    throw badArgument(`could not use the context ${path}: ${error.message}`);
+    throw badContext(`could not use the context ${path}: ${error.message}`);
   }
 }
 

@@ -1,24 +1,30 @@
 package palisade;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.ProtocolException;
 import java.net.SocketException;
 import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
+import java.util.Optional;
+import java.util.concurrent.Semaphore;
 import javax.net.ssl.SSLException;
 
 /** Sends one copy of a request to one node. Another thread can cancel it. */
 final class Attempt {
     /** How much longer than expected a node may take before its connection counts as broken. */
     private static final long DELAY_MILLIS_MAX = 20_000;
+    /** How often an attempt looks for an idle connection while it may not open a new one. */
+    private static final long RECHECK_MILLIS = 50;
 
     final Endpoint endpoint;
     final Moment started = Moment.now();
     private final Nodes nodes;
     private final Request request;
     private Connection connection;
-    private boolean isCanceled;
+    private volatile boolean isCanceled;
     private volatile boolean mayHaveArrived;
 
     Attempt(Nodes nodes, Endpoint endpoint, Request request) {
@@ -30,23 +36,20 @@ final class Attempt {
     /** Returns the node's response, or throws {@code TLS_FAILED} or {@code UNAVAILABLE}. */
     Response send() {
         try {
-            Connection idle = nodes.takeIdle(endpoint).orElse(null);
-            if (idle != null) {
-                use(idle);
-                try {
-                    // A waiter must know whether it reached a node, and writing to a stale connection seems to succeed.
-                    if (!request.mayQueue() || !idle.isStale()) {
-                        return exchange(idle);
-                    }
-                } catch (IOException stale) {
-                    // Nodes close idle connections. Only a new connection shows whether the node has a problem.
+            while (!isCanceled) {
+                Optional<Response> response = sendOnIdleConnection();
+                if (response.isPresent()) {
+                    return response.get();
                 }
-                idle.close();
+                // A renewal must never wait for other calls.
+                Semaphore permits = request.isRenewal() ? new Semaphore(1) : nodes.handshakePermits(endpoint);
+                if (permits.tryAcquire(RECHECK_MILLIS, MILLISECONDS)) {
+                    return exchange(connect(permits));
+                }
             }
-            var fresh = new Connection(endpoint);
-            use(fresh);
-            fresh.open(nodes.reloadTls());
-            return exchange(fresh);
+            throw new SocketException("the call has ended");
+        } catch (InterruptedException interrupted) {
+            throw Session.canceled();
         } catch (IOException error) {
             if (error instanceof ProtocolException || isTlsFailure(error)) {
                 mayHaveArrived = false;
@@ -66,6 +69,36 @@ final class Attempt {
         isCanceled = true;
         if (connection != null) {
             connection.close();
+        }
+    }
+
+    private Optional<Response> sendOnIdleConnection() {
+        Connection idle = nodes.takeIdle(endpoint).orElse(null);
+        if (idle == null) {
+            return Optional.empty();
+        }
+        try {
+            use(idle);
+            // A waiter must know whether it reached a node, and writing to a stale connection seems to succeed.
+            if (!request.mayQueue() || !idle.isStale()) {
+                return Optional.of(exchange(idle));
+            }
+        } catch (IOException stale) {
+            // Nodes close idle connections. Only a new connection shows whether the node has a problem.
+        }
+        idle.close();
+        return Optional.empty();
+    }
+
+    /** Opens a connection, and gives back the caller's permit. */
+    private Connection connect(Semaphore permits) throws IOException {
+        try {
+            var fresh = new Connection(endpoint);
+            use(fresh);
+            fresh.open(nodes.reloadTls());
+            return fresh;
+        } finally {
+            permits.release();
         }
     }
 

@@ -102,6 +102,7 @@ final class Call {
         }
         List<String> reasons = nodes.endpoints().stream()
                 .map(endpoint -> failures.containsKey(endpoint) ? failures.get(endpoint).detail() : endpoint + ": no response")
+                .distinct()
                 .toList();
         return new PalisadeException(PalisadeException.UNAVAILABLE,
                 "could not reach the cluster (" + String.join("; ", reasons) + ")",
@@ -113,8 +114,7 @@ final class Call {
             Endpoint endpoint = endpoints.removeFirst();
             endpoints.addLast(endpoint);
             List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
-            if (copies.size() == 1 && copies.get(0).started.ageMillis() >= 2 * request.patienceMillis()) {
-                // The network may have dropped our connections silently. A new one can still work.
+            if (copies.size() == 1 && needsNewConnection(copies.get(0))) {
                 nodes.closeIdle();
             } else if (!copies.isEmpty()) {
                 continue;
@@ -126,6 +126,11 @@ final class Call {
             return;
         }
         nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
+    }
+
+    /** Returns whether a renewal may be stuck in a connection that the network has dropped. Other calls wait for their timeout. */
+    private boolean needsNewConnection(Attempt attempt) {
+        return request.isRenewal() && attempt.mayHaveArrived() && attempt.started.ageMillis() >= 2 * request.patienceMillis();
     }
 
     private static Outcome run(Attempt attempt) {

@@ -6,7 +6,10 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Deque;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 
 /** The endpoints of a client, its idle connections, and the credentials for new ones. */
 final class Nodes {
@@ -14,8 +17,11 @@ final class Nodes {
     private static final int IDLE_CONNECTIONS_MAX = 32;
     /** Firewalls forget idle connections without telling either side. */
     private static final long IDLE_MILLIS_MAX = 60_000;
+    /** Applies to each node. Many TLS handshakes at once make all calls slow, and slow calls open more connections. */
+    private static final int HANDSHAKES_MAX = 4;
 
     private final List<Endpoint> endpoints;
+    private final Map<Endpoint, Semaphore> handshakes = new ConcurrentHashMap<>();
     /** The connection that was used last comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
     private boolean isClosed;
@@ -40,6 +46,10 @@ final class Nodes {
 
     void prefer(Endpoint endpoint) {
         preferred = endpoint;
+    }
+
+    Semaphore handshakePermits(Endpoint endpoint) {
+        return handshakes.computeIfAbsent(endpoint, unused -> new Semaphore(HANDSHAKES_MAX, true));
     }
 
     boolean usesTls() {

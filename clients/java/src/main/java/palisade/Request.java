@@ -29,6 +29,10 @@ record Request(String operation, Map<String, Object> fields, long patienceMillis
         return new Request("lock", waiting, Math.min(ttlMillis / 3, waitMillis / 2) + 1_000);
     }
 
+    boolean isRenewal() {
+        return operation.equals("renew");
+    }
+
     boolean mayQueue() {
         return fields.containsKey("poll");
     }

@@ -2,6 +2,7 @@
 #
 #   docker compose up -d                                                      builds the image if there is none
 #   docker compose run --rm client lock nightly -- palisade who nightly       runs a command under a lock
+#   docker compose --profile monitoring up -d                                 adds Prometheus and Grafana (docs/monitoring.md)
 #   docker compose down                                                       keeps the data; `down -v` deletes it
 #
 # docs/operations.md says how to connect from the host. Every version of Docker Compose since 1.29 works.
@@ -40,11 +41,18 @@ x-environment: &environment
   PALISADE_MEMBERS: n1=n1-peer:7171,n2=n2-peer:7171,n3=n3-peer:7171
   PALISADE_DATA_DIR: /var/lib/palisade
   PALISADE_LISTEN: 0.0.0.0:7170
+  # This port needs no access token, so it isn't published. It has only metrics and health checks.
+  PALISADE_METRICS_LISTEN: 0.0.0.0:7172
   PALISADE_KEY: /etc/palisade/key/cluster.key
   # Programs such as curl on the host expect these names in the certificate.
   PALISADE_TLS_NAMES: 127.0.0.1,localhost
   # The health check uses this context.
   PALISADE_CONTEXT: /etc/palisade/context/root.json
+
+x-monitoring: &monitoring
+  <<: *container
+  profiles: [monitoring]
+  restart: unless-stopped
 
 services:
   # These two run before the nodes, and then end. They create the cluster key, and a context that may do everything.
@@ -90,6 +98,32 @@ services:
       PALISADE_CONTEXT: /etc/palisade/context/root.json
     volumes: ["context:/etc/palisade/context:ro"]
 
+  prometheus:
+    <<: *monitoring
+    image: prom/prometheus:v3.5.0
+    ports: ["127.0.0.1:${PALISADE_PROMETHEUS_PORT:-9090}:9090"]
+    volumes: ["./deploy/monitoring:/etc/prometheus:ro", "prometheus:/prometheus"]
+  alertmanager:
+    <<: *monitoring
+    image: prom/alertmanager:v0.28.1
+    ports: ["127.0.0.1:${PALISADE_ALERTMANAGER_PORT:-9093}:9093"]
+    volumes: ["./deploy/monitoring:/etc/alertmanager:ro", "alertmanager:/alertmanager"]
+  grafana:
+    <<: *monitoring
+    image: grafana/grafana:12.1.0
+    environment:
+      # Visitors can see the dashboard without a login. Logins are off, because the admin has a default password.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/palisade.json
+    ports: ["127.0.0.1:${PALISADE_GRAFANA_PORT:-3000}:3000"]
+    volumes:
+      - ./deploy/monitoring/grafana/datasource.yml:/etc/grafana/provisioning/datasources/palisade.yml:ro
+      - ./deploy/monitoring/grafana/provider.yml:/etc/grafana/provisioning/dashboards/palisade.yml:ro
+      - ./deploy/monitoring/grafana/dashboard.json:/etc/grafana/dashboards/palisade.json:ro
+      - grafana:/var/lib/grafana
+
 networks:
   # The peer ports listen only in this network, so clients can't reach them.
   peers: {internal: true}
@@ -100,3 +134,6 @@ volumes:
   n1:
   n2:
   n3:
+  prometheus:
+  alertmanager:
+  grafana:

@@ -1,0 +1,106 @@
+# Alerts for Palisade. docs/monitoring.md says what to do about each one.
+#
+# The label `job` identifies a cluster. Only the leader counts what happens to locks, so the rules add up all nodes.
+
+groups:
+  - name: palisade-locks
+    rules:
+      # This counts holds, because an expired session without locks is harmless.
+      - alert: PalisadeHolderExpired
+        expr: sum by (job) (increase(palisade_holds_ended_total{reason=~"expired|overdue"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A holder lost its lock without releasing it, and may still be working.
+          description: Run `palisade incidents --since 1h`. Check the data of each resource that has no fence.
+
+      # Subtract first. `increase` extrapolates each series on its own, so two equal increases can have different results.
+      - record: instance:palisade_holder_long_pauses:total
+        expr: palisade_holder_pause_ttl_ratio_count - ignoring (le) palisade_holder_pause_ttl_ratio_bucket{le="0.25"}
+
+      - alert: PalisadeHolderPausesNearTTL
+        expr: sum by (job) (increase(instance:palisade_holder_long_pauses:total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A client was paused for more than a quarter of its TTL. At about half, it may have to stop working.
+          description: Run `palisade sessions`. Look for CPU limits, swapping and garbage collection, or choose a longer TTL.
+
+      - alert: PalisadeWritesRejected
+        expr: sum by (job) (increase(palisade_resource_rejections_total{reason=~"high_water_mark|floor|unnamed"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A resource rejected a write of a holder that had lost its lock.
+          description: Run `palisade incidents --since 1h` to find the holder. Check what else it has written to.
+
+      # A new leader needs some seconds to detect the storm again. Without `max_over_time`, the alert would end meanwhile.
+      - alert: PalisadeStaleHolderContinues
+        expr: max by (job) (max_over_time(palisade_rejection_storms_active[30s])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A process has lost its lock, but ignores the rejections and continues to write.
+          description: Run `palisade incidents --since 1h` to find the process, and stop it.
+
+      - alert: PalisadeInvalidSequencers
+        expr: sum by (job, reason) (increase(palisade_resource_rejections_total{reason=~"forged|wrong_cluster|wrong_lock"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A resource rejected a sequencer with the reason {{ $labels.reason }}.
+          description: Check that the clients and the resource use the same cluster and lock. Otherwise this may be an attack.
+
+      - alert: PalisadeDeadlocks
+        expr: sum by (job) (increase(palisade_deadlocks_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A request failed because it would have caused a deadlock.
+          description: Acquire the locks in one request, or always in the same order.
+
+  - name: palisade-cluster
+    rules:
+      # All nodes must agree, because one isolated node also reports that it has no quorum. The number of leaders is no
+      # evidence: a leader can keep its role without a majority.
+      - alert: PalisadeNoQuorum
+        expr: min by (job) (sum by (job, instance) (palisade_problems{code=~"starting|no_quorum|no_leader"})) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster grants no locks and renews no leases.
+          description: Run `palisade doctor`. Start the missing nodes with their old disks, or repair the network.
+
+      - alert: PalisadeClusterDown
+        expr: max by (job) (up{job=~"palisade.*"}) == 0 or absent(up{job=~"palisade.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus gets no metrics from any node.
+          description: Run `palisade status`. If the cluster responds, check the targets of Prometheus.
+
+      - alert: PalisadeNodeDown
+        expr: up{job=~"palisade.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus gets no metrics from {{ $labels.instance }}.
+          description: Run `palisade doctor`, and start the node. Don't stop another node meanwhile.
+
+      - alert: PalisadeProblem
+        expr: max by (job, code) (palisade_problems{code!~"no_quorum|no_leader|upgrade_pending"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has the problem {{ $labels.code }}.
+          description: Run `palisade doctor`. It names the node and the fix.
+
+      # A rolling restart of five nodes can change the leader five times, which `increase` extrapolates to slightly more.
+      - alert: PalisadeFrequentLeaderChanges
+        expr: max by (job) (increase(palisade_raft_leader_changes_total[15m])) >= 6
+        labels: {severity: warning}
+        annotations:
+          summary: The leader changed at least 6 times within 15 minutes.
+          description: Look for slow disks, CPU limits and lost packets at the nodes.
+
+      - alert: PalisadeNodePaused
+        expr: increase(palisade_leader_pause_seconds_sum[15m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: The node {{ $labels.instance }} was paused for more than 3 s within 15 minutes.
+          description: Remove its CPU limit, or move it to a machine with less load.

@@ -1,0 +1,196 @@
+"""Causes each alert on a real cluster, and checks that it arrives at a webhook. Start it with `run`.
+
+A call of `sleep` here is the length of a fault, and never a wait for a result.
+"""
+
+import contextlib
+import secrets
+import signal
+import sqlite3
+import sys
+import time
+from pathlib import Path
+from subprocess import PIPE
+
+import files
+from cluster import NODES, PROGRAM, CallFailed, Cluster, wait_until
+from monitor import WAIT_SECONDS, Monitor, running
+
+LONG_TTL_MS = 3_600_000
+
+
+def repeat(fault, until):
+    """Repeats a fault, because an election at the wrong moment can hide it."""
+
+    def attempt():
+        fault()
+        return until()
+
+    wait_until(attempt, f"{fault.__name__} has an effect", WAIT_SECONDS)
+
+
+def soon(condition):
+    """Returns whether the condition becomes true within 10 s."""
+    with contextlib.suppress(AssertionError):
+        return wait_until(condition, "", 10)
+    return False
+
+
+@contextlib.contextmanager
+def frozen(process):
+    process.send_signal(signal.SIGSTOP)
+    yield
+    process.send_signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def held(cluster, lock, ttl_ms=LONG_TTL_MS):
+    key = secrets.token_hex(16)
+    yield key, cluster.call("lock", key=key, lock=lock, ttl_ms=ttl_ms, lock_delay_ms=0, wait=True)["token"]
+    cluster.call("unlock", key=key)
+
+
+def normal_work_raises_nothing(cluster, monitor):
+    # After a stall, a repeated call can find that its session has expired already.
+    with held(cluster, "orders"), contextlib.suppress(CallFailed):
+        cluster.call("open_session", key=secrets.token_hex(16), ttl_ms=2000)
+    wait_until(lambda: not cluster.call("list_sessions")["sessions"], "the session without locks expires")
+    scraped = f"min(timestamp(instance:palisade_holder_long_pauses:total)) > {time.time() + 2}"
+    wait_until(lambda: monitor.query(scraped), "the rules have run again")
+    monitor.assert_never_raised("PalisadeHolder.*", "PalisadeWritesRejected", "PalisadeStaleHolderContinues")
+
+
+def frozen_holder_expires_and_writes(cluster, monitor):
+    path = cluster.folder / "orders.db"
+    database = sqlite3.connect(path, isolation_level=None)
+    database.execute("CREATE TABLE orders AS SELECT 0 AS token")
+    script = Path(__file__).with_name("holder.py")
+
+    def write(expected="rejected"):
+        print(file=holder.stdin, flush=True)
+        assert holder.stdout.readline().strip() == expected
+
+    def expire():
+        nonlocal holder
+        holder = holders.enter_context(running(sys.executable, script, path, env=cluster.environment, stdin=PIPE, stdout=PIPE))
+        write("written")
+        with frozen(holder), held(cluster, "orders") as (_, token):
+            database.execute("UPDATE orders SET token = ?", (token,))
+
+    with contextlib.ExitStack() as holders:
+        holder = None
+        with monitor.expect("PalisadeHolderExpired") as has_arrived:
+            repeat(expire, until=lambda: soon(has_arrived))
+        monitor.assert_never_raised("PalisadeWritesRejected")
+        with monitor.expect("PalisadeWritesRejected") as has_arrived:
+            repeat(write, until=lambda: soon(has_arrived))
+        monitor.assert_never_raised("PalisadeStaleHolderContinues")
+        with monitor.expect("PalisadeStaleHolderContinues", "page") as has_arrived:
+            repeat(write, until=has_arrived)
+    assert "careless" in cluster.run("incidents", "--since", "1h"), "the command of the advice doesn't name the holder"
+
+
+def holders_pause(cluster, monitor):
+    def pause():
+        command = [PROGRAM, "lock", "-q", "report", "--ttl", "8s", "--lock-delay", "0s", "--", "sh", "-c", "echo; cat"]
+        with running(*command, env=cluster.environment, stdin=PIPE, stdout=PIPE) as holder:
+            holder.stdout.readline()
+            with frozen(holder):
+                time.sleep(4)
+            soon(has_arrived)
+            holder.communicate(timeout=60)
+
+    def renew_late():
+        with contextlib.suppress(CallFailed), held(cluster, "report", ttl_ms=6000) as (key, _):
+            time.sleep(4)
+            cluster.call("renew", key=key)
+
+    with monitor.expect("PalisadeHolderPausesNearTTL") as has_arrived:
+        repeat(pause, until=has_arrived)
+    pauses = "sum(max_over_time(instance:palisade_holder_long_pauses:total[1h]))"
+    before = monitor.query(pauses)[0]["value"][1]
+    repeat(renew_late, until=lambda: soon(lambda: monitor.query(f"{pauses} > {before}")))
+    print("ok   a late keepalive over HTTP counts as a pause")
+
+
+def clients_make_mistakes(cluster, monitor):
+    def deadlock():
+        key = secrets.token_hex(16)
+        cluster.call("open_session", key=key, ttl_ms=LONG_TTL_MS)
+        with contextlib.suppress(CallFailed):
+            for number in [1, 2]:
+                cluster.call("acquire", key=key, number=number, task="main", locks=[{"lock": "accounts"}], wait_ms=1000)
+        cluster.call("close_session", key=key)
+
+    def report_wrong_lock():
+        cluster.call("report_rejections", resource="orders-db", others=[{"reason": "wrong_lock", "count": 1}])
+
+    for name, fault in [("PalisadeDeadlocks", deadlock), ("PalisadeInvalidSequencers", report_wrong_lock)]:
+        monitor.assert_never_raised(name)
+        with monitor.expect(name) as has_arrived:
+            repeat(fault, until=lambda: soon(has_arrived))
+
+
+def nodes_are_unstable(cluster, monitor):
+    def move_leader():
+        cluster.request(0, "/v1/move_leader", {"name": f"n{(cluster.leader() + 1) % len(NODES) + 1}"})
+
+    def pause_leader():
+        with cluster.frozen(cluster.leader()):
+            time.sleep(4.5)
+
+    with monitor.expect("PalisadeFrequentLeaderChanges") as has_arrived:
+        repeat(move_leader, until=has_arrived)
+    too_many = monitor.query("palisade_raft_leader_changes_total > palisade_raft_term")
+    assert not too_many, f"an election counts more than once: {too_many}"
+    with monitor.expect("PalisadeNodePaused") as has_arrived:
+        repeat(pause_leader, until=lambda: soon(has_arrived))
+
+
+def nodes_die(cluster, monitor):
+    # The leader dies last, because a leader without followers is the outage that is easiest to miss.
+    cluster.wait_ready()
+    leader = cluster.leader()
+    first, second = (node for node in NODES if node != leader)
+    with monitor.expect("PalisadeProblem", code="voter_unreachable"), monitor.expect("PalisadeNodeDown"):
+        cluster.kill(first)
+    with monitor.expect("PalisadeNoQuorum", "page"):
+        cluster.kill(second)
+    with monitor.expect("PalisadeClusterDown", "page"):
+        cluster.kill(leader)
+
+    def node_alert_states():
+        return {alert["status"]["state"] for alert in monitor.active_alerts() if alert["labels"]["alertname"] == "PalisadeNodeDown"}
+
+    wait_until(lambda: node_alert_states() == {"suppressed"}, "the alerts about single nodes are inhibited")
+    for node in NODES:
+        cluster.start(node)
+    for name in ["PalisadeClusterDown", "PalisadeNodeDown", "PalisadeNoQuorum"]:
+        monitor.wait_silent(name)
+    print("ok   the alerts about the outage end after a restart")
+
+
+def main():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    files.each_alert_has_advice_and_a_rule_test()
+    files.compose_profile_fits_the_files()
+    with Cluster() as cluster, Monitor(cluster) as monitor:
+        try:
+            monitor.start()
+            # This comes first, because `increase` misses the first event of a series that appears only then.
+            files.named_metrics_and_label_values_exist(monitor)
+            normal_work_raises_nothing(cluster, monitor)
+            frozen_holder_expires_and_writes(cluster, monitor)
+            holders_pause(cluster, monitor)
+            clients_make_mistakes(cluster, monitor)
+            nodes_are_unstable(cluster, monitor)
+            nodes_die(cluster, monitor)
+            files.dashboard_shows_the_incident(monitor)
+        except Exception:
+            print(cluster.logs(), monitor.query("ALERTS or up"), sep="\n", file=sys.stderr)
+            raise
+        assert monitor.fired == files.alert_names(), f"nothing caused {files.alert_names() - monitor.fired}"
+
+
+if __name__ == "__main__":
+    main()

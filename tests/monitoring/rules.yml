@@ -1,0 +1,138 @@
+# Tests the times and thresholds of the alerts with `promtool test rules`. Each check lists all alerts that fire.
+rule_files: [../../deploy/monitoring/alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: one expiry fires for 10 minutes, even if its leader dies
+    interval: 1m
+    input_series:
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="expired"}', values: 0 0 0 1 stale}
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n2", reason="expired"}', values: 0+0x20}
+    promql_expr_test:
+      - {eval_time: 2m, expr: &firing 'count by (alertname) (ALERTS{alertstate="firing", job="palisade"})', exp_samples: []}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeHolderExpired"}', value: 1}]}
+      - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeHolderExpired"}', value: 1}]}
+      - {eval_time: 14m, expr: *firing, exp_samples: []}
+
+  - name: releases, broken locks and a restart are no expiry
+    interval: 1m
+    input_series:
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="released"}', values: 0+50x5}
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="broken"}', values: 0+1x5}
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="expired"}', values: 7 7 stale 0 0 0}
+      - {series: 'palisade_holds_ended_total{job="palisade", instance="n2", reason="expired"}', values: 3+0x5}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+
+  - name: one long pause fires among thousands of short ones
+    interval: 1m
+    input_series:
+      - {series: 'palisade_holder_pause_ttl_ratio_count{job="palisade", instance="n1"}', values: 1+1000x20}
+      - {series: 'palisade_holder_pause_ttl_ratio_bucket{job="palisade", instance="n1", le="0.25"}', values: 0+1000x4 4999+1000x15}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeHolderPausesNearTTL"}', value: 1}]}
+      - {eval_time: 16m, expr: *firing, exp_samples: []}
+
+  - name: rejections fire by their reason
+    interval: 1m
+    input_series:
+      - {series: 'palisade_resource_rejections_total{job="palisade", instance="n1", reason="undecided"}', values: 0+1x20}
+      - {series: 'palisade_resource_rejections_total{job="palisade", instance="n1", reason="floor"}', values: 0 0 0 1+0x17}
+      - {series: 'palisade_resource_rejections_total{job="palisade", instance="n1", reason="forged"}', values: 0+0x14 1+0x5}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing, exp_samples: []}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeWritesRejected"}', value: 1}]}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeInvalidSequencers"}', value: 1}]}
+
+  - name: a short storm wakes nobody
+    interval: 15s
+    input_series:
+      - {series: 'palisade_rejection_storms_active{job="palisade", instance="n1"}', values: 0 1 1 0+0x8}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - {eval_time: 1m15s, expr: *firing, exp_samples: []}
+      - {eval_time: 1m30s, expr: *firing, exp_samples: []}
+
+  - name: a storm keeps firing through a change of leader
+    interval: 15s
+    input_series:
+      - {series: 'palisade_rejection_storms_active{job="palisade", instance="n1"}', values: 1+0x5 0+0x12}
+      - {series: 'palisade_rejection_storms_active{job="palisade", instance="n2"}', values: 0+0x6 1+0x3 0+0x7}
+    promql_expr_test:
+      - {eval_time: 45s, expr: *firing, exp_samples: []}
+      - {eval_time: 1m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeStaleHolderContinues"}', value: 1}]}
+      - {eval_time: 1m45s, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeStaleHolderContinues"}', value: 1}]}
+      - {eval_time: 3m30s, expr: *firing, exp_samples: []}
+
+  - name: one deadlock fires
+    interval: 1m
+    input_series:
+      - {series: 'palisade_deadlocks_total{job="palisade", instance="n1", detected_by="waiter"}', values: 0 0 1}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - {eval_time: 2m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeDeadlocks"}', value: 1}]}
+
+  - name: an outage needs all nodes of one cluster
+    interval: 1m
+    input_series:
+      - {series: 'palisade_problems{job="palisade", instance="n1", code="no_quorum"}', values: 1+0x20}
+      - {series: 'palisade_problems{job="palisade", instance="n2", code="no_leader"}', values: 0+0x14 1+0x5}
+      - {series: 'palisade_problems{instance="n3", job="palisade-test", code="no_leader"}', values: 0+0x20}
+    promql_expr_test:
+      - {eval_time: 15m45s, expr: *firing, exp_samples: []}
+      - {eval_time: 16m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeNoQuorum"}', value: 1}]}
+
+  - name: a node may restart, but not stay down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="palisade", instance="n1"}', values: 1 0 0 1 0+0x6}
+      - {series: 'up{job="palisade", instance="n2"}', values: 1+0x10}
+    promql_expr_test:
+      - {eval_time: 2m45s, expr: *firing, exp_samples: []}
+      - {eval_time: 8m, expr: *firing, exp_samples: []}
+      - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeNodeDown"}', value: 1}]}
+
+  - name: the cluster is down with its last node
+    interval: 1m
+    input_series:
+      - {series: 'up{job="palisade", instance="n1"}', values: 0+0x4}
+      - {series: 'up{job="palisade", instance="n2"}', values: 1 1 0 0 0}
+    promql_expr_test:
+      - {eval_time: 2m45s, expr: *firing, exp_samples: []}
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeClusterDown"}', value: 1}]}
+
+  - name: a job with a wrong name fires
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="n1", job="locks"}', values: 1 1 1}
+    promql_expr_test:
+      - eval_time: 2m
+        expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples: [{labels: '{alertname="PalisadeClusterDown"}', value: 1}]
+
+  - name: a problem fires once for all nodes
+    interval: 1m
+    input_series:
+      - {series: 'palisade_problems{job="palisade", instance="n1", code="slow_disk"}', values: 1+0x10}
+      - {series: 'palisade_problems{job="palisade", instance="n2", code="slow_disk"}', values: 1+0x10}
+      - {series: 'palisade_problems{job="palisade", instance="n1", code="upgrade_pending"}', values: 1+0x10}
+    promql_expr_test:
+      - {eval_time: 9m, expr: *firing, exp_samples: []}
+      - {eval_time: 10m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeProblem"}', value: 1}]}
+
+  - name: five changes of the leader are fine, but six fire
+    interval: 1m
+    input_series:
+      - {series: 'palisade_raft_leader_changes_total{job="palisade", instance="n1"}', values: 0+0x15 1+1x5}
+      - {series: 'palisade_raft_leader_changes_total{job="palisade", instance="n2"}', values: 0+0x15 1+1x5}
+    promql_expr_test:
+      - {eval_time: 20m45s, expr: *firing, exp_samples: []}
+      - {eval_time: 21m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeFrequentLeaderChanges"}', value: 1}]}
+
+  - name: pauses of a node add up
+    interval: 1m
+    input_series:
+      - {series: 'palisade_leader_pause_seconds_sum{job="palisade", instance="n1"}', values: 0+0x15 1+1x3}
+    promql_expr_test:
+      - {eval_time: 17m, expr: *firing, exp_samples: []}
+      - {eval_time: 19m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeNodePaused"}', value: 1}]}

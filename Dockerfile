@@ -27,6 +27,8 @@ COPY --from=build --chown=65532:65532 /src/data /var/lib/palisade
 COPY --from=build --chown=65532:65532 /src/data /etc/palisade/key
 COPY --from=build --chown=65532:65532 /src/data /etc/palisade/context
 USER 65532:65532
+# Clients use the first port, and other nodes the second.
+EXPOSE 7170 7171
 # On SIGTERM, a leader transfers its leadership before it exits.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/palisade"]

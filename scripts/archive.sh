@@ -1,21 +1,37 @@
 #!/usr/bin/env bash
-# Builds the archive of a release: NAME.tar.gz with the program, its man pages and shell completions, and its checksum.
+# Builds palisade-VERSION-PROCESSOR-linux.tar.gz and its checksum, and prints its path. docs/install.md lists the contents.
 #
-#   scripts/archive.sh NAME
+#   scripts/archive.sh OUT_DIR [PROGRAM]      [default: compile the program with `cargo build --release`]
+#
+# PALISADE_IMAGE replaces the name of the image in the Kubernetes manifest.
+#
+# Needs: strip.
 set -euo pipefail
-name=${1:?usage: scripts/archive.sh NAME}
+umask 022
+out=$(realpath -m "${1:?usage: scripts/archive.sh OUT_DIR [PROGRAM]}")
+program=${2:+$(realpath -e "$2")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-target=${CARGO_TARGET_DIR:-target}
-cargo build --release --locked --bin palisade
+if [[ -z $program ]]; then
+    cargo build --release --locked --bin palisade
+    program=${CARGO_TARGET_DIR:-target}/release/palisade
+fi
+version=$("$program" --version | cut -d ' ' -f 2)
+name=palisade-$version-$(uname -m)-linux
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-mkdir -p "$work/$name/completions"
-cp "$target/release/palisade" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT "$work/$name"
-"$target/release/palisade" man --dir "$work/$name/man"
+folder=$work/$name
+
+mkdir -p "$folder/completions" "$out"
+strip -o "$folder/palisade" "$program"
+cp -R README.md CHANGELOG.md SECURITY.md LICENSE-APACHE LICENSE-MIT deploy docs "$folder"
+sed -i "s|image: palisade:.*|image: ${PALISADE_IMAGE:-palisade:$version}|" "$folder/deploy/kubernetes/palisade.yaml"
+"$program" man --dir "$folder/man" >&2
 for shell in bash fish zsh; do
-    "$target/release/palisade" completions "$shell" > "$work/$name/completions/palisade.$shell"
+    "$program" completions "$shell" > "$folder/completions/palisade.$shell"
 done
-tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$name.tar.gz" --directory "$work" "$name"
+
+cd "$out"
+tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --mode=a+rX --file "$name.tar.gz" --directory "$work" "$name"
 sha256sum "$name.tar.gz" > "$name.tar.gz.sha256"
-echo "$name.tar.gz"
+echo "$out/$name.tar.gz"

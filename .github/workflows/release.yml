@@ -1,4 +1,5 @@
-# A tag such as v0.1.0 builds archives for two processors and an image, and drafts a release with the archives.
+# A tag such as v0.1.0 builds archives and an image for two processors, and the packages of the clients. If all builds succeed,
+# it pushes the image and drafts a release with the files. It uploads nothing to the package registries of the languages.
 name: Release
 
 on:
@@ -6,39 +7,87 @@ on:
     tags: ["v*"]
 
 permissions:
-  contents: write
-  packages: write
+  contents: read
+
+defaults:
+  run:
+    shell: bash
 
 jobs:
-  draft:
-    runs-on: ubuntu-24.04
-    steps:
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag --generate-notes
-        env:
-          GH_TOKEN: ${{ github.token }}
-
-  archive:
-    needs: draft
+  program:
     strategy:
       matrix:
+        # The program needs at least the libc of the machine that builds it, so these machines are old on purpose.
         include:
-          - { runner: ubuntu-22.04, target: x86_64-linux }
-          - { runner: ubuntu-22.04-arm, target: aarch64-linux }
+          - { runner: ubuntu-22.04, processor: x86_64 }
+          - { runner: ubuntu-22.04-arm, processor: aarch64 }
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
     env:
-      ARCHIVE: palisade-${{ github.ref_name }}-${{ matrix.target }}
+      PROCESSOR: ${{ matrix.processor }}
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - name: Check that the tag is the version of the program
+        run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Build the archive
+        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/archive.sh dist
+      - name: Build the image with the program of the archive
+        run: |
+          mkdir -p image/prebuilt
+          tar -xzf dist/*.tar.gz --strip-components=1 --directory image/prebuilt
+          docker build --file Dockerfile --tag "palisade:$PROCESSOR" \
+              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" image
+          docker run --rm "palisade:$PROCESSOR" --version
+          docker save --output "$PROCESSOR.tar" "palisade:$PROCESSOR"
+      - uses: actions/upload-artifact@v4
+        with: { name: "dist-${{ matrix.processor }}", path: dist, if-no-files-found: error }
+      - uses: actions/upload-artifact@v4
+        with: { name: "image-${{ matrix.processor }}", path: "${{ matrix.processor }}.tar", if-no-files-found: error }
+
+  clients:
+    needs: program
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - uses: actions/download-artifact@v4
+        with: { name: dist-x86_64, path: "${{ runner.temp }}" }
+      - name: Build each package, install it, and take a lock with it
+        run: |
+          tar -xzf "$RUNNER_TEMP"/*.tar.gz --strip-components=1 --directory "$RUNNER_TEMP"
+          PALISADE_BIN="$RUNNER_TEMP/palisade" clients/package "$RUNNER_TEMP/dist"
+      - uses: actions/upload-artifact@v4
+        with: { name: dist-clients, path: "${{ runner.temp }}/dist", if-no-files-found: error }
+
+  # Only this job may write. It runs no code of the repository or of its dependencies.
+  publish:
+    needs: [program, clients]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+      packages: write
+    env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
-      - run: scripts/archive.sh "$ARCHIVE"
-      - run: gh release upload "$GITHUB_REF_NAME" "$ARCHIVE.tar.gz" "$ARCHIVE.tar.gz.sha256"
-
-  image:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-      - run: echo "${{ github.token }}" | docker login ghcr.io --username "${{ github.actor }}" --password-stdin
-      - run: |
+      - uses: actions/download-artifact@v4
+        with: { pattern: "dist-*", path: dist, merge-multiple: true }
+      - uses: actions/download-artifact@v4
+        with: { pattern: "image-*", merge-multiple: true }
+      - name: Push one image for both processors
+        run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
-          docker build --tag "$image" .
-          docker push "$image"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          for processor in x86_64 aarch64; do
+              docker load --input "$processor.tar"
+              docker tag "palisade:$processor" "$image-$processor"
+              docker push "$image-$processor"
+          done
+          docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
+      - name: Draft the release
+        run: |
+          tar -xzf dist/palisade-*-x86_64-linux.tar.gz --to-stdout --wildcards '*/kubernetes/palisade.yaml' > dist/palisade.yaml
+          mapfile -t files < <(find dist -type f)
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag --generate-notes "${files[@]}"

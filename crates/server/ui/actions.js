@@ -44,9 +44,8 @@ function ask({ question, effect, verb, send }) {
       await send();
       dialog.close();
     } catch (error) {
-      const { status, message } = caught(error);
-      const isRefused = status >= 400 && status < 500;
-      failure.textContent = isRefused
+      const { isFinal, message } = caught(error);
+      failure.textContent = isFinal
         ? `The cluster refused this: ${message}.`
         : `The outcome is unknown: ${message}. You can safely try again.`;
       button.disabled = false;

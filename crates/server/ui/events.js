@@ -1,7 +1,7 @@
 // Lists the story of a lock as a table. It has what the timeline shows, with complete tokens and for screen readers.
 
 import { column, h, lockAddress, named, note, phrase, table } from './dom.js';
-import { LOSSES, ZONE, duration, moment, plural } from './format.js';
+import { duration, LOSSES, moment, plural, ZONE } from './format.js';
 
 const ROWS_MAX = 100;
 /** The link of an event shows this much time before and after it. */
@@ -38,7 +38,9 @@ function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   }
   for (const delay of delays) {
     yield row(delay.from, delay, () => 'The lock-delay began');
-    if (!delay.isActive) yield row(delay.to, delay, () => `The lock-delay ended after ${duration(delay.to - delay.from)}`);
+    if (!delay.isActive) {
+      yield row(delay.to, delay, () => `The lock-delay ended after ${duration(delay.to - delay.from)}`);
+    }
   }
   for (const hold of holds) {
     yield byClient(hold.from, hold, hold.slot ? `got slot ${hold.slot}` : 'got the lock');

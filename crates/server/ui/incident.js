@@ -1,7 +1,7 @@
 // Explains one incident in numbered steps. The timeline shows the same numbers where the steps happened.
 
 import { h, named, phrase } from './dom.js';
-import { LOSSES, duration, moment, plural } from './format.js';
+import { duration, LOSSES, moment, plural } from './format.js';
 import { noRejection } from './page-incidents.js';
 import { successorOf } from './story.js';
 
@@ -56,7 +56,9 @@ export function stepsOf({ hold, next, delay, write }, short) {
 
 function endStep(hold, delay) {
   const place = { hold, at: hold.to };
-  if (!hold.isLost) return { ...place, title: 'Lock released', text: 'It released the lock before its work had ended.' };
+  if (!hold.isLost) {
+    return { ...place, title: 'Lock released', text: 'It released the lock before its work had ended.' };
+  }
   const reason = hold.silentSince
     ? `After ${duration(hold.to - hold.silentSince)} of silence, its lease expired and the cluster took the lock away.`
     : `It lost the lock because ${LOSSES[hold.ended]}.`;
@@ -88,7 +90,13 @@ export function incidentSummary({ hold, write }, reports) {
   const outcome = write.isRejected
     ? `rejected ${plural(write.count, 'late write')}.`
     : 'accepted a late write, which may have damaged data.';
-  return h('p', { class: 'story' }, start, ', but continued to work. ', h('strong', named(write.resource), ' ', outcome));
+  return h(
+    'p',
+    { class: 'story' },
+    start,
+    ', but continued to work. ',
+    h('strong', named(write.resource), ' ', outcome),
+  );
 }
 
 export function stepList(steps) {

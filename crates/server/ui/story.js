@@ -20,7 +20,9 @@ export const holdersOf = (lock) =>
  *   late       the writes of one stale holder at one resource, which were rejected (`isRejected`) or accepted
  */
 export function story({ lock, history, reports, writes }, events, now) {
-  const queued = new Map(events.filter(({ kind }) => kind === 'queued').map((event) => [acquisitionOf(event), event.at]));
+  const queued = new Map(
+    events.filter(({ kind }) => kind === 'queued').map((event) => [acquisitionOf(event), event.at]),
+  );
   // A hold that ended between two calls is in both lists. The history was read later, so it wins.
   const byKey = new Map([...holdersOf(lock), ...history].map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
   const holds = [...byKey.values()].map((hold) => holdSpan(hold, queued, now));

@@ -53,8 +53,11 @@ class Held:
         """Raises `LockLost` unless you hold the lock. It reads the clock, so it is correct right after a freeze."""
         if self._engine.is_inherited:
             raise LockLost("FORKED", f"{self.name} belongs to the parent process", "Acquire the lock after the fork.")
-        if not self.remaining:
-            raise copy.copy(self._loss) or LockLost("RELEASED", f"{self.name} was released at the end of its block")
+        if self.remaining:
+            return
+        if self._loss:
+            raise copy.copy(self._loss)
+        raise LockLost("RELEASED", f"{self.name} was released at the end of its block")
 
     def on_lost(self, listener: Callable[[], object]) -> None:
         """Calls `listener` once, in a thread of its own, if the lock is lost. Use it to stop work that can't call `check`."""

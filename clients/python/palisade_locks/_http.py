@@ -18,7 +18,9 @@ Document = dict[str, Any]
 
 # The state of a lock with many holders has a few MiB.
 RESPONSE_BYTES_MAX = 16 << 20
-IDLE_CONNECTIONS_MAX = 32
+IDLE_CONNECTIONS_MAX = 128
+# A process opens this many connections to a node at a time. Hundreds of handshakes at once would delay all renewals.
+HANDSHAKES_MAX = 2
 # Firewalls drop idle connections without a notice.
 IDLE_SECONDS_MAX = 30
 TLS_ALERT = b"\x15"
@@ -97,6 +99,11 @@ class Pool:
         self._idle: list[Connection] = []
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
         self._lookups: dict[tuple[str, str], asyncio.Future[Any]] = {}
+        self._handshakes: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
+
+    def handshake_permit(self, endpoint: str, operation: str) -> asyncio.Semaphore:
+        """Returns the limit for new connections. Each operation has its own, so that renewals don't queue behind waiters."""
+        return self._handshakes.setdefault((endpoint, operation), asyncio.Semaphore(HANDSHAKES_MAX))
 
     def take(self, endpoint: str, context: Context) -> Connection | None:
         for connection in self._idle[::-1]:

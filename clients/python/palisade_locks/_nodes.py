@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from ._context import Context
 from ._engine import engine, log
 from ._errors import LockTimeout, PalisadeError
-from ._http import Document
+from ._http import Connection, Document
 from ._rules import Action, Moment, classify, patience, poll_patience
 
-# A copy is abandoned if it is overdue by this time. It is also the limit of a call that doesn't wait in a queue.
+# A copy fails if it is overdue by this time. It is also the limit of a call that doesn't wait in a queue.
 RESPONSE_SECONDS = 10
 # A call fails if no node accepts the client for this long. A new access token reaches the nodes one after the other.
 REFUSED_SECONDS = 3
@@ -65,6 +65,9 @@ class Copy:
     endpoint: str
     began: float = field(default_factory=time.monotonic)
     is_sent: bool = False
+    is_abandoned: bool = False
+    # A handshake or a short call ends with a usable connection. Replacing it would add load to a cluster that is already slow.
+    is_worth_finishing: bool = False
 
 
 class Call:
@@ -107,7 +110,10 @@ class Call:
                 pause = min(pause + 0.025, 0.25)
         finally:
             while self._copies:
-                self._copies.popitem()[0].cancel()
+                task, copy = self._copies.popitem()
+                copy.is_abandoned = True
+                if not copy.is_worth_finishing:
+                    task.cancel()
 
     def has_failed_everywhere(self) -> bool:
         return len(self._errors) == len(self._nodes.context.endpoints)
@@ -177,17 +183,29 @@ class Call:
             error = PalisadeError("UNAVAILABLE", "connection refused")
         except (OSError, ValueError) as cause:
             error = PalisadeError("UNAVAILABLE", str(cause))
-        self._errors[copy.endpoint] = error
+        if not copy.is_abandoned:
+            self._errors[copy.endpoint] = error
         return None
+
+    async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:
+        nodes, pool, endpoint = self._nodes, engine().pool, copy.endpoint
+        if may_reuse and (idle := pool.take(endpoint, nodes.context)):
+            return idle
+        async with pool.handshake_permit(endpoint, self._operation):
+            if may_reuse and (idle := pool.take(endpoint, nodes.context)):
+                return idle
+            nodes.context = nodes.context.read_again()
+            copy.is_worth_finishing = True
+            async with asyncio.timeout(RESPONSE_SECONDS):
+                return await pool.open(endpoint, nodes.context)
 
     async def _exchange(self, copy: Copy, *, may_reuse: bool) -> Response:
         nodes, pool = self._nodes, engine().pool
-        connection = pool.take(copy.endpoint, nodes.context) if may_reuse else None
-        if not connection:
-            nodes.context = nodes.context.read_again()
-            async with asyncio.timeout(RESPONSE_SECONDS):
-                connection = await pool.open(copy.endpoint, nodes.context)
-        copy.is_sent = True
+        connection = await self._connect(copy, may_reuse=may_reuse)
+        if copy.is_abandoned:
+            pool.put(connection)
+            raise asyncio.CancelledError
+        copy.is_sent, copy.is_worth_finishing = True, not self._is_poll
         self._sent_copies += 1
         try:
             async with asyncio.timeout(self._patience + RESPONSE_SECONDS):

@@ -12,9 +12,6 @@ const (
 	patienceMax = 2 * time.Second
 	// copiesMax limits the open copies of a call at one node. A second copy helps if the first connection is silently dead.
 	copiesMax = 2
-	// The pause after a failure grows by pauseStep, up to pauseMax.
-	pauseStep = 20 * time.Millisecond
-	pauseMax  = 250 * time.Millisecond
 	// refusalMax is how long all nodes may refuse a call. A new access token reaches the nodes one after the other.
 	refusalMax = 3 * time.Second
 	// doubtMax replaces refusalMax after a connection broke during the call, because the request may be in a queue.
@@ -27,6 +24,12 @@ func renewPatience(ttl time.Duration) time.Duration {
 
 // lockPatience allows for the third of the TTL after which a node responds to a waiter.
 func lockPatience(ttl time.Duration) time.Duration { return ttl/3 + time.Second }
+
+// nextPause returns the pause after another failure. Waiters pause longer than renewals, so they don't overload a slow cluster.
+func nextPause(pause, patience time.Duration) time.Duration {
+	longest := shorter(time.Second, patience/4)
+	return shorter(pause+longest/5, longest)
+}
 
 // limits say how long a call continues.
 type limits struct {
@@ -99,7 +102,7 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 				return nil, err
 			}
 			timer.Stop()
-			timer, pause = time.NewTimer(pause), shorter(pause+pauseStep, pauseMax)
+			timer, pause = time.NewTimer(pause), nextPause(pause, limits.patience)
 		}
 	}
 }

@@ -10,9 +10,6 @@ export const CALL_TIMEOUT_MS = 15_000;
 export const PATIENCE_MAX_MS = 2_000;
 /** Limits the open copies of a call at one node. A second copy helps if the first connection is silently dead. */
 const COPIES_MAX = 2;
-/** The pause after a failure grows in steps, up to a maximum. */
-const PAUSE_STEP_MS = 20;
-const PAUSE_MAX_MS = 250;
 /** How long all nodes may refuse a call. A new access token reaches the nodes one after the other. */
 const REFUSAL_MAX_MS = 3_000;
 /** Replaces REFUSAL_MAX_MS after a connection broke during the call, because the request may be in a queue. */
@@ -25,6 +22,12 @@ export function renewPatience(ttl) {
 /** Allows for the third of the TTL after which a node responds to a waiter. */
 export function lockPatience(ttl) {
   return Math.floor(ttl / 3) + 1_000;
+}
+
+/** Returns the pause after another failure. Waiters pause longer than renewals, so they don't overload a slow cluster. */
+function nextPause(pause, patience) {
+  const longest = Math.min(1_000, patience / 4);
+  return Math.min(pause + longest / 5, longest);
 }
 
 export class Cluster {
@@ -53,6 +56,7 @@ export class Cluster {
     const done = new AbortController();
     setMaxListeners(COPIES_MAX * this.#endpoints.length, done.signal);
     const copyLimits = { signal: done.signal, timeout: patience + CALL_TIMEOUT_MS };
+    let pause = 0;
     let nextCopy, deadline, abort;
     try {
       return await new Promise((resolve, reject) => {
@@ -68,7 +72,8 @@ export class Cluster {
           const error = outcome.isFinal ? outcome.error : attempts.fail(node, outcome);
           if (error) return reject(error);
           clearTimeout(nextCopy);
-          nextCopy = setTimeout(sendCopy, attempts.pause);
+          nextCopy = setTimeout(sendCopy, pause);
+          pause = nextPause(pause, patience);
         };
         const giveUp = () => reject(attempts.clearestError() ?? unreachable(`no node responded within ${timeout} ms`));
         if (timeout) deadline = setTimeout(giveUp, timeout);
@@ -87,7 +92,6 @@ export class Cluster {
 
 /** Remembers what happened to the copies of one call. */
 class Attempts {
-  pause = 0;
   /** The node whose turn is next comes first. */
   #nodes;
   /** This is undefined unless all nodes are unreachable or deny access. */
@@ -111,7 +115,6 @@ class Attempts {
   /** Records a failed copy. Returns an error if the call must end. */
   fail(node, { error, status, mayHaveArrived }) {
     Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
-    this.pause = Math.min(this.pause + PAUSE_STEP_MS, PAUSE_MAX_MS);
     if (mayHaveArrived) this.#outageMax = Math.max(this.#outageMax, DOUBT_MAX_MS);
     const errors = this.#nodes.map((each) => each.error);
     if (!errors.every((each) => isDenial(each) || each?.code === UNAVAILABLE)) {

@@ -137,6 +137,9 @@ class Acquisition:
             self.ended.set_result(loss)
 
     async def _release(self, held: Held) -> LockLost | None:
+        if held._loss:
+            # An aborted write may still be on its way. So a lost lock must expire, and its lock-delay must pass.
+            return None
         call = Call(self._nodes, "unlock", {"key": self._key})
         try:
             async with asyncio.timeout(RESPONSE_SECONDS):

@@ -102,10 +102,7 @@ class Lock(BaseLock):
             return
         block.held._release()
         block.acquisition.end()
-        loss = block.held._loss
-        with contextlib.suppress(TimeoutError):
-            revealed = block.acquisition.ended.result(CLEANUP_SECONDS if loss else None)
-            loss = loss or revealed
+        loss = block.held._loss or block.acquisition.ended.result()
         if loss and kind is None:
             raise loss
 
@@ -160,18 +157,11 @@ class AsyncLock(BaseLock):
         if block.acquisition.engine.is_inherited:
             return
         block.held._release()
-        loss = block.held._loss
-        is_only_loss = block.is_canceled_by_loss and task.uncancel() <= block.earlier_cancellations
-        if loss and kind is asyncio.CancelledError:
-            # A cancellation doesn't stop threads, or requests that are on their way. So the lock-delay must pass.
-            if is_only_loss:
-                raise loss from None
-            return
         block.acquisition.end()
-        ended = asyncio.wrap_future(block.acquisition.ended)
-        await asyncio.wait([ended], timeout=CLEANUP_SECONDS if loss else None)
-        if (loss := loss or ended.result()) and kind is None:
-            raise loss
+        is_only_loss = block.is_canceled_by_loss and task.uncancel() <= block.earlier_cancellations
+        loss = block.held._loss or await asyncio.wrap_future(block.acquisition.ended)
+        if loss and (kind is None or (kind is asyncio.CancelledError and is_only_loss)):
+            raise loss from None
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Runs each call of `function` under the lock."""

@@ -56,13 +56,14 @@ def test_claim_rejects_the_earlier_holder(store, client, name):
     store.fence.admit(store.db, new)
 
 
-def test_writer_with_plain_sql_makes_a_holder_lose_its_lock(store, client, name):
+def test_writer_with_plain_sql_makes_a_holder_lose_its_lock(store, cluster, client, name):
     statement = "INSERT INTO palisade_admit VALUES" if store.is_sqlite else "SELECT palisade_admit"
     with pytest.raises(LockLost, match="STALE"), client.lock(name) as held:
         execute(store.db, f"{statement} {store.cluster_id, name, 0, held.token + 1}")
         with pytest.raises(StaleToken):
             store.fence.admit(store.db, held)
         assert held.remaining == 0
+    assert cluster.lock(name)["held"], "a release would skip the lock-delay"
 
 
 def test_admit_excludes_others_until_the_transaction_ends(store, client, name):

@@ -1,5 +1,4 @@
-//! Compiles the protos with a pure Rust compiler, so that no `protoc` is needed, and makes the client messages readable
-//! as JSON.
+//! Generates the types of the proto files, and makes the client messages readable as JSON.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -19,17 +18,10 @@ const FRAMES: [&str; 6] = ["ClientFrame", "ServerFrame", "Request", "Response", 
 const SECRETS: [&str; 2] = ["key", "access_token"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
-    println!("cargo:rerun-if-changed={}", root.display());
-    let files = [
-        "palisade/v1/lock_service.proto",
-        "palisade/raft/v1/peer.proto",
-        "palisade/raft/v1/relay.proto",
-        "palisade/raft/v1/state.proto",
-    ];
-    let descriptors = protox::compile(files, [&root])?;
+    println!("cargo:rerun-if-changed=build.rs");
+    let descriptors = FileDescriptorSet::decode(palisade_schema::DESCRIPTORS)?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    fs::write(out.join("palisade.bin"), descriptors.encode_to_vec())?;
+    fs::write(out.join("palisade.bin"), palisade_schema::DESCRIPTORS)?;
     fs::write(out.join("debug.rs"), debug_without_secrets(&descriptors)?)?;
 
     // Messages between nodes contain log entries. With the type `Bytes`, these aren't copied when a message is read.

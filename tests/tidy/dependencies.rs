@@ -12,7 +12,7 @@ const ALLOWED: [(&str, &[&str]); 9] = [
     ("palisade-server", &["raft", "proto", "host", "core"]),
     ("palisade-client", &["proto", "host", "core"]),
     ("palisade-raft", &["proto", "host", "core"]),
-    ("palisade-proto", &["core"]),
+    ("palisade-proto", &["core", "schema"]),
     ("palisade-fence", &["core"]),
     ("palisade-core", &[]),
     ("palisade-host", &[]),

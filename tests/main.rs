@@ -8,6 +8,7 @@ mod fences;
 mod formats;
 mod health;
 mod http;
+mod http_copies;
 mod live;
 mod model;
 mod security;

@@ -169,7 +169,7 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
             Command::LeaderReady(LeaderReady { term: Term(5), node: NodeId(1), nonce: u64::MAX }),
         ),
         ("open_session", Command::OpenSession(open(7, "worker é"))),
-        ("close_session", Command::CloseSession(CloseSession { session: SessionId(77) })),
+        ("close_session", Command::CloseSession(CloseSession { session: SessionId(77), if_unused: false })),
         (
             "retire_key",
             Command::RetireKey(RetireKey { key: KeyHash([5; 32]), principal: Principal::anonymous() }),

@@ -71,7 +71,7 @@ fn first() -> (LockTable, u64) {
     // This cancels a request that hasn't arrived. The table remembers it, so that the late request acquires nothing.
     apply(Command::Cancel(Cancel { acquisition: id(waiter, 9) }));
     apply(Command::Acquire(acquire(closed, Some(1), "closed", Wait::Unlimited)));
-    apply(Command::CloseSession(CloseSession { session: SessionId(closed) }));
+    apply(Command::CloseSession(CloseSession { session: SessionId(closed), if_unused: false }));
     apply(Command::Acquire(acquire(expired, Some(1), "delayed", Wait::Unlimited))); // 17
     // The session's last command is entry 17. If it had a later one, it wouldn't expire.
     let sessions = vec![(SessionId(expired), LogIndex(17))];

@@ -110,7 +110,9 @@ impl Past {
                 key: KeyHash([key; 32]),
                 principal: principal(other_principal),
             }),
-            Step::Close(pick) => Command::CloseSession(CloseSession { session: session(pick) }),
+            Step::Close(pick, if_unused) => {
+                Command::CloseSession(CloseSession { session: session(pick), if_unused })
+            }
             Step::Expire { sessions, old_epoch, unnotified } => {
                 let mut named = sessions.into_iter().map(|(pick, right)| {
                     let last =

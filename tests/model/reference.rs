@@ -221,7 +221,7 @@ impl Reference {
         match command {
             Command::LeaderReady(ready) => Ok(self.leader_ready(ready)),
             Command::OpenSession(open) => self.open(open),
-            Command::CloseSession(close) => self.close(close.session),
+            Command::CloseSession(close) => self.close(close),
             Command::RetireKey(retire) => self.retire(retire),
             Command::ExpireSessions(expire) => Ok(self.expire(expire)),
             Command::ExpireUnnotified(expire) => Ok(self.expire_unnotified(expire)),

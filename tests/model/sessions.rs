@@ -4,7 +4,7 @@
 //! *retired* when the session gets a lock, or by `RetireKey`. After that, it can't open another session.
 
 use palisade_core::command::{
-    ExpireSessions, ExpireUnnotified, OpenSession, RecordKeepalives, RetireKey, Tick,
+    CloseSession, ExpireSessions, ExpireUnnotified, OpenSession, RecordKeepalives, RetireKey, Tick,
 };
 use palisade_core::ids::{AcquisitionId, ClientName, KeyHash, Millis, RequestNumber, SessionId};
 use palisade_core::reply::{BadArgument, EndReason, LimitName, Refusal, Reply};
@@ -92,6 +92,7 @@ impl Reference {
             None => {
                 // `Unlock` retires the key. Its caller must learn that the lock had been lost before.
                 let ended = self.loss(at).unwrap_or(EndReason::Closed);
+                self.release_all(self.sessions[at].id);
                 self.end_session(self.sessions[at].id, ended, Closed::AsEnded);
                 ended
             }
@@ -99,6 +100,17 @@ impl Reference {
         match ended {
             EndReason::Closed => Ok(Reply::SessionClosed),
             ended => Err(Refusal::SessionEnded { ended, superseded: None }),
+        }
+    }
+
+    fn release_all(&mut self, id: SessionId) {
+        let mut holding: Vec<usize> = (0..self.requests.len()).collect();
+        holding.retain(|at| {
+            self.requests[*at].id.session == id && matches!(self.requests[*at].state, State::Holds)
+        });
+        holding.sort_by_key(|at| self.requests[*at].id.number);
+        for at in holding {
+            self.end(at, EndReason::Released, Closed::AsEnded);
         }
     }
 
@@ -117,8 +129,14 @@ impl Reference {
         ended.max_by_key(|(number, _)| *number).map(|(_, how)| how).filter(|how| closes(*how))
     }
 
-    pub(super) fn close(&mut self, id: SessionId) -> Result<Reply, Refusal> {
-        if self.session(id).is_some() {
+    pub(super) fn close(&mut self, close: &CloseSession) -> Result<Reply, Refusal> {
+        let id = close.session;
+        if let Some(session) = self.session(id) {
+            let is_busy = self.requests.iter().any(|request| request.id.session == id && request.is_open());
+            if close.if_unused && (is_busy || session.key_is_retired) {
+                self.heard(id, None)?;
+                return Ok(Reply::Done);
+            }
             self.end_session(id, EndReason::Closed, Closed::AsEnded);
             return Ok(Reply::SessionClosed);
         }

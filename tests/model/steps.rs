@@ -64,7 +64,7 @@ pub(super) enum Step {
         other_principal: bool,
         ttl: u64,
     },
-    Close(Pick),
+    Close(Pick, bool),
     Retire {
         key: u8,
         other_principal: bool,
@@ -258,7 +258,7 @@ pub(super) fn step(number: u128) -> Step {
         5 => Step::Release { held: dice.held(), part: dice.below(6) as u8 },
         6 => Step::EndLockDelay { delay: dice.pick(), stale: dice.stale() },
         7 => Step::EndWait { open: dice.pick(), old_epoch: dice.rarely() },
-        8 => Step::Close(dice.pick()),
+        8 => Step::Close(dice.pick(), dice.below(4) == 0),
         9 => Step::Cancel { session: dice.pick(), number: dice.below(8) },
         10 => Step::Leader { term: dice.below(4), nonce: dice.below(2) },
         11 => Step::History(sizes(dice)),

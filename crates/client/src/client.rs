@@ -115,18 +115,15 @@ impl Client {
         Ok(Session::new(handle))
     }
 
-    /// Closes the session of a dead process. `Unlock` needs only the key of the session. It also makes the key unusable, so
-    /// that a delayed request of the dead process can't open a session with it.
+    /// Closes the session of a dead process. `Unlock` then makes the key unusable, so that a delayed request of the dead process
+    /// can't open a session with it. `Unlock` alone would tell the next holder that the process had released its locks.
     async fn close_earlier(&self, key: String) -> Result<(), OpenError> {
-        match self.handle.request(None, Op::Unlock(v1::UnlockRequest { key })).await {
-            Ok(response) => {
-                if let Err(v1::Error { name, message, .. }) = response.result {
-                    tracing::info!(name, message, "the session of the earlier process had already ended");
-                }
-                Ok(())
-            }
-            Err(error) => Err(not_opened(error)),
+        let close = Op::CloseSession(v1::CloseSessionRequest { key: key.clone(), if_unused: false });
+        let closed = self.handle.request(None, close).await.map_err(not_opened)?;
+        if let Err(v1::Error { name, message, .. }) = closed.result {
+            tracing::info!(name, message, "the session of the earlier process had already ended");
         }
+        self.handle.request(None, Op::Unlock(v1::UnlockRequest { key })).await.map(drop).map_err(not_opened)
     }
 
     /// Returns the key of a new session: a random secret with which the client proves that the session is its own.

@@ -20,8 +20,9 @@ pub(crate) struct EventRoutes {
 struct Inner {
     /// The stream that bound each session last.
     sessions: HashMap<SessionId, Arc<ClientStream>>,
-    /// Unary calls, by the acquisition that they wait for.
-    calls: HashMap<AcquisitionId, Arc<ClientStream>>,
+    /// Unary calls, by the acquisition that they wait for. A client can send the same call to several nodes, and each copy
+    /// needs the result. Invariant: no list is empty.
+    calls: HashMap<AcquisitionId, Vec<Arc<ClientStream>>>,
 }
 
 impl EventRoutes {
@@ -30,21 +31,25 @@ impl EventRoutes {
         self.inner.lock().sessions.insert(session, to.clone());
     }
 
-    /// Sends the events of an acquisition to the unary call that waits for it.
+    /// Sends the events of an acquisition to a unary call that waits for it.
     pub(crate) fn wait(&self, acquisition: AcquisitionId, call: &Arc<ClientStream>) {
-        self.inner.lock().calls.insert(acquisition, call.clone());
-    }
-
-    pub(crate) fn of_acquisition(&self, acquisition: AcquisitionId) -> Option<Arc<ClientStream>> {
-        let inner = self.inner.lock();
-        inner.calls.get(&acquisition).or_else(|| inner.sessions.get(&acquisition.session)).cloned()
-    }
-
-    /// Returns the stream for the event that ends an acquisition's wait, and forgets the unary call.
-    pub(crate) fn take_acquisition(&self, acquisition: AcquisitionId) -> Option<Arc<ClientStream>> {
         let mut inner = self.inner.lock();
-        let call = inner.calls.remove(&acquisition);
-        call.or_else(|| inner.sessions.get(&acquisition.session).cloned())
+        // The caller may have disconnected while its request was in the log. Nothing would remove its route then.
+        if !call.is_closed() {
+            inner.calls.entry(acquisition).or_default().push(call.clone());
+        }
+    }
+
+    /// Returns the stream for the events of a holder. Its unary calls have ended with the grant.
+    pub(crate) fn of_holder(&self, holder: AcquisitionId) -> Option<Arc<ClientStream>> {
+        self.inner.lock().sessions.get(&holder.session).cloned()
+    }
+
+    /// Returns the streams for the event that ends an acquisition's wait, and forgets the unary calls.
+    pub(crate) fn take_acquisition(&self, acquisition: AcquisitionId) -> Vec<Arc<ClientStream>> {
+        let mut inner = self.inner.lock();
+        let calls = inner.calls.remove(&acquisition);
+        calls.unwrap_or_else(|| inner.sessions.get(&acquisition.session).cloned().into_iter().collect())
     }
 
     /// Returns the stream for the event that ends a session, and forgets the session.
@@ -63,8 +68,9 @@ impl EventRoutes {
             }
         }
         for call in calls {
-            // The client may have repeated its call before this one ended.
-            if inner.calls.get(&call).is_some_and(|waiting| Arc::ptr_eq(waiting, stream)) {
+            let Some(waiting) = inner.calls.get_mut(&call) else { continue };
+            waiting.retain(|waiting| !Arc::ptr_eq(waiting, stream));
+            if waiting.is_empty() {
                 inner.calls.remove(&call);
             }
         }

@@ -108,25 +108,29 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
     let routes = &coordinator.event_routes;
     match event {
         Event::Lock(LockEvent::Granted { grant, waited: true }) => {
-            let Some(to) = routes.take_acquisition(grant.acquisition) else {
+            let streams = routes.take_acquisition(grant.acquisition);
+            if streams.is_empty() {
                 // The client doesn't know of its grant. If it never learns of it, the lock needs no lock-delay.
-                return coordinator.clock.lock().grant_unsent(grant.acquisition);
-            };
-            let mut wire = convert::common::grant(grant);
-            if to.take_wants_sequencer(grant.acquisition) {
-                coordinator.add_sequencers(&mut wire, table, grant.acquisition);
+                coordinator.clock.lock().grant_unsent(grant.acquisition);
             }
-            let session = grant.acquisition.session.0;
-            to.event(v1::Event { session, index, event: Some(v1::event::Event::Granted(wire)) });
+            for to in streams {
+                let mut wire = convert::common::grant(grant);
+                if to.take_wants_sequencer(grant.acquisition) {
+                    coordinator.add_sequencers(&mut wire, table, grant.acquisition);
+                }
+                let session = grant.acquisition.session.0;
+                to.event(v1::Event { session, index, event: Some(v1::event::Event::Granted(wire)) });
+            }
         }
         Event::Lock(LockEvent::WaitEnded { acquisition, locks, ended, deadlock }) => {
-            let Some(to) = routes.take_acquisition(*acquisition) else { return };
-            // There is no grant to add sequencers to, so forget that the client wanted them.
-            to.take_wants_sequencer(*acquisition);
-            let error = Some(wait_error(&to.caller, locks, *ended, deadlock.as_deref().cloned(), table));
-            let event =
-                Some(v1::event::Event::WaitEnded(v1::WaitEnded { number: acquisition.number.0, error }));
-            to.event(v1::Event { session: acquisition.session.0, index, event });
+            for to in routes.take_acquisition(*acquisition) {
+                // There is no grant to add sequencers to, so forget that the client wanted them.
+                to.take_wants_sequencer(*acquisition);
+                let error = Some(wait_error(&to.caller, locks, *ended, deadlock.as_deref().cloned(), table));
+                let event =
+                    Some(v1::event::Event::WaitEnded(v1::WaitEnded { number: acquisition.number.0, error }));
+                to.event(v1::Event { session: acquisition.session.0, index, event });
+            }
         }
         Event::Session(SessionEvent::Ended { session, .. }) => {
             let Some(to) = routes.take_session(*session) else { return };
@@ -140,13 +144,13 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
             ended: EndReason::Overdue | EndReason::Broken,
             ..
         }) => {
-            let Some(to) = routes.of_acquisition(*acquisition) else { return };
+            let Some(to) = routes.of_holder(*acquisition) else { return };
             if let Some(wire) = convert::session::event(event, index) {
                 to.event(wire);
             }
         }
         Event::Session(SessionEvent::Contended { holder, .. }) => {
-            let Some(to) = routes.of_acquisition(*holder) else { return };
+            let Some(to) = routes.of_holder(*holder) else { return };
             if let Some(wire) = convert::session::event(event, index) {
                 to.hint(wire);
             }

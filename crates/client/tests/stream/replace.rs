@@ -87,8 +87,11 @@ async fn unlocked(dir: &StateDir) {
     .await;
 }
 
-/// Waits for an `Unlock` request, which closes a session. Returns the session key and the request.
+/// Confirms that a session is closed, and waits for the `Unlock` request that retires its key. Returns the key and that request.
 async fn next_unlock(stream: &mut Stream) -> (String, v1::Request) {
+    let close = stream.next_request().await;
+    assert!(matches!(close.op, Some(Op::CloseSession(_))), "{close:?}");
+    stream.respond(&close, ResponseBody::CloseSession(v1::CloseSessionResponse {})).await;
     let request = stream.next_request().await;
     match &request.op {
         Some(Op::Unlock(unlock)) => (unlock.key.clone(), request),

@@ -222,7 +222,7 @@ fn command(session: SessionId, op: &Op) -> Command {
             let key = KeyHash(*open.key.as_bytes().first_chunk().expect("a key of 64 bytes"));
             Command::OpenSession(OpenSession { key, principal: Principal::anonymous(), client, ttl })
         }
-        Op::CloseSession(_) => Command::CloseSession(CloseSession { session }),
+        Op::CloseSession(_) => Command::CloseSession(CloseSession { session, if_unused: false }),
         Op::Acquire(acquire) => Command::Acquire(
             convert::lock::acquire(session, acquire, Millis(15_000)).expect("a valid request"),
         ),

@@ -167,6 +167,8 @@ pub struct OpenSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseSession {
     pub session: SessionId,
+    /// If true, the session stays open if it waits for a lock, or has ever held one.
+    pub if_unused: bool,
 }
 
 /// Closes the session of a key, and makes sure that the key never opens another one.

@@ -1,11 +1,16 @@
 use super::{ApplyContext, LockTable};
-use crate::ids::SessionId;
+use crate::command::CloseSession;
 use crate::reply::{EndReason, Refusal, Reply};
 
 impl LockTable {
     /// Ends a session and releases its locks without a lock-delay. A repeated request succeeds as well.
-    pub(super) fn close_session(&mut self, ctx: &mut ApplyContext, session: SessionId) -> Reply {
-        if self.sessions.get(&session).is_some() {
+    pub(super) fn close_session(&mut self, ctx: &mut ApplyContext, close: &CloseSession) -> Reply {
+        let session = close.session;
+        if let Some(live) = self.sessions.get(&session) {
+            // The first grant retires the key.
+            if close.if_unused && (live.key_is_retired || !live.acquisitions.is_empty()) {
+                return Reply::Done;
+            }
             self.end_session(ctx, session, EndReason::Closed);
             return Reply::SessionClosed;
         }

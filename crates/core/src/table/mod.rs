@@ -267,7 +267,7 @@ impl LockTable {
             _ if self.header.identity.is_none() => Reply::Refused(Refusal::NotBootstrapped),
             Command::SetVersion(set) => self.set_version(ctx, set),
             Command::OpenSession(open) => self.open_session(ctx, open),
-            Command::CloseSession(close) => self.close_session(ctx, close.session),
+            Command::CloseSession(close) => self.close_session(ctx, close),
             Command::RetireKey(retire) => self.retire_key(ctx, retire),
             Command::ExpireSessions(expire) => self.expire_sessions(ctx, expire),
             Command::ExpireUnnotified(expire) => self.expire_unnotified(ctx, expire),

@@ -2,13 +2,13 @@ use std::sync::Arc;
 
 use super::{ApplyContext, EndedSession, LockTable};
 use crate::command::RetireKey;
-use crate::ids::{ClientName, SessionId};
+use crate::ids::{AcquisitionId, ClientName, SessionId};
 use crate::reply::{EndReason, Refusal, Reply};
 use crate::session::{OutcomeKind, Session};
 
 impl LockTable {
-    /// Closes the session of a key, and remembers that the key can't open another one. The key is the secret that the
-    /// client chose for its session. This also works for a key without a session.
+    /// Releases the locks of a key's session, closes it, and remembers that the key can't open another one. The key is the
+    /// secret that the client chose for its session. This also works for a key without a session.
     ///
     /// The API call `Unlock` uses this. A repeated command succeeds as well. If the session or its last lock was lost,
     /// the reply is an error that says how. So the caller learns that it may have worked without the lock.
@@ -30,6 +30,7 @@ impl LockTable {
                 if let Some(session) = self.sessions.get_mut(&id) {
                     session.key_is_retired = true;
                 }
+                self.release_all(ctx, id);
                 // If the last lock was lost, the session ends for the same reason. So a repeated command gets the same
                 // error.
                 self.end_session(ctx, id, ended);
@@ -56,6 +57,16 @@ impl LockTable {
         match ended {
             EndReason::Closed => Reply::SessionClosed,
             ended => Reply::Refused(Refusal::SessionEnded { ended, superseded: None }),
+        }
+    }
+
+    /// Releases all locks of a session. The history and the next holder then show that this holder has finished its work.
+    fn release_all(&mut self, ctx: &mut ApplyContext, id: SessionId) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        let holding = session.acquisitions.iter().filter(|(_, acquisition)| !acquisition.held().is_empty());
+        let numbers: Vec<_> = holding.map(|(number, _)| number).collect();
+        for number in numbers {
+            self.end_acquisition(ctx, AcquisitionId { session: id, number }, EndReason::Released);
         }
     }
 }

@@ -219,7 +219,7 @@ mod tests {
             caller: None,
             wall: WallTime(1),
             node: NodeId(2),
-            command: Command::CloseSession(CloseSession { session: SessionId(3) }),
+            command: Command::CloseSession(CloseSession { session: SessionId(3), if_unused: false }),
         };
         let bytes = encode_command(&envelope);
         assert_eq!(decode_command(&bytes), Ok(envelope));

@@ -161,7 +161,7 @@ async fn a_follower_names_the_leader_instead_of_appending() {
     let refused = follower.propose(open(1)).await;
     assert_eq!(refused, Err(ProposeError::NotLeader { leader: Some(nodes[leads].id) }));
     let (sink, outcome) = Sink::oneshot();
-    let command = Command::CloseSession(CloseSession { session: SessionId(1) });
+    let command = Command::CloseSession(CloseSession { session: SessionId(1), if_unused: false });
     follower.submit(vec![Proposal { command, caller: None, sink }]).await.expect("the replica is running");
     assert_eq!(outcome.await, Ok(Outcome::NotAppended { leader: Some(nodes[leads].id) }));
 }

@@ -43,7 +43,7 @@ operations! {
         }
         close_session: CloseSession(call, m: CloseSessionRequest) -> CloseSessionResponse {
             access: Session(&m.key), load: WorkUnderWay, repeatable: true,
-            run: call.close_session(reply!(Reply::SessionClosed => CloseSession(CloseSessionResponse {}))),
+            run: call.close_session(m, reply!(Reply::SessionClosed | Reply::Done => CloseSession(CloseSessionResponse {}))),
         }
         unlock: Unlock(call, m: UnlockRequest) -> UnlockResponse {
             access: Anyone, load: WorkUnderWay, repeatable: true,

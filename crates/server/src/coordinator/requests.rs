@@ -217,8 +217,13 @@ impl Call<'_> {
         self.command(Ok(Command::OpenSession(command)), convert::session::reply)
     }
 
-    pub(crate) fn close_session(&self, respond: Respond) -> Option<Proposal> {
-        self.session_command(Ok(Command::CloseSession(CloseSession { session: self.session })), respond)
+    pub(crate) fn close_session(
+        &self,
+        request: &v1::CloseSessionRequest,
+        respond: Respond,
+    ) -> Option<Proposal> {
+        let close = CloseSession { session: self.session, if_unused: request.if_unused };
+        self.session_command(Ok(Command::CloseSession(close)), respond)
     }
 
     /// Ends the session of a key, if there is one. Nobody can use the key again.

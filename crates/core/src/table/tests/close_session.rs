@@ -1,3 +1,4 @@
+use crate::command::{CloseSession, Command};
 use crate::ids::SessionId;
 use crate::reply::{EndReason, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, refusal, request};
@@ -81,4 +82,19 @@ fn only_the_last_ended_sessions_are_remembered() {
     assert_eq!(refusal(test.acquire(request(ids[0], 1, "l"))), Refusal::SessionUnknown);
     assert_eq!(test.close(ids[1]), Reply::SessionClosed);
     assert_eq!(test.close(ids[2]), Reply::SessionClosed);
+}
+
+#[test]
+fn if_unused_keeps_holders_former_holders_and_waiters() {
+    let mut test = TestTable::new();
+    let sessions = ["former", "holder", "waiter", "unused"].map(|client| test.open(client));
+    let [former, holder, waiter, _] = sessions;
+    let token = test.hold(former, 1, "l");
+    test.release(former, 1, "l", token);
+    test.hold(holder, 1, "l");
+    test.wait(waiter, 1, "l");
+    for session in sessions {
+        test.apply(Command::CloseSession(CloseSession { session, if_unused: true }));
+    }
+    assert_eq!(sessions.map(|session| test.table.session(session).is_some()), [true, true, true, false]);
 }

@@ -70,6 +70,8 @@ fn retiring_a_key_releases_its_lock() {
         assert_eq!(refusal(reopen(&mut test, opening)), over(EndReason::Closed));
     }
     assert_eq!((test.table.lock_count(), test.table.session_count()), (0, 0));
+    let last = test.table.slot_memory(&lock("l"), Slot(0)).and_then(|memory| memory.last.as_ref());
+    assert_eq!(last.map(|holder| holder.ended), Some(EndReason::Released));
 }
 
 #[test]

@@ -295,7 +295,7 @@ impl TestTable {
     }
 
     pub(crate) fn close(&mut self, session: SessionId) -> Reply {
-        self.apply(Command::CloseSession(CloseSession { session }))
+        self.apply(Command::CloseSession(CloseSession { session, if_unused: false }))
     }
 
     /// Expires sessions as the current leader would do.

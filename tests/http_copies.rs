@@ -1,0 +1,117 @@
+//! Tests copies of one `lock` call that run at the same time. A client sends them if a node responds slowly.
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::live::{Http, Live, eventually, get, merged, new_key, post};
+
+/// No lease ends, and no poll returns, while a test runs.
+const TTL_MS: u64 = 3_600_000;
+
+/// Repeats a call until its result is final.
+async fn call(address: &str, operation: &str, body: &Value) -> Http {
+    eventually("a final response", async || {
+        let response = post(address, &format!("/v1/{operation}"), body).await?;
+        (response.status != 429 && response.status < 500).then_some(response)
+    })
+    .await
+}
+
+fn request(key: &str, options: Value) -> Value {
+    merged(json!({ "key": key, "lock": "orders", "ttl_ms": TTL_MS }), &options)
+}
+
+/// Acquires the lock, and returns the body that releases it.
+async fn hold(address: &str) -> Value {
+    let key = new_key();
+    assert_eq!(call(address, "lock", &request(&key, json!({}))).await.status, 200);
+    json!({ "key": key })
+}
+
+/// Sends one copy, and waits until the only node of the cluster has received its acquire request.
+async fn start_copy(address: &str, body: &Value) -> JoinHandle<Option<Http>> {
+    let requests = async || {
+        let metrics = get(address, "/metrics").await.unwrap().body;
+        let line = metrics.lines().find(|line| line.starts_with("palisade_requests_total{op=\"acquire\"}"));
+        line.unwrap().to_owned()
+    };
+    let before = requests().await;
+    let (to, body) = (address.to_owned(), body.clone());
+    let copy = tokio::spawn(async move { post(&to, "/v1/lock", &body).await });
+    eventually("the copy arrives", async || (requests().await != before).then_some(())).await;
+    copy
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_waiting_copies_get_the_grant() {
+    let live = Live::start(1).await;
+    let address = live.address(0);
+    for poll in [true, false] {
+        let (holder, key) = (hold(address).await, new_key());
+        let body = request(&key, json!({ "wait": true, "poll": poll }));
+        let copies = [start_copy(address, &body).await, start_copy(address, &body).await];
+        start_copy(address, &body).await.abort();
+        call(address, "unlock", &holder).await;
+        for copy in copies {
+            let grant = copy.await.unwrap().expect("a response").json();
+            let lock = call(address, "get_lock", &json!({ "lock": "orders" })).await.json();
+            assert_eq!(grant["token"], lock["lock"]["token"]);
+        }
+        call(address, "unlock", &json!({ "key": key })).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unlock_ends_all_waiting_copies() {
+    let live = Live::start(1).await;
+    let address = live.address(0);
+    hold(address).await;
+    let key = new_key();
+    let body = request(&key, json!({ "wait": true, "poll": true }));
+    let copies = [start_copy(address, &body).await, start_copy(address, &body).await];
+    call(address, "unlock", &json!({ "key": key })).await;
+    for copy in copies {
+        assert_eq!(copy.await.unwrap().expect("a response").status, 410);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_that_time_out_leave_no_session() {
+    let live = Live::start(1).await;
+    let address = live.address(0);
+    hold(address).await;
+    for poll in [true, false] {
+        let body = request(&new_key(), json!({ "wait_ms": 100, "poll": poll, "client": "waiter" }));
+        for response in join_all([0; 3].map(|_| call(address, "lock", &body))).await {
+            assert_eq!(response.json()["title"], "WAIT_TIMED_OUT");
+        }
+        let list = call(address, "list_sessions", &json!({ "client": "waiter" })).await;
+        assert_eq!(list.json()["sessions"], json!([]));
+    }
+}
+
+/// The lock becomes free while the copies run, so some are refused and later ones are granted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_copies_keep_the_grant_of_another_copy() {
+    let live = Live::start(3).await;
+    let address = live.address(0);
+    for _ in 0..20 {
+        let (holder, key) = (hold(address).await, new_key());
+        let body = request(&key, json!({}));
+        let repeat_until_granted = async |copy: usize| loop {
+            let response = call(live.address(copy % 3), "lock", &body).await;
+            if response.status == 200 {
+                return;
+            }
+            assert_eq!(response.json()["title"], "LOCK_HELD");
+            if copy == 0 {
+                call(address, "unlock", &holder).await;
+            }
+        };
+        join_all((0..6).map(&repeat_until_granted)).await;
+        for operation in ["renew", "unlock"] {
+            assert_eq!(call(address, operation, &json!({ "key": key })).await.status, 200);
+        }
+    }
+}

@@ -23,7 +23,7 @@ async fn append(client: &Client, file: FileResource) -> Result<(), Box<dyn Error
     let orders = Fence::new(file, Scope::new(cluster, lock.clone()));
 
     let session = client.open_session().await?; // kept alive in the background
-    let held = session.lock(lock).wait_for(Duration::from_secs(30)).acquire().await?;
+    let held = session.lock(lock).timeout(Duration::from_secs(30)).acquire().await?;
     let seen = orders.claim_and_read(&held, |file| file.read())?; // from now on, older holders are rejected
     let line = format!("line after {} bytes, token {}\n", seen.len(), held.token());
     orders.write(&held, |file| file.append(line.as_bytes()))?; // fails if a newer holder has been here

@@ -1,12 +1,12 @@
 //! A service that verifies sequencers without calling the cluster, and two lock holders that send orders to it.
 //!
 //! Start `palisade dev` first, then `cargo run --example offline_check`. To keep the example short, everything runs in
-//! one process. The service part only needs the crates `palisade-core` and `palisade-fence`.
+//! one process. The service part only needs the crate `palisade-fence`.
 
 use std::error::Error;
 
 use palisade_client::{Client, ClientConfig, LockName};
-use palisade_core::ids::ClusterId;
+use palisade_fence::ClusterId;
 use palisade_fence::adapters::memory::MemoryResource;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};

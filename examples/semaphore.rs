@@ -19,7 +19,7 @@ const SLOTS: u32 = 3;
 async fn export(session: &Session, task: u32) -> Result<(), Box<dyn Error>> {
     let lock = LockName::new("exports")?;
     let wait = Duration::from_secs(60);
-    match session.lock(lock).capacity(SLOTS).wait_for(wait).acquire().await {
+    match session.lock(lock).capacity(SLOTS).timeout(wait).acquire().await {
         Ok(guard) => {
             println!("task {task} has slot {}, token {}", guard.slot(), guard.token());
             tokio::time::sleep(Duration::from_secs(1)).await; // the work

@@ -24,7 +24,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::post;
-use palisade_core::held_lock::HeldLock;
+use palisade_fence::HeldLock;
 use palisade_fence::error::FenceError;
 use palisade_fence::service::{Grpc, SequencerLayer, grpc_response};
 use palisade_fence::verifier::VerifiedSequencer;

@@ -190,7 +190,7 @@ fn exit_of(name: &str) -> Exit {
 
 /// Returns the settings of a client. Others see `name` as the holder of its locks.
 fn client_config(globals: &Globals, name: Option<&str>) -> Result<ClientConfig, Failure> {
-    let name = name.map_or_else(own_name, str::to_owned);
+    let name = name.map_or_else(palisade_host::process_name, str::to_owned);
     let name =
         ClientName::new(&name).context("client name").map_err(|error| Failure::new(Exit::USAGE, error))?;
     let mut config = ClientConfig::from(globals.context()?);
@@ -207,10 +207,4 @@ fn client_config(globals: &Globals, name: Option<&str>) -> Result<ClientConfig, 
 
 fn client(globals: &Globals) -> Result<Client, Failure> {
     Ok(Client::new(client_config(globals, None)?)?)
-}
-
-/// Returns the host name and process ID, so that people can find this process.
-fn own_name() -> String {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    format!("{host}/{}", std::process::id())
 }

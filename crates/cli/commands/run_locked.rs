@@ -166,7 +166,8 @@ async fn acquire(
         })??,
     };
     // The cluster needs the name of a task to detect deadlocks. This process is a single task.
-    let task = TaskName::new(&super::own_name()).map_err(|error| Failure::new(Exit::USAGE, error))?;
+    let task =
+        TaskName::new(&palisade_host::process_name()).map_err(|error| Failure::new(Exit::USAGE, error))?;
     let resources = resources(options)?;
     let parts = plan.parts.iter().map(|(_, part)| {
         let part = part.clone().fenced_by(resources.clone());
@@ -178,7 +179,7 @@ async fn acquire(
     } else if let Some(wait) = options.wait {
         let left = wait.saturating_sub(SystemClock.now().since(started));
         // Opening the session took a part of `--wait`. The client accepts no wait below 1 ms.
-        acquire = acquire.wait_for(left.max(Duration::from_millis(1)));
+        acquire = acquire.timeout(left.max(Duration::from_millis(1)));
     }
     if let Some(limit) = options.hold_max {
         acquire = acquire.hold_max(limit);
@@ -238,6 +239,7 @@ fn not_acquired(options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Fa
         | AcquireError::Ended { .. }
         | AcquireError::PermissionDenied { .. }
         | AcquireError::Refused { .. }
+        | AcquireError::Unreachable { .. }
         | AcquireError::ClientClosed => Err(Failure::new(Exit::FAILED, error)),
     }
 }

@@ -127,13 +127,13 @@ impl Client {
     }
 
     /// Returns the key of a new session: a random secret with which the client proves that the session is its own.
-    fn new_key(&self) -> String {
+    pub(crate) fn new_key(&self) -> String {
         let mut random = [0; 32];
         self.handle.host.entropy.fill(&mut random);
         random.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    async fn open(&self, key: String) -> Result<Arc<SessionHandle>, OpenError> {
+    pub(crate) async fn open(&self, key: String) -> Result<Arc<SessionHandle>, OpenError> {
         let (reply, response) = oneshot::channel();
         let client = self.handle.clone();
         self.handle.send(Command::Open { client, key, reply }).await.map_err(not_opened)?;

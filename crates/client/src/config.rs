@@ -30,7 +30,8 @@ pub struct ClientConfig {
     pub endpoints: Vec<String>,
     /// The source of the TLS settings and the credential. The client connects to `endpoints`, even if the context has others.
     pub context: ContextInUse,
-    /// The name that others see as the holder of the locks. Sequencers contain it as well. By default, it is empty.
+    /// The name that others see as the holder of the locks. Sequencers contain it as well. With a configuration from the
+    /// environment or from a file, the default is `HOST/PID`. Otherwise it is empty.
     pub name: ClientName,
     /// The TTL of the sessions: 2 s to 24 h, by default 10 s. If this process dies, its locks stay locked for this time, plus
     /// their lock-delay.
@@ -84,7 +85,7 @@ impl ClientConfig {
     ///
     /// If the file can't be read, or isn't a context.
     pub fn from_context_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
-        Ok(ContextInUse::read(path.as_ref())?.into())
+        Ok(Self::of_this_process(ContextInUse::read(path.as_ref())?))
     }
 
     /// Finds the cluster as the `palisade` program does. It uses the first of these that exists: the context in
@@ -94,10 +95,20 @@ impl ClientConfig {
     ///
     /// As [`ClientConfig::from_context_file`].
     pub fn from_env() -> Result<Self, ConfigError> {
-        let named = std::env::var_os("PALISADE_CONTEXT").filter(|named| !named.is_empty());
         let endpoints = std::env::var("PALISADE_ENDPOINTS").unwrap_or_default();
         let endpoints: Vec<_> = endpoints.split_terminator(',').map(str::to_owned).collect();
-        Ok(ContextInUse::find(named.as_deref().map(Path::new), &endpoints)?.into())
+        Self::find(&endpoints)
+    }
+
+    /// Does the same as [`ClientConfig::from_env`], with `endpoints` in place of `PALISADE_ENDPOINTS`.
+    pub(crate) fn find(endpoints: &[String]) -> Result<Self, ConfigError> {
+        let named = std::env::var_os("PALISADE_CONTEXT").filter(|named| !named.is_empty());
+        Ok(Self::of_this_process(ContextInUse::find(named.as_deref().map(Path::new), endpoints)?))
+    }
+
+    fn of_this_process(context: ContextInUse) -> Self {
+        let name = ClientName::new(&palisade_host::process_name()).unwrap_or_else(|_| ClientName::unnamed());
+        Self { name, ..context.into() }
     }
 }
 

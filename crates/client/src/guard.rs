@@ -116,7 +116,8 @@ impl LockGuard {
         }
     }
 
-    /// Returns when the lock is lost or released. A deadline that has passed is not a loss: see [`LockGuard::suspended`].
+    /// Returns when the lock is lost or released. A lock from [`Client::lock`](crate::Client::lock) is also lost when its local
+    /// lease ends. Any other deadline that has passed is not a loss: see [`LockGuard::suspended`].
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         let held = self.held.clone();
         async move { held.until(HeldPart::reason).await }

@@ -2,17 +2,15 @@
 //!
 //! ```no_run
 //! # async fn work() -> Result<(), Box<dyn std::error::Error>> {
-//! use palisade_client::{Client, ClientConfig, LockName};
-//!
-//! let client = Client::new(ClientConfig::from_env()?)?;
-//! let session = client.open_session().await?;
-//! let guard = session.lock(LockName::new("orders/shard-7")?).acquire().await?;
+//! let client = palisade_client::connect_default()?;
+//! let guard = client.lock("orders/shard-7").await?;
 //! guard.check()?; // before each write, which also sends guard.token() to the resource
 //! guard.release().await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
+//! - [`connect()`] takes the addresses of the nodes, and [`connect_context`] the name or path of a context.
 //! - A [`Context`] has the addresses of the nodes, their certificate authority, and your access token.
 //! - A [`Client`] has one connection to the cluster. It repeats requests after a lost connection or a leader change.
 //! - A [`Session`] is kept alive in the background. A [`LockGuard`] is one held slot, and a [`GuardSet`] several.
@@ -32,6 +30,7 @@ mod backup;
 mod check;
 mod client;
 mod config;
+mod connect;
 mod connector;
 mod context;
 mod credentials;
@@ -59,6 +58,7 @@ pub use access::CredentialKind;
 pub use check::{CheckResult, CurrentHold};
 pub use client::Client;
 pub use config::{ClientConfig, ConfigError};
+pub use connect::{connect, connect_context, connect_default};
 pub use context::{Context, ContextError, ContextFolder, ContextInUse};
 pub use driver::SessionState;
 pub use early_fencing::{EarlyFencing, FloorToRaise};
@@ -77,13 +77,16 @@ pub use watch::{Watch, WatchUpdate};
 // Types of other crates that this API takes or returns, so that a program needs only this crate.
 pub use palisade_core::held_lock::{HeldLock, NotHolding};
 pub use palisade_core::ids::{
-    AcquisitionId, ClientName, LockName, LockPrefix, NameError, Principal, ResourceName, SessionId, Slot,
-    TaskName,
+    AcquisitionId, ClientName, Incarnation, LockName, LockPrefix, NameError, Principal, RequestNumber,
+    ResourceName, SessionId, Slot, TaskName, WallTime,
 };
 pub use palisade_core::mode::Mode;
-pub use palisade_core::rejections::Rejections;
+pub use palisade_core::payload::{Payload, PayloadTooLong};
+pub use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder};
 pub use palisade_core::reply::{EndReason, HolderView, PreviousHolder};
-pub use palisade_core::rights::Right;
+pub use palisade_core::rights::{Right, RightError, Verb};
 pub use palisade_core::token::Token;
+/// Clocks, networks and random numbers, for [`Client::with_host`] and [`deadline`].
+pub use palisade_host as host;
 /// The messages of the gRPC API. Methods that list locks or sessions, or that change settings, use them unchanged.
 pub use palisade_proto::v1;

@@ -1,15 +1,19 @@
-//! Acquires one lock, or several in one request. [`Session::lock`](crate::Session::lock) returns the [`AcquireBuilder`].
+//! Acquires one lock, or several in one request. [`Client::lock`] and [`Session::lock`](crate::Session::lock) return the
+//! [`AcquireBuilder`].
 
 use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use palisade_core::ids::{ResourceName, SessionId, TaskName};
+use palisade_core::ids::{LockName, NameError, ResourceName, SessionId, TaskName};
+use palisade_core::reply::EndReason;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::client::Client;
 use crate::driver::{ClientHandle, Command, Dropped, GrantSender, HeldPart, SessionHandle};
-use crate::error::{AcquireError, CallError, RequestedLocks};
+use crate::error::{AcquireError, CallError, LostReason, RequestedLocks};
 use crate::guard::LockGuard;
 use crate::guard_set::GuardSet;
 use crate::spec::{AcquireSpec, Part, WaitFor};
@@ -21,22 +25,44 @@ const WAIT_GRACE: Duration = Duration::from_millis(500);
 /// A request for one slot, whose guard is a [`LockGuard`], or for several, whose guard is a [`GuardSet`]. An ordinary lock has
 /// one slot, and a semaphore has one for each possible holder.
 #[derive(Debug)]
-#[must_use = "call acquire() to send the request"]
+#[must_use = "the request is only sent when you await it"]
 pub struct AcquireBuilder<G = LockGuard> {
-    session: Arc<SessionHandle>,
+    /// An invalid name is reported with the result, so that the caller handles errors in one place.
+    owner: Result<Owner, NameError>,
     spec: AcquireSpec,
     guard: PhantomData<fn() -> G>,
 }
 
+/// The session that will hold the locks of a request.
+#[derive(Debug)]
+enum Owner {
+    Session(Arc<SessionHandle>),
+    NewSession(Client),
+}
+
+impl Client {
+    /// Prepares a request for a lock. Await it to get the [`LockGuard`].
+    ///
+    /// The lock gets its own session, which ends with the guard. Once its local lease has ended, the lock stays lost. If you
+    /// need many locks per second, use [`Client::open_session`]: that halves the number of log entries.
+    pub fn lock(&self, name: &str) -> AcquireBuilder {
+        let (owner, parts) = match LockName::new(name) {
+            Ok(lock) => (Ok(Owner::NewSession(self.clone())), vec![lock.into()]),
+            Err(error) => (Err(error), Vec::new()),
+        };
+        AcquireBuilder { owner, spec: AcquireSpec::new(parts), guard: PhantomData }
+    }
+}
+
 impl<G> AcquireBuilder<G> {
     pub(crate) fn new(session: Arc<SessionHandle>, parts: Vec<Part>) -> Self {
-        Self { session, spec: AcquireSpec::new(parts), guard: PhantomData }
+        Self { owner: Ok(Owner::Session(session)), spec: AcquireSpec::new(parts), guard: PhantomData }
     }
 
-    /// Waits for at most this time: 1 ms to a day. Then `acquire` returns [`AcquireError::TimedOut`], at most about 0.5 s late,
-    /// even if the cluster doesn't respond.
-    pub fn wait_for(mut self, limit: Duration) -> Self {
-        self.spec.wait = WaitFor::Limited(limit);
+    /// Waits for at most this time, up to a day. Then `acquire` returns [`AcquireError::TimedOut`], at most about 0.5 s late,
+    /// even if the cluster doesn't respond. Less than 1 ms is the same as [`AcquireBuilder::try_now`].
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.spec.wait = if limit.as_millis() == 0 { WaitFor::Nothing } else { WaitFor::Limited(limit) };
         self
     }
 
@@ -85,14 +111,21 @@ impl<G> AcquireBuilder<G> {
     }
 
     async fn acquire_all(self) -> Result<GuardSet, AcquireError> {
-        let Self { session, spec, guard: PhantomData } = self;
+        let Self { owner, spec, guard: PhantomData } = self;
+        let owner = owner.map_err(|error| AcquireError::BadArgument { message: error.to_string() })?;
         spec.check()?;
         let locks = spec.requested_locks();
         let limit = match spec.wait {
             WaitFor::Limited(limit) => Some(limit + WAIT_GRACE),
             WaitFor::Nothing | WaitFor::Session => None,
         };
-        let grant = wait_for_grant(session, spec, locks.clone());
+        let grant = async {
+            match owner {
+                Owner::Session(session) => wait_for_grant(session, spec, locks.clone()).await,
+                // Without the box, the larger future would also be copied for each request of an existing session.
+                Owner::NewSession(client) => Box::pin(wait_in_new_session(client, spec)).await,
+            }
+        };
         match limit {
             // Dropping `grant` cancels the request in the background. If the lock was granted in this moment, it is released.
             Some(limit) => timeout(limit, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock: locks })),
@@ -122,8 +155,8 @@ impl AcquireBuilder {
 
     /// Acquires this number of slots, all or none. Each has its own guard in the set.
     pub fn slots(self, slots: u32) -> AcquireBuilder<GuardSet> {
-        let Self { session, spec, guard: PhantomData } = self.change_part(|part| part.slots(slots));
-        AcquireBuilder { session, spec, guard: PhantomData }
+        let Self { owner, spec, guard: PhantomData } = self.change_part(|part| part.slots(slots));
+        AcquireBuilder { owner, spec, guard: PhantomData }
     }
 
     /// See [`Part::lock_delay`].
@@ -158,6 +191,40 @@ impl AcquireBuilder<GuardSet> {
     /// See [`AcquireError`].
     pub async fn acquire(self) -> Result<GuardSet, AcquireError> {
         self.acquire_all().await
+    }
+}
+
+impl IntoFuture for AcquireBuilder<LockGuard> {
+    type Output = Result<LockGuard, AcquireError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.acquire())
+    }
+}
+
+impl IntoFuture for AcquireBuilder<GuardSet> {
+    type Output = Result<GuardSet, AcquireError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.acquire())
+    }
+}
+
+/// Opens a session for this request alone, and waits for the grant.
+async fn wait_in_new_session(client: Client, spec: AcquireSpec) -> Result<GuardSet, AcquireError> {
+    loop {
+        let session = client.open(client.new_key()).await?;
+        match wait_for_grant(session.clone(), spec.clone(), spec.requested_locks()).await {
+            // The process was paused or cut off while it waited. Its work hasn't begun, so it can queue again.
+            Err(AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)) => {}
+            Err(error) => return Err(error),
+            Ok(granted) => {
+                session.shared.end_with_lease();
+                return Ok(granted);
+            }
+        }
     }
 }
 

@@ -5,11 +5,10 @@
 //! atomic step with the write (Kleppmann 2016).
 //!
 //! ```
-//! use palisade_core::ids::{ClusterId, LockName};
-//! use palisade_core::token::Token;
 //! use palisade_fence::adapters::memory::MemoryResource;
 //! use palisade_fence::fence::{Fence, Scope};
 //! use palisade_fence::trusted::TrustedToken;
+//! use palisade_fence::{ClusterId, LockName, Token};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster: ClusterId = "0123456789abcdef0123456789abcdef".parse()?;
@@ -41,10 +40,10 @@
 //!
 //! Callers that you don't trust must send a *sequencer*. It contains lock, slot, mode and token, and is signed by the cluster.
 //! A [`Verifier`](verifier::Verifier) checks it with the cluster's public keys, without a call, and returns a
-//! [`VerifiedSequencer`](verifier::VerifiedSequencer). The fence takes it like any other [`HeldLock`](palisade_core::held_lock::HeldLock):
+//! [`VerifiedSequencer`](verifier::VerifiedSequencer). The fence takes it like any other [`HeldLock`]:
 //!
 //! ```
-//! # use palisade_core::ids::ClusterId;
+//! # use palisade_fence::ClusterId;
 //! # use palisade_fence::{adapters::memory::MemoryResource, error::FenceError, fence::Fence};
 //! # use palisade_fence::{keys::{KeyError, KeySet}, verifier::Verifier};
 //! fn verifier(cluster: ClusterId, jwks: &str) -> Result<Verifier, KeyError> {
@@ -96,3 +95,15 @@ pub mod service;
 pub mod stats;
 pub mod trusted;
 pub mod verifier;
+
+// Types of another crate that this API takes or returns, so that a program needs only this crate.
+pub use palisade_core::held_lock::{HeldLock, NotHolding};
+pub use palisade_core::ids::{
+    AcquisitionId, ClientName, ClusterId, Incarnation, KeyId, LockName, NameError, RequestNumber,
+    ResourceName, SessionId, Slot, WallTime,
+};
+pub use palisade_core::mode::Mode;
+pub use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder};
+pub use palisade_core::sequencer::{Sequencer, SequencerHeader};
+pub use palisade_core::signed_floor::FloorStatement;
+pub use palisade_core::token::Token;

@@ -30,3 +30,8 @@ pub fn disable_core_dumps() -> io::Result<()> {
     std::fs::write("/proc/self/coredump_filter", "0")?;
     Ok(())
 }
+
+/// Returns the host name and process ID, so that people can find this process.
+pub fn process_name() -> String {
+    format!("{}/{}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
+}

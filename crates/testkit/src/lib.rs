@@ -13,3 +13,8 @@ pub mod measure;
 pub mod process;
 #[cfg(feature = "simulation")]
 pub mod sim;
+
+/// Lets `cargo test` compile the code in the client's README, which also needs the fence. `clients/rust/package` runs it.
+#[cfg(all(doctest, feature = "simulation"))]
+#[doc = include_str!("../../client/README.md")]
+struct ClientReadme;

@@ -104,7 +104,7 @@ fn acquire(cluster: &ProcessCluster) -> (Keys, String, u64) {
         let work = async {
             let session = client.open_session().await.unwrap();
             let lock = session.lock(LockName::new(LOCK).unwrap()).with_sequencer();
-            let held = lock.wait_for(Duration::from_secs(30)).acquire().await.unwrap();
+            let held = lock.timeout(Duration::from_secs(30)).acquire().await.unwrap();
             let keys = client.keys().await.unwrap();
             let id = client.status(false).await.unwrap().cluster_id;
             (Keys::new(&keys, id), held.sequencer().await.unwrap(), held.token().get())

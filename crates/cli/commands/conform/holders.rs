@@ -69,7 +69,7 @@ impl Holders {
 
 async fn acquire(request: AcquireBuilder, limit: Duration) -> Result<(LockGuard, Holder), Failure> {
     // Without a lock-delay, other users of the service get the lock sooner if this process is killed.
-    let request = request.wait_for(limit).lock_delay(Duration::ZERO).with_sequencer();
+    let request = request.timeout(limit).lock_delay(Duration::ZERO).with_sequencer();
     let guard = request.acquire().await.map_err(not_acquired)?;
     let holder = Holder { token: guard.token().get(), sequencer: guard.sequencer().await? };
     Ok((guard, holder))

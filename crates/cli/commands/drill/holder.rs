@@ -29,7 +29,7 @@ async fn acquire(
     let client = Client::new(config)?;
     let session = client.open_session().await?;
     // A lock-delay would only make the drill longer.
-    let request = session.lock(lock).wait_for(limit).lock_delay(Duration::ZERO).with_sequencer();
+    let request = session.lock(lock).timeout(limit).lock_delay(Duration::ZERO).with_sequencer();
     let guard = request.acquire().await.map_err(|error| Failure::new(exit_of_acquire(&error), error))?;
     let safe_until = SystemClock.now() + guard.remaining().unwrap_or_default();
     let env = LockEnv::of(std::iter::once(&guard), session.id(), &context, safe_until).await?;

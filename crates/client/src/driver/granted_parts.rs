@@ -152,7 +152,12 @@ impl GrantedParts {
     pub(super) fn lose(self, reason: LostReason) {
         self.invalidate_guards(reason);
         for mut release in self.releases {
-            release.fail(CallError::SessionLost(reason));
+            release.fail(if reason == LostReason::LeaseEnded {
+                // The release began within the lease, and may have taken effect.
+                CallError::Unavailable { last: "the lease ended before the response".to_owned() }
+            } else {
+                CallError::SessionLost(reason)
+            });
         }
     }
 

@@ -112,6 +112,9 @@ impl HeldPart {
     ) -> Result<oneshot::Receiver<Result<Result<ResponseBody, v1::Error>, CallError>>, CallError> {
         let (reply, response) = oneshot::channel();
         let session = &self.acquisition.session;
+        if session.shared.lose_if_lease_ended() {
+            return Err(CallError::SessionLost(LostReason::LeaseEnded));
+        }
         let acquisition = self.acquisition.id;
         let command = Command::Release { acquisition, session: session.shared.clone(), part_index, reply };
         session.client.send(command).await?;

@@ -4,7 +4,7 @@
 //! since, for example because the process was suspended.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use palisade_core::ids::SessionId;
@@ -36,13 +36,21 @@ pub(crate) struct SessionShared {
     clock: SharedClock,
     /// The end of the local lease, in nanoseconds of the clock.
     deadline: AtomicU64,
+    /// If true, the session is lost when its local lease ends, instead of being suspended.
+    ends_with_lease: AtomicBool,
     states: watch::Sender<SessionState>,
 }
 
 impl SessionShared {
     pub(crate) fn new(id: SessionId, clock: SharedClock, deadline: Moment) -> Self {
         let states = watch::Sender::new(SessionState::Active);
-        Self { id, clock, deadline: AtomicU64::new(deadline.as_nanos()), states }
+        Self {
+            id,
+            clock,
+            deadline: AtomicU64::new(deadline.as_nanos()),
+            ends_with_lease: AtomicBool::new(false),
+            states,
+        }
     }
 
     pub(crate) fn id(&self) -> SessionId {
@@ -60,12 +68,31 @@ impl SessionShared {
     /// Moves the end of the local lease to `deadline`, unless it is already later. Responses can arrive in another order than
     /// their requests were sent.
     pub(crate) fn extend(&self, deadline: Moment) {
+        self.lose_if_lease_ended();
         self.deadline.fetch_max(deadline.as_nanos(), Ordering::AcqRel);
     }
 
     /// Returns the state that was last written, without checking the clock.
     pub(crate) fn reported(&self) -> SessionState {
         *self.states.borrow()
+    }
+
+    /// Makes the end of the local lease final. The client's task then stops renewing the session. It doesn't close it, because
+    /// the work may still run, and needs the lock-delay.
+    pub(crate) fn end_with_lease(&self) {
+        self.ends_with_lease.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether the session is lost because its local lease has ended. This reads the clock.
+    pub(crate) fn lose_if_lease_ended(&self) -> bool {
+        if !self.ends_with_lease.load(Ordering::SeqCst) {
+            return false;
+        }
+        let lost = SessionState::Lost(LostReason::LeaseEnded);
+        if self.state() == SessionState::Suspended {
+            self.report(lost);
+        }
+        self.reported() == lost
     }
 
     /// Changes the state, unless the session is lost.
@@ -162,6 +189,17 @@ mod tests {
         session.report(SessionState::Active);
         assert_eq!(session.state(), SessionState::Lost(LostReason::Unknown));
         assert_eq!(session.remaining(), None);
+    }
+
+    #[test]
+    fn a_session_that_ends_with_its_lease_ignores_late_renewals() {
+        let clock = Arc::new(ManualClock::default());
+        let session = session(&clock, Duration::from_secs(9));
+        session.end_with_lease();
+        assert!(!session.lose_if_lease_ended());
+        clock.advance(Duration::from_secs(9));
+        session.extend(clock.now() + Duration::from_secs(9));
+        assert_eq!(session.state(), SessionState::Lost(LostReason::LeaseEnded));
     }
 
     #[test]

@@ -43,6 +43,11 @@ impl Driver {
                 "this process was paused; if that takes longer than the TTL, it loses its locks"
             );
         }
+        for (session, record) in self.sessions.extract_if(.., |_, record| record.shared.lose_if_lease_ended())
+        {
+            tracing::warn!(session, "a lock is lost: its lease was not renewed in time");
+            record.lose(LostReason::LeaseEnded);
+        }
         let (mut is_renewal_due, mut is_waiting) = (false, false);
         for record in self.sessions.values_mut() {
             record.update_state(now, instant);

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use palisade_core::ids::{ClientName, LockName, TaskName};
 use palisade_core::reply::{EndReason, HolderView};
+use palisade_proto::convert::ErrorName;
 
-use super::{Effect, LostReason, by};
+use super::{Effect, LostReason, OpenError, UNAVAILABLE, by};
 
 /// The locks of an acquire request: one, or several that are granted together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,6 +154,15 @@ pub enum AcquireError {
         /// The requested locks.
         lock: RequestedLocks,
     },
+    /// No effect: [`Client::lock`](crate::Client::lock) could not open a session, because the cluster didn't respond in time.
+    #[error(
+        "the cluster did not respond in time; check the endpoints and whether most nodes are running, or start a test cluster \
+         with `palisade dev` (last error: {last})"
+    )]
+    Unreachable {
+        /// The last error of the connection or the cluster.
+        last: String,
+    },
     /// No effect: the cluster refused the request for another reason.
     #[error("the cluster refused the request ({name}): {message}")]
     Refused {
@@ -166,7 +176,57 @@ pub enum AcquireError {
     ClientClosed,
 }
 
+impl From<OpenError> for AcquireError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Unavailable { last } => Self::Unreachable { last },
+            OpenError::Refused { name, message } if name == ErrorName::PermissionDenied.as_str() => {
+                Self::PermissionDenied { message }
+            }
+            OpenError::Refused { name, message } => Self::Refused { name, message },
+            OpenError::StateFile { .. } => Self::BadArgument { message: error.to_string() },
+            OpenError::ClientClosed => Self::ClientClosed,
+        }
+    }
+}
+
 impl AcquireError {
+    /// Returns whether the request only failed because the lock wasn't free within its timeout, or immediately.
+    pub fn is_timeout(&self) -> bool {
+        matches!(
+            self,
+            Self::Held { .. } | Self::HasWaiters { .. } | Self::InLockDelay { .. } | Self::TimedOut { .. }
+        )
+    }
+
+    /// Returns the stable name of the error. `docs/errors.md` lists them.
+    pub fn name(&self) -> &str {
+        let name = match self {
+            Self::Refused { name, .. } => return name,
+            Self::Unavailable { .. } | Self::Unreachable { .. } => return UNAVAILABLE,
+            Self::Held { .. } => ErrorName::LockHeld,
+            Self::HasWaiters { .. } => ErrorName::LockHasWaiters,
+            Self::InLockDelay { .. } => ErrorName::InLockDelay,
+            Self::TimedOut { .. } => ErrorName::WaitTimedOut,
+            Self::SessionLost(LostReason::Ended(EndReason::Expired)) => ErrorName::SessionExpired,
+            Self::SessionLost(LostReason::Ended(EndReason::Closed)) | Self::ClientClosed => {
+                ErrorName::SessionClosed
+            }
+            Self::SessionLost(LostReason::Unknown) => ErrorName::SessionUnknown,
+            Self::SessionLost(_) => ErrorName::SessionEnded,
+            Self::WouldDeadlock { .. } => ErrorName::WouldDeadlock,
+            Self::CapacityMismatch { .. } => ErrorName::CapacityMismatch,
+            Self::LockDelayOutOfRange { .. } => ErrorName::LockDelayOutOfRange,
+            Self::Limit { .. } => ErrorName::LimitReached,
+            Self::PermissionDenied { .. } => ErrorName::PermissionDenied,
+            Self::BadArgument { .. } => ErrorName::BadArgument,
+            Self::Ended { ended: EndReason::Broken, .. } => ErrorName::LockBroken,
+            Self::Ended { ended: EndReason::Overdue, .. } => ErrorName::Overdue,
+            Self::Ended { .. } => ErrorName::AlreadyEnded,
+        };
+        name.as_str()
+    }
+
     /// Returns whether the request took effect.
     pub fn effect(&self) -> Effect {
         match self {
@@ -183,6 +243,7 @@ impl AcquireError {
             | Self::PermissionDenied { .. }
             | Self::BadArgument { .. }
             | Self::Ended { .. }
+            | Self::Unreachable { .. }
             | Self::Refused { .. }
             | Self::ClientClosed => Effect::No,
         }

@@ -14,6 +14,8 @@ pub use self::holding::{HoldError, ReleaseError};
 
 /// The name in a `Refused` error if a certificate is wrong, or if only one side uses TLS. The client itself reports it.
 pub const TLS_FAILED: &str = "TLS_FAILED";
+/// The result of [`AcquireError::name`] if the cluster didn't respond in time.
+pub const UNAVAILABLE: &str = "UNAVAILABLE";
 
 /// Whether an operation that failed took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub enum Effect {
 pub enum LostReason {
     /// The cluster ended it for this reason.
     Ended(EndReason),
+    /// The local lease of a lock from [`Client::lock`](crate::Client::lock) has ended.
+    LeaseEnded,
     /// The cluster doesn't know the session.
     Unknown,
     /// The cluster rejected this client's key for the session.
@@ -49,6 +53,7 @@ impl std::fmt::Display for LostReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Ended(ended) => f.write_str(ended.words()),
+            Self::LeaseEnded => f.write_str("not renewed in time"),
             Self::Unknown => f.write_str("unknown to the cluster"),
             Self::KeyRefused => f.write_str("refused by the cluster, because the key does not match"),
             Self::Rejected { lowest_accepted } => {

@@ -36,7 +36,7 @@ async fn a_dropped_wait_is_cancelled() {
 async fn a_limited_wait_times_out() {
     let mut setup = Setup::start().await;
     let limit = std::time::Duration::from_secs(5);
-    let acquiring = tokio::spawn(setup.session.lock(orders()).wait_for(limit).acquire());
+    let acquiring = tokio::spawn(setup.session.lock(orders()).timeout(limit).acquire());
     let request = setup.stream.next_request().await;
     // `wait` would mean to wait without a timeout.
     assert_eq!((acquire(&request).wait, acquire(&request).wait_ms), (false, 5_000));
@@ -51,7 +51,7 @@ async fn a_limited_wait_times_out() {
 async fn a_wait_times_out_even_if_the_cluster_never_ends_it() {
     let mut setup = Setup::start().await;
     let limit = std::time::Duration::from_millis(100);
-    let acquiring = tokio::spawn(setup.session.lock(orders()).wait_for(limit).acquire());
+    let acquiring = tokio::spawn(setup.session.lock(orders()).timeout(limit).acquire());
     let request = setup.stream.next_request().await;
     setup.stream.queue(&request).await;
     let outcome = finished(acquiring).await;

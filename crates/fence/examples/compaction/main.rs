@@ -36,7 +36,7 @@ use clap::{Args, Parser, Subcommand};
 use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
-use palisade_core::held_lock::HeldLock;
+use palisade_fence::HeldLock;
 
 use self::bucket::Bucket;
 use self::held::{Held, LockArguments};

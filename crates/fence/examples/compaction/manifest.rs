@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
-use palisade_core::held_lock::HeldLock;
+use palisade_fence::HeldLock;
 use palisade_fence::adapters::object::ObjectResource;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};

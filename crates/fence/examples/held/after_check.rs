@@ -1,9 +1,6 @@
 //! Pauses a process at the worst moment: after the holder has checked its lock, and before the resource checks the token.
 
-use palisade_core::held_lock::{HeldLock, NotHolding};
-use palisade_core::ids::{AcquisitionId, ClientName, LockName, Slot};
-use palisade_core::mode::Mode;
-use palisade_core::token::Token;
+use palisade_fence::{AcquisitionId, ClientName, HeldLock, LockName, Mode, NotHolding, Slot, Token};
 
 use crate::pause::Pause;
 

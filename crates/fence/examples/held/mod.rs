@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use palisade_client::{Client, ClientConfig, HeldLock, LockGuard, LockName, Session};
-use palisade_core::ids::ClusterId;
+use palisade_fence::ClusterId;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::Scope;
 use palisade_fence::keys::KeySet;

@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use palisade_core::ids::LockName;
+use palisade_fence::LockName;
 use palisade_fence::adapters::postgres::PostgresMarks;
 use palisade_fence::fence::Fence;
 use tokio_postgres::{Client, NoTls};

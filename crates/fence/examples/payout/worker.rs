@@ -1,7 +1,7 @@
 //! Runs the worker once. It first records its token in the database (a *claim*), which locks out earlier holders. Then it
 //! stores a transfer for each debt, and sends all stored transfers to the bank.
 
-use palisade_core::held_lock::HeldLock;
+use palisade_fence::HeldLock;
 use palisade_fence::adapters::postgres::PostgresMarks;
 use palisade_fence::fence::Fence;
 use tokio_postgres::{Client, Transaction};

@@ -63,7 +63,7 @@ async fn take_turn(world: &World, client: usize, session: &Session, chance: u64)
     let request = session.lock(lock.clone()).lock_delay(Duration::ZERO);
     let request = match (chance >> 8) % 4 {
         0 => request.try_now(),
-        1 => request.wait_for(Duration::from_millis(500 + (chance >> 16) % 1_500)),
+        1 => request.timeout(Duration::from_millis(500 + (chance >> 16) % 1_500)),
         _ => request.wait_indefinitely(),
     };
     // Sometimes the caller gives up first. The client must cancel the request then.

@@ -1,0 +1,39 @@
+//! Creates a client with the default settings. For other settings, pass a [`ClientConfig`] to [`Client::new`].
+
+use std::path::Path;
+
+use crate::client::Client;
+use crate::config::{ClientConfig, ConfigError};
+use crate::context::ContextFolder;
+
+/// Returns a client of these nodes, for example `["10.0.0.1:7170", "10.0.0.2:7170"]`. It connects in the background.
+///
+/// The authority and the access token come from the context in `PALISADE_CONTEXT`. Without this variable, the client doesn't
+/// use TLS, so the nodes must run with `--insecure`.
+///
+/// # Errors
+///
+/// If an endpoint or the context is invalid, or if this is called outside of a tokio runtime.
+pub fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConfigError> {
+    let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
+    let config = ClientConfig::find(&endpoints)?;
+    Client::new(ClientConfig { endpoints, ..config })
+}
+
+/// Returns a client of the cluster that the `palisade` program would use: see [`ClientConfig::from_env`].
+///
+/// # Errors
+///
+/// As [`connect()`].
+pub fn connect_default() -> Result<Client, ConfigError> {
+    Client::new(ClientConfig::from_env()?)
+}
+
+/// Returns a client of the cluster of a context. A value with `/` or `.` is the path of a file. Any other value is a name.
+///
+/// # Errors
+///
+/// As [`connect()`].
+pub fn connect_context(name_or_path: impl AsRef<Path>) -> Result<Client, ConfigError> {
+    Client::new(ClientConfig::from_context_file(ContextFolder::resolve(name_or_path.as_ref())?)?)
+}

@@ -21,8 +21,9 @@ pub(crate) struct LogLimit {
 }
 
 impl<S> Filter<S> for LogLimit {
-    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if *metadata.level() > Level::WARN { Interest::always() } else { Interest::sometimes() }
+    // With `Interest::always`, an event would inherit the result of an earlier `enabled!` on its thread, and could be lost.
+    fn callsite_enabled(&self, _: &'static Metadata<'static>) -> Interest {
+        Interest::sometimes()
     }
 
     // Without a hint, the level of the other filter would be lost, and disabled events would cost more.
@@ -53,6 +54,21 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
+
+    #[test]
+    fn line_after_a_disabled_check_is_written() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap());
+        let subscriber = tracing_subscriber::registry().with(lines.with_filter(LogLimit::default()));
+        tracing::subscriber::with_default(subscriber, || {
+            // The filter refuses the last of these checks.
+            for _ in 0..=LINES_MAX {
+                let _ = tracing::enabled!(Level::WARN);
+            }
+            tracing::info!("stopping");
+        });
+        assert!(std::fs::read_to_string(file.path()).unwrap().contains("stopping"));
+    }
 
     #[test]
     fn repeated_warning_is_left_out_and_others_are_written() {

@@ -42,7 +42,7 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
         return Err("has not caught up with the leader yet");
     }
     if status.role != Role::Leader
-        && coordinator.replica.leader_silence().is_some_and(|silence| silence > STALL_MAX)
+        && coordinator.replica.leader_silence().is_none_or(|silence| silence > STALL_MAX)
     {
         return Err("receives no log entries from the leader");
     }

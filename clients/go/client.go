@@ -110,6 +110,7 @@ func LockDelay(delay time.Duration) Option {
 // Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
 //
 // ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
+// But if all nodes refuse the client when the deadline passes, the result is an [Error] that says why.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.acquire(ctx, lockRequest{Lock: name, Wait: true, Poll: true}, options)
 }

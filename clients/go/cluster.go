@@ -98,11 +98,15 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 			if result.failure == nil {
 				return result.reply, nil
 			}
+			// The first network error of a node adds no pause, so that even a short call tries all nodes.
+			if result.failure.status != 0 || attempts.nodes[result.node].failure != nil {
+				pause = nextPause(pause, limits.patience)
+			}
 			if err := attempts.fail(result, limits); err != nil {
 				return nil, err
 			}
 			timer.Stop()
-			timer, pause = time.NewTimer(pause), nextPause(pause, limits.patience)
+			timer = time.NewTimer(pause)
 		}
 	}
 }
@@ -183,6 +187,9 @@ func (a *attempts) clearestFailure() (clearest *Error) {
 func (a *attempts) interrupted(reason error, timeout time.Duration) error {
 	failure := a.clearestFailure()
 	switch {
+	case reason == context.DeadlineExceeded && !a.refusedSince.IsZero():
+		// Otherwise the caller would assume that somebody else holds the lock.
+		return failure
 	case reason != nil && failure != nil:
 		return fmt.Errorf("palisade: %w, after %s", reason, failure.describe())
 	case reason != nil:

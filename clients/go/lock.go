@@ -11,7 +11,7 @@ import (
 // clockInterval is the longest time between two readings of the clocks. Timers don't notice that the machine was suspended.
 const clockInterval = time.Second
 
-// A Lock is one hold of a lock. It is safe for concurrent use. Always call [Lock.Unlock], also after a loss.
+// A Lock is one hold of a lock. It is safe for concurrent use.
 type Lock struct {
 	client               *Client
 	key, name, sequencer string
@@ -98,13 +98,12 @@ func (l *Lock) Remaining() time.Duration {
 // Unlock releases the lock. The next holder starts without a lock-delay, so wait until all your work has stopped.
 //
 // The error matches [ErrLost] if the lock was lost before. After any other error, the lock expires by itself.
+// A lost lock isn't released, because the lock-delay must cover the writes that the loss interrupted.
 // Further calls do nothing and return nil.
 func (l *Lock) Unlock() (err error) {
 	l.unlocking.Do(func() {
 		if err = l.end(ErrUnlocked); err == ErrUnlocked {
 			err = l.client.release(l.key)
-		} else {
-			l.client.abandon(l.key)
 		}
 	})
 	return err

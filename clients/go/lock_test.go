@@ -80,6 +80,16 @@ func TestUnlockReportsALossThatOnlyTheClusterKnows(t *testing.T) {
 	expect(t, "the lock is lost", errors.Is(lock.Unlock(), ErrLost), true)
 }
 
+func TestDeadlineWithoutAClusterIsUnavailable(t *testing.T) {
+	client, err := Connect(Config{Endpoints: []string{"127.0.0.1:1"}})
+	must(t, err)
+	ctx, cancel := context.WithTimeout(background, refusalMax)
+	defer cancel()
+	_, err = client.Lock(ctx, t.Name())
+	var failure *Error
+	expect(t, fmt.Sprint(err), errors.As(err, &failure) && failure.Name == unavailable, true)
+}
+
 func TestLogsHaveNoSecrets(t *testing.T) {
 	client := connect(t)
 	lock, err := client.Lock(background, t.Name())

@@ -1,7 +1,7 @@
 // Chooses the nodes for each call, and decides when a call gives up.
 
 import { setMaxListeners } from "node:events";
-import { isDenial, UNAVAILABLE, unreachable } from "./errors.js";
+import { isDenial, LockTimeout, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Transport } from "./transport.js";
 
@@ -69,15 +69,17 @@ export class Cluster {
           if (!outcome.error || outcome.isFinal) this.#preferred = node.endpoint;
           if (!outcome.error) return resolve(outcome);
           onFailure?.(outcome.error);
+          // The first network error of a node adds no pause, so that even a short call tries all nodes.
+          if (outcome.status || node.error) pause = nextPause(pause, patience);
           const error = outcome.isFinal ? outcome.error : attempts.fail(node, outcome);
           if (error) return reject(error);
           clearTimeout(nextCopy);
           nextCopy = setTimeout(sendCopy, pause);
-          pause = nextPause(pause, patience);
         };
         const giveUp = () => reject(attempts.clearestError() ?? unreachable(`no node responded within ${timeout} ms`));
         if (timeout) deadline = setTimeout(giveUp, timeout);
-        abort = () => reject(signal.reason);
+        // After a LockTimeout, the caller assumes that somebody else holds the lock.
+        abort = () => (signal.reason instanceof LockTimeout && attempts.isRefused ? giveUp() : reject(signal.reason));
         signal?.addEventListener("abort", abort);
         sendCopy();
       });
@@ -101,6 +103,10 @@ class Attempts {
   constructor(endpoints, preferred, outlastsOutages) {
     this.#nodes = [...new Set([preferred, ...endpoints])].map((endpoint) => ({ endpoint, openCopies: 0 }));
     this.#outageMax = outlastsOutages ? Infinity : REFUSAL_MAX_MS;
+  }
+
+  get isRefused() {
+    return this.#refusedSince !== undefined;
   }
 
   /** Returns the next of the nodes with the fewest open copies, or undefined if all have reached the limit. */

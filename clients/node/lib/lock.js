@@ -52,8 +52,9 @@ export class Lock {
   async unlock() {
     if (this.#unlocking) return void (await this.#unlocking.catch(() => {}));
     const wasHeld = this.#isHeld();
-    // The listeners of the signal run before the request is sent.
-    this.#unlocking = Promise.resolve().then(() => (wasHeld ? this.#session.unlock() : this.#session.abandon()));
+    // The listeners of the signal run before the request is sent. A lost lock isn't released, because the lock-delay must
+    // cover the writes that the loss interrupted.
+    this.#unlocking = Promise.resolve().then(() => wasHeld && this.#session.unlock());
     this.#held.abort(new LockLost("UNLOCKED", `${this.name} was already unlocked`));
     await this.#unlocking;
     if (!wasHeld) throw this.#held.signal.reason;

@@ -55,6 +55,10 @@ test("wrong options are rejected", async () => {
   }
 });
 
+test("a timeout without a cluster is UNAVAILABLE", async () => {
+  await assert.rejects(connect({ endpoints: ["127.0.0.1:1"] }).lock("nowhere", { timeout: 3_000 }), { code: "UNAVAILABLE" });
+});
+
 test("logs have no secrets", async () => {
   await client.withLock("logs", (lock) => {
     const text = inspect([client, lock], { depth: null }) + JSON.stringify([client, lock]);

@@ -31,8 +31,16 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
     let mut changes = coordinator.replica.leadership();
     let mut last_transfer = None;
+    let mut counted_term = None;
     loop {
         let leadership = *changes.borrow_and_update();
+        // One election changes the leadership several times, so count only new terms that have a leader.
+        if leadership.leader.is_some() {
+            let before = counted_term.replace(leadership.term);
+            if before.is_some_and(|term| term != leadership.term) {
+                coordinator.metrics.leader_changes.inc();
+            }
+        }
         let act = async {
             if leadership.leads {
                 lead(&coordinator, &router, leadership.term).await;
@@ -48,7 +56,6 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
                 if !changed {
                     return;
                 }
-                coordinator.metrics.leader_changes.inc();
             }
             () = act => {}
         }

@@ -114,6 +114,10 @@ impl Coordinator {
         if !to.begin_renew() {
             return refuse(error::overloaded());
         }
+        // A unary keepalive has no report about pauses, so its lateness stands for them.
+        if let Some(late) = request.and_then(|unary| self.clock.lock().lateness(unary.session, received)) {
+            self.metrics.holder_pause_ratio.observe(late);
+        }
         let (short, long) = self.begin_renewals(to, &renew, received);
         let entries = split_into_entries(long);
         let results = Results { missing: 1 + entries.len(), not_renewed: Vec::new(), error: None };

@@ -262,6 +262,15 @@ impl LeaseClock {
         self.timers.sessions.get(&session).map(|lease| lease.deadline.at)
     }
 
+    /// Returns how late a keepalive is that arrives `now`, as a part of the TTL. Returns `None` if it is on time, and for
+    /// long leases, which don't always start in full.
+    pub(crate) fn lateness(&self, session: SessionId, now: Moment) -> Option<f64> {
+        let deadline = &self.timers.sessions.get(&session)?.deadline;
+        let used = deadline.length.saturating_sub(deadline.at.since(now));
+        let late = used.checked_sub(palisade_core::lease::renew_after(deadline.length))?;
+        (!self.is_kept_in_log(session)).then(|| late.div_duration_f64(deadline.length))
+    }
+
     /// Returns the remaining time of a slot's lock-delay.
     pub(crate) fn delay_left(&self, lock: &LockName, slot: Slot, now: Moment) -> Option<Duration> {
         self.timers.delays.get(&(lock.clone(), slot)).map(|timer| timer.deadline.since(now))

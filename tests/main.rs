@@ -3,6 +3,7 @@
 
 mod admin;
 mod cli;
+mod console_api;
 mod faults;
 mod fences;
 mod formats;

@@ -1,12 +1,14 @@
 //! `palisade demo`, with real workers and a real pause.
 
-use std::process::Output;
+use std::process::{Output, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::io::AsyncBufReadExt;
 
 use super::palisade;
-use crate::live::Turn;
+use crate::live::{Turn, eventually, get, soon};
 
 /// Runs the demo. Its temporary files are below the returned directory.
 fn demo(arguments: &[&str]) -> (Output, TempDir) {
@@ -78,6 +80,31 @@ fn a_single_round_has_its_own_text_and_picture() {
     assert_left_nothing(&folder);
 }
 
+#[tokio::test]
+async fn the_console_of_the_demo_stays_until_ctrl_c() {
+    let _turn = Turn::wait();
+    let mut demo = tokio::process::Command::from(palisade());
+    demo.args(["demo", "--round", "fenced", "--console"]).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut demo = demo.kill_on_drop(true).spawn().unwrap();
+    let mut messages = tokio::io::BufReader::new(demo.stderr.take().unwrap()).lines();
+    let address = loop {
+        let line = soon("the demo continues", messages.next_line()).await.unwrap().unwrap();
+        if let Some((_, address)) = line.split_once("the file checks tokens: http://") {
+            break address.to_owned();
+        }
+    };
+    let (node, page) = address.split_at(address.find('/').unwrap());
+    for (path, text) in [
+        (page, "<script"),
+        ("/v1/list_incidents", "worker-a"),
+        ("/v1/list_writes?lock=shard-7", "fenced file"),
+    ] {
+        eventually(path, async || get(node, path).await?.body.find(text)).await;
+    }
+    kill_process(Pid::from_raw(demo.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
+    assert!(soon("the demo ends", demo.wait()).await.unwrap().success());
+}
+
 #[test]
 fn a_pause_shorter_than_the_lease_is_an_error() {
     let (output, _) = demo(&["--ttl", "3s", "--pause", "2s"]);
@@ -107,7 +134,6 @@ fn processes_in(folder: &TempDir) -> Vec<String> {
 #[test]
 fn killing_the_demo_ends_its_workers() {
     use std::io::{BufRead, BufReader};
-    use std::process::Stdio;
 
     let folder = tempfile::tempdir().unwrap();
     let mut demo = palisade();

@@ -89,6 +89,20 @@ async fn drill_detects_whether_a_service_checks_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_reports_the_writes_of_a_silent_resource() {
+    let live = Live::start_secure(1).await;
+    let script = "[ $PALISADE_DRILL = second ] || { kill -STOP 0; exit 4; }";
+    let output = drill(&live, &[STOP_LATE, "-o", "json"], &["sh", "-c", script]).await;
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let start = format!("https://{}/ui/lock?name={LOCK}&from=", live.address(0));
+    assert!(report["console"].as_str().unwrap().starts_with(&start), "{report}");
+    let read = async |path: &str| eventually(path, async || live.http(0).get(path).await).await.json();
+    assert_eq!(read("/v1/list_rejections").await["rejections"][0]["stale"]["token"], report["first_token"]);
+    let writes = read(&format!("/v1/list_writes?lock={LOCK}")).await;
+    assert_eq!(writes["writes"][0]["accepted"]["token"], report["second_token"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drills_without_a_late_write_are_inconclusive() {
     let live = Live::start_secure(1).await;
     let shown = async |flags: &[&str], script: &str| {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::{ClientName, ClusterId, ResourceName};
@@ -119,6 +119,14 @@ async fn every_node_shows_a_rejection_storm() {
     assert!((10..=stats.counts().stale).contains(&count), "{told}");
     assert!(holder["session"].as_u64() > Some(0) && holder["number"].as_u64() > Some(0), "{told}");
 
+    let accepted = eventually("the cluster shows the writes of the new holder", async || {
+        assert!(service.accepts(&present));
+        let request = v1::ListWritesRequest { lock: LOCK.to_owned(), ..Default::default() };
+        client.list_writes(request).await.ok()?.writes.pop()?.accepted
+    })
+    .await;
+    assert_eq!((accepted.token, accepted.client.as_str()), (newer, "worker-b"));
+
     let who = palisade(&live, other, &["who", LOCK]);
     let line = format!("rejected: worker-a, token {stale} below high-water mark {newer}, ");
     assert!(who.contains(&line) && who.contains("STORM"), "{who}");
@@ -128,7 +136,7 @@ async fn every_node_shows_a_rejection_storm() {
     let token = stale.to_string();
     let row = |line: &&str| line.starts_with(LOCK) && line.contains("orders-db") && line.contains(&token);
     assert!(incidents.lines().any(|line| row(&line)), "{incidents}");
-    assert!(incidents.contains("reported by resources to the current leader"), "{incidents}");
+    assert!(incidents.contains("reported by resources"), "{incidents}");
     let document = palisade(&live, other, &["-o", "json", "incidents"]);
     let document: Value = serde_json::from_str(&document).unwrap();
     assert_eq!(document["rejections"]["rejections"][0]["stale"]["token"], stale);
@@ -202,19 +210,20 @@ async fn reports_are_rate_limited_for_each_resource() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_remembers_the_newest_stale_holders() {
+async fn a_flood_of_reports_needs_one_log_entry_a_second() {
     // 0 reports per second means that there is no limit.
-    let flags = ["--rejections-max", "3", "--reports-per-second", "0"];
-    let mut live = Live::start_with(3, &flags).await;
-    let [node, _] = live.followers().await;
-    let (leader, term) = live.leader_and_term().await;
-    let mut service = LockServiceClient::new(live.channel(node));
-    for token in 1..=5 {
+    let live = Live::start_with(1, &["--reports-per-second", "0"]).await;
+    let mut service = LockServiceClient::new(live.channel(0));
+    let client = live.client_of(0);
+    let (began, before) = (Instant::now(), applied(&client).await);
+    for token in 1..=200 {
         service.report_rejections(report(token, 1)).await.unwrap();
     }
-    let list = service.list_rejections(v1::ListRejectionsRequest::default()).await.unwrap().into_inner();
-    let tokens: Vec<_> = list.rejections.iter().filter_map(|told| Some(told.stale.as_ref()?.token)).collect();
-    assert_eq!((tokens, list.forgotten), (vec![5, 4, 3], 2), "newest first, without the oldest");
+    let entries = applied(&client).await - before;
+    // The leader also writes a few entries of its own.
+    assert!(entries <= began.elapsed().as_secs() + 5, "{entries}");
+    let list = client.list_rejections(v1::ListRejectionsRequest::default()).await.unwrap();
+    assert_eq!((list.rejections.len(), list.more), (100, true));
 
     let many =
         v1::ReportRejectionsRequest { stale: vec![report(34, 1).stale[0].clone(); 257], ..report(34, 1) };
@@ -228,21 +237,42 @@ async fn a_node_remembers_the_newest_stale_holders() {
         let status = service.report_rejections(refused).await.unwrap_err();
         assert_eq!(status_name(&status), "BAD_ARGUMENT", "{status}");
     }
+}
 
-    live.cluster.kill(leader);
-    live.leader_after(term).await;
-    let later = eventually("the new leader responds", async || {
-        Some(service.list_rejections(v1::ListRejectionsRequest::default()).await.ok()?.into_inner())
-    })
-    .await;
-    // Reports are only in the memory of the leader, so a new leader begins without any.
-    assert_eq!((later.rejections.len(), later.forgotten), (0, 0));
-    assert!(later.known_since_us > list.known_since_us);
-    eventually("the new leader accepts reports", async || {
-        service.report_rejections(report(34, 2)).await.ok()
-    })
-    .await;
-    let told =
-        eventually("the new leader shows the report", async || first_rejection(&live, node).await).await;
-    assert_eq!(told["stale"]["token"], 34);
+async fn applied(client: &Client) -> u64 {
+    eventually("the leader responds", async || client.get_lock(&name(LOCK)).await.ok()).await.index
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reports_survive_a_killed_leader() {
+    let mut live = Live::start(3).await;
+    let client = live.client(Duration::from_secs(60));
+    let accepted = v1::AcceptedWrites { lock: LOCK.to_owned(), token: 1_000, count: 3, ..Default::default() };
+    let body = json!(v1::ReportRejectionsRequest { accepted: vec![accepted], ..report(34, 20) });
+    // An unplanned election can lose a report before it is in the log. Then the test starts again.
+    for _ in 0..3 {
+        let before = applied(&client).await;
+        let send = async || {
+            post(live.address(0), "/v1/report_rejections", &body).await.filter(|sent| sent.status == 200)
+        };
+        eventually("the leader accepts the report", send).await;
+        eventually("the log has grown", async || (applied(&client).await > before).then_some(())).await;
+        let (leader, term) = live.leader_and_term().await;
+        live.cluster.kill(leader);
+        live.leader_after(term).await;
+        let mut lock =
+            eventually("the new leader responds", async || client.get_lock(&name(LOCK)).await.ok()).await;
+        if let Some(rejection) = lock.rejections.pop() {
+            assert_eq!((rejection.stale.unwrap().token, rejection.storm), (34, false));
+            let request = v1::ListWritesRequest { lock: LOCK.to_owned(), ..Default::default() };
+            let list =
+                eventually("the writes are listed", async || client.list_writes(request.clone()).await.ok())
+                    .await;
+            assert_eq!(list.writes[0].accepted.as_ref().unwrap().token, 1_000);
+            return;
+        }
+        live.cluster.start_node(leader).unwrap();
+        live.ready().await;
+    }
+    panic!("no new leader knew the report");
 }

@@ -5,6 +5,7 @@
 //! new version.
 
 mod access;
+mod reports;
 mod samples;
 mod table;
 

@@ -3,10 +3,10 @@
 
 use palisade_core::command::{
     Acquire, AcquirePart, Bootstrap, BreakLock, Cancel, CloseSession, ClusterVersion, Command, ConfirmFloor,
-    EndLockDelay, EndOverdue, EndSession, EndWait, Envelope, ExpireSessions, ExpireUnnotified, HoldOptions,
-    LeaderReady, LockDelay, Member, MissedDeadline, OpenSession, RecordKeepalives, Release, ReportProgress,
-    Restore, RetireKey, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata, SetVersion, Tick,
-    Wait,
+    EndLockDelay, EndOverdue, EndSession, EndWait, Envelope, ExpireSessions, ExpireUnnotified, Expiry,
+    HoldOptions, LeaderReady, LockDelay, Member, MissedDeadline, OpenSession, RecordKeepalives, Release,
+    ReportProgress, Restore, RetireKey, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata,
+    SetVersion, Tick, Wait,
 };
 use palisade_core::history::HistorySizes;
 use palisade_core::ids::{
@@ -21,7 +21,7 @@ use palisade_core::payload::Payload;
 use palisade_core::token::{Token, TokenBase};
 
 /// Number of kinds of commands.
-pub(super) const KINDS: usize = 27;
+pub(super) const KINDS: usize = 28;
 
 /// Returns the number of a kind. A new kind doesn't compile without a number, and the test fails without a sample.
 pub(super) fn kind(envelope: &Envelope) -> usize {
@@ -53,6 +53,7 @@ pub(super) fn kind(envelope: &Envelope) -> usize {
         Command::RetireKey(_) => 24,
         Command::ExpireUnnotified(_) => 25,
         Command::Restore(_) => 26,
+        Command::RecordReports(_) => 27,
     }
 }
 
@@ -156,9 +157,10 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
         first_incomplete: RequestNumber(41),
         ..acquire(77, None, "unused", Wait::Timeout(Millis(1_500)))
     };
+    let expiry = Expiry { session: SessionId(77), last_command: LogIndex(80), silence: Some(Millis(10_150)) };
     let expire = ExpireSessions {
         epoch: LogIndex(70),
-        sessions: vec![(SessionId(77), LogIndex(80)), (SessionId(78), LogIndex(u64::MAX))],
+        sessions: vec![expiry, Expiry::new(SessionId(78), LogIndex(u64::MAX))],
     };
     let token = Token::new((1 << 53) - 1).expect("a token");
     let release = |part| Release { acquisition: id(77, 42), part, token };
@@ -174,13 +176,13 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
             "retire_key",
             Command::RetireKey(RetireKey { key: KeyHash([5; 32]), principal: Principal::anonymous() }),
         ),
+        ("record_reports", super::reports::command()),
         ("expire_sessions", Command::ExpireSessions(expire)),
         (
             "expire_unnotified",
             Command::ExpireUnnotified(ExpireUnnotified {
                 epoch: LogIndex(70),
-                session: SessionId(77),
-                last_command: LogIndex(80),
+                expiry,
                 unnotified: vec![RequestNumber(1), RequestNumber(u64::MAX)],
             }),
         ),

@@ -3,8 +3,9 @@
 //! The format test compares its encoded bytes with a stored file. So the test fails if the format of any field changes.
 
 use palisade_core::command::{
-    Acquire, AcquirePart, Cancel, CloseSession, Command, ConfirmFloor, EndWait, ExpireSessions, LeaderReady,
-    Release, ReportProgress, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata, Tick, Wait,
+    Acquire, AcquirePart, Cancel, CloseSession, Command, ConfirmFloor, EndWait, ExpireSessions, Expiry,
+    LeaderReady, Release, ReportProgress, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata,
+    Tick, Wait,
 };
 use palisade_core::history::HistorySizes;
 use palisade_core::ids::{
@@ -74,7 +75,8 @@ fn first() -> (LockTable, u64) {
     apply(Command::CloseSession(CloseSession { session: SessionId(closed), if_unused: false }));
     apply(Command::Acquire(acquire(expired, Some(1), "delayed", Wait::Unlimited))); // 17
     // The session's last command is entry 17. If it had a later one, it wouldn't expire.
-    let sessions = vec![(SessionId(expired), LogIndex(17))];
+    let sessions =
+        vec![Expiry { silence: Some(Millis(10_150)), ..Expiry::new(SessionId(expired), LogIndex(17)) }];
     apply(Command::ExpireSessions(ExpireSessions { epoch: LogIndex(2), sessions }));
     apply(Command::Acquire(acquire(waiter, Some(4), "delayed", Wait::Unlimited)));
     super::access::commands().take(3).for_each(|(_, envelope)| apply(envelope.command));
@@ -145,7 +147,7 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
         Command::OpenSession(open(25, "third")), // 6
         Command::ExpireSessions(ExpireSessions {
             epoch: LogIndex(2),
-            sessions: vec![(SessionId(session(2)), LogIndex(at(5)))],
+            sessions: vec![Expiry::new(SessionId(session(2)), LogIndex(at(5)))],
         }),
         slots(5), // 8
         slots(6),
@@ -174,7 +176,7 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
         Command::Acquire(several),
         Command::ExpireSessions(ExpireSessions {
             epoch: LogIndex(2),
-            sessions: vec![(SessionId(session(3)), LogIndex(at(15)))],
+            sessions: vec![Expiry::new(SessionId(session(3)), LogIndex(at(15)))],
         }), // 17
         // The lock-delay began with entry 17, and a lower floor would be refused.
         Command::ConfirmFloor(ConfirmFloor {
@@ -190,5 +192,6 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
         }),
         Command::SetLimits(limits),
         Command::Tick(Tick { epoch: LogIndex(2), previous: None }),
+        super::reports::command(),
     ]
 }

@@ -2,9 +2,9 @@
 
 use palisade_core::command::{
     Acquire, AcquirePart, BreakLock, Cancel, CloseSession, ClusterVersion, Command, ConfirmFloor,
-    EndLockDelay, EndOverdue, EndSession, EndWait, ExpireSessions, ExpireUnnotified, LeaderReady, LockDelay,
-    MissedDeadline, OpenSession, RecordKeepalives, Release, ReportProgress, RetireKey, SetCapacity,
-    SetCheckpoint, SetDelayRule, SetLimits, SetMetadata, SetVersion, Tick,
+    EndLockDelay, EndOverdue, EndSession, EndWait, ExpireSessions, ExpireUnnotified, Expiry, LeaderReady,
+    LockDelay, MissedDeadline, OpenSession, RecordKeepalives, Release, ReportProgress, RetireKey,
+    SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata, SetVersion, Tick,
 };
 use palisade_core::ids::{
     AcquisitionId, ClientName, KeyHash, LockName, LockPrefix, LogIndex, Millis, NodeId, Principal,
@@ -117,13 +117,16 @@ impl Past {
                 let mut named = sessions.into_iter().map(|(pick, right)| {
                     let last =
                         model.session(session(pick)).map_or(LogIndex(0), |session| session.last_command);
-                    (session(pick), if right { last } else { LogIndex(last.0.wrapping_sub(1)) })
+                    let last_command = if right { last } else { LogIndex(last.0.wrapping_sub(1)) };
+                    // Any time will do, if it differs between sessions and is sometimes unknown.
+                    let silence = (!last.0.is_multiple_of(3)).then_some(Millis(last.0));
+                    Expiry { session: session(pick), last_command, silence }
                 });
                 let epoch = self.epoch(old_epoch);
-                if unnotified && let Some((session, last_command)) = named.next() {
+                if unnotified && let Some(expiry) = named.next() {
                     // The client didn't learn of the grants with odd request numbers.
                     let unnotified = (1..8).step_by(2).map(RequestNumber).collect();
-                    let expire = ExpireUnnotified { epoch, session, last_command, unnotified };
+                    let expire = ExpireUnnotified { epoch, expiry, unnotified };
                     return Command::ExpireUnnotified(expire);
                 }
                 Command::ExpireSessions(ExpireSessions { epoch, sessions: named.collect() })

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use palisade_core::command::{EndLockDelay, EndOverdue, EndWait, MissedDeadline, Wait};
-use palisade_core::history::EndedHold;
+use palisade_core::history::{EndedHold, Loss};
 use palisade_core::ids::{LockName, Millis, Principal, ResourceName, SessionId, Slot};
 use palisade_core::lock::Predecessor;
 use palisade_core::reply::{EndReason, Reply};
@@ -16,6 +16,8 @@ use super::reference::{Delay, Happened, Reference, State};
 pub(super) enum Closed {
     /// The normal lock-delay for the end reason.
     AsEnded,
+    /// The same, for a session that expired after this time without a renewal.
+    AfterSilence(Option<Millis>),
     /// The TTL plus the normal lock-delay, because the holder may still rely on its local lease.
     LeaseToo,
     /// The time that an admin has chosen.
@@ -74,7 +76,9 @@ impl Reference {
         held.end = Some((how, now));
         // A client that was never told of its grant can't have used the lock. So this hold needs no lock-delay.
         held.owed = match closed {
-            Closed::AsEnded => (closes(how) && !self.unnotified.contains(&id)).then_some(held.delay),
+            Closed::AsEnded | Closed::AfterSilence(_) => {
+                (closes(how) && !self.unnotified.contains(&id)).then_some(held.delay)
+            }
             Closed::LeaseToo => Some(Millis(ttl.0 + held.delay.0)),
             Closed::For(time) => Some(time),
         };
@@ -82,6 +86,8 @@ impl Reference {
         if self.requests[at].held().next().is_none() {
             self.requests[at].state = State::Ended { how, at: now };
         }
+        let silence = if let Closed::AfterSilence(silence) = closed { silence } else { None };
+        let lock_delay = held.owed.unwrap_or(Millis(0));
         let ended = EndedHold {
             // `PastHolds` sets the number.
             number: 0,
@@ -96,6 +102,8 @@ impl Reference {
             ended: how,
             end: now,
             ended_at: wall,
+            requested_at: self.requests[at].arrived_at,
+            loss: closes(how).then(|| Box::new(Loss { ttl, lock_delay, silence })),
         };
         self.past.end(ended);
         let last = Predecessor {

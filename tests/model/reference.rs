@@ -79,6 +79,7 @@ pub(super) struct Request {
     /// The entries of the first and the last progress report, and the number that the holder gave to the last one.
     pub(super) reports: (Option<LogIndex>, Option<LogIndex>, u64),
     pub(super) arrived: LogIndex,
+    pub(super) arrived_at: WallTime,
     /// The entry that granted the request.
     pub(super) grant: LogIndex,
     pub(super) state: State,
@@ -244,7 +245,10 @@ impl Reference {
             Command::SetVersion(set) => self.set_version(set),
             Command::ConfirmFloor(confirm) => self.confirm(confirm),
             // A second bootstrap has no effect, and the reference has no rights and no backups.
-            Command::Bootstrap(_) | Command::ChangeAccess(_) | Command::Restore(_) => Ok(Reply::Done),
+            Command::Bootstrap(_)
+            | Command::ChangeAccess(_)
+            | Command::Restore(_)
+            | Command::RecordReports(_) => Ok(Reply::Done),
         }
     }
 

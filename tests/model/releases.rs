@@ -158,6 +158,7 @@ impl Reference {
             metadata_revision: 0,
             reports: (None, None, 0),
             arrived: self.now,
+            arrived_at: self.wall,
             grant: LogIndex(0),
             state: State::Ended { how: EndReason::Cancelled, at: self.now },
             holds: Vec::new(),

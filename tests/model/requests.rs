@@ -73,6 +73,7 @@ impl Reference {
             metadata_revision: 0,
             reports: (None, None, 0),
             arrived: self.now,
+            arrived_at: self.wall,
             grant: LogIndex(0),
             state,
             holds: Vec::new(),

@@ -148,9 +148,16 @@ impl Reference {
 
     pub(super) fn expire(&mut self, expire: &ExpireSessions) -> Reply {
         if self.is_current_epoch(expire.epoch) {
-            for (id, last) in &expire.sessions {
-                if self.session(*id).is_some_and(|session| session.last_command == *last) {
-                    self.end_session(*id, EndReason::Expired, Closed::AsEnded);
+            for expiry in &expire.sessions {
+                if self
+                    .session(expiry.session)
+                    .is_some_and(|session| session.last_command == expiry.last_command)
+                {
+                    self.end_session(
+                        expiry.session,
+                        EndReason::Expired,
+                        Closed::AfterSilence(expiry.silence),
+                    );
                 }
             }
         }
@@ -159,10 +166,10 @@ impl Reference {
 
     /// Expires one session. Its client never learned of the `unnotified` grants, so they cause no lock-delay.
     pub(super) fn expire_unnotified(&mut self, expire: &ExpireUnnotified) -> Reply {
-        let ExpireUnnotified { epoch, session, last_command, unnotified } = expire;
-        let ids = unnotified.iter().map(|number| AcquisitionId { session: *session, number: *number });
+        let ExpireUnnotified { epoch, expiry, unnotified } = expire;
+        let ids = unnotified.iter().map(|number| AcquisitionId { session: expiry.session, number: *number });
         self.unnotified = ids.collect();
-        let reply = self.expire(&ExpireSessions { epoch: *epoch, sessions: vec![(*session, *last_command)] });
+        let reply = self.expire(&ExpireSessions { epoch: *epoch, sessions: vec![*expiry] });
         self.unnotified.clear();
         reply
     }

@@ -40,6 +40,7 @@ async fn reads_show_only_locks_that_the_caller_may_observe() {
     use_locks(&live).await;
     let lists = [
         "list_locks",
+        "list_locks?busiest=true",
         "list_sessions",
         "list_incidents",
         "list_rejections",
@@ -55,7 +56,7 @@ async fn reads_show_only_locks_that_the_caller_may_observe() {
             "{read}: {own:?}"
         );
     }
-    for read in ["get_lock", "get_history", "watch"] {
+    for read in ["get_lock", "get_history", "list_writes", "watch"] {
         let get = async |lock| {
             live.http_as(0, Some(&worker)).get(&format!("/v1/{read}?lock={lock}")).await.unwrap()
         };

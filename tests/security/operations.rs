@@ -115,10 +115,12 @@ async fn check_leader_operations(matrix: &mut Matrix, session: u64) {
         GetHistory, OBSERVE, { "lock": lock };
         ListIncidents, OBSERVE, { "prefix": "orders" };
         ListRejections, OBSERVE, { "prefix": "orders" };
+        ListWrites, OBSERVE, { "lock": lock };
         Check, ANY, { "items": [{ "sequencer": "a.b.c" }] };
         Check, OBSERVE, { "items": [{ "lock": lock, "token": 1 }] };
         ConfirmFloor, "fence", { "resource": "db", "lock": lock, "floor": 1 };
         ReportRejections, "fence", { "resource": "db", "stale": [{ "lock": lock }] };
+        ReportRejections, "fence", { "resource": "db", "accepted": [{ "lock": lock }] };
         BreakLock, "break", { "lock": lock, "token": 1 };
         EndSession, "break", { "session": session, "lock_delay_ms": 1_u64 << 40 };
         RemoveNodes, ADMIN, { "names": ["n9"] };
@@ -145,6 +147,7 @@ async fn check_node_operations(matrix: &mut Matrix) {
     matrix.check::<v1::GetFloorRequest>("GetFloor", None, "fence", lock.clone()).await;
     matrix.check::<v1::GetKeysRequest>("GetKeys", None, PUBLIC, json!({})).await;
     matrix.check::<v1::GetStatusRequest>("GetStatus", None, ANY, json!({ "local": true })).await;
+    matrix.check::<v1::MeRequest>("Me", None, ANY, lock.clone()).await;
     matrix.check::<()>("Stream", None, ANY, Value::Null).await;
     for watched in [lock, prefix] {
         matrix.check::<v1::WatchRequest>("Watch", None, OBSERVE, watched.clone()).await;

@@ -12,7 +12,8 @@ struct Rule {
     paths: &'static [&'static str],
 }
 
-/// The storage engines may read the clock, because they measure real disks also in a simulation.
+/// The storage engines may read the clock, because they measure real disks also in a simulation. Fence statistics may read
+/// it, because no decision depends on them.
 const RULES: [Rule; 6] = [
     Rule { words: &["openraft"], context: "", paths: &["crates/raft/"] },
     Rule { words: &["sled"], context: "sled::", paths: &["crates/raft/", "crates/fence/src/adapters/sled"] },
@@ -24,6 +25,7 @@ const RULES: [Rule; 6] = [
             "crates/host/",
             "crates/testkit/",
             "crates/cli/",
+            "crates/fence/src/stats/",
             "crates/raft/src/engine/sled/",
             "crates/raft/src/engine/segments/",
         ],

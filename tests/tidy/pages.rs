@@ -108,7 +108,8 @@ fn every_example_is_built() {
 fn links_have_a_target() {
     let read = |path: &str| {
         let path = root().join(path);
-        if path.is_dir() { Some(String::new()) } else { fs::read_to_string(path).ok() }
+        // Folders and pictures have no text.
+        path.exists().then(|| fs::read_to_string(&path).unwrap_or_default())
     };
     let pages = pages();
     let problems =

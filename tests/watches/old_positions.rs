@@ -22,6 +22,13 @@ async fn a_too_old_log_position_gets_a_snapshot() {
         hold(&session, "l").await.release().await.unwrap();
     }
     let guard = hold(&session, "l").await;
+    // The node has 10 events, and the last one is this grant.
+    let mut oldest = client.watch(of_lock("l"), From::Oldest);
+    assert!(first_position(&mut oldest).await.index > old.index);
+    for _ in 0..9 {
+        entry(&mut oldest).await;
+    }
+    assert_eq!(entry(&mut oldest).await.index, guard.token().get());
     let mut late = client.watch(of_lock("l"), From::After(old));
     let WatchUpdate::Snapshot { missing: Some(Reason::TooOld), locks } = next(&mut late).await else {
         panic!("expected a snapshot")

@@ -127,10 +127,10 @@ fn rejections(list: &v1::ListRejectionsResponse) -> String {
     let more = if list.more { "; use --limit to see more" } else { "" };
     let forgotten = match list.forgotten {
         0 => String::new(),
-        count => format!("; {count} older ones were deleted"),
+        count => format!("; {count} older ones were deleted, up to {since}"),
     };
     format!(
-        "\n\n{}\nreported by resources to the current leader since {since}{more}{forgotten}",
+        "\n\n{}\nreported by resources{more}{forgotten}",
         REJECTIONS.table(list.rejections.iter().filter_map(rejection_row))
     )
 }

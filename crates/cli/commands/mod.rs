@@ -11,6 +11,7 @@ pub(crate) mod completions;
 pub(crate) mod config;
 mod confirm;
 pub(crate) mod conform;
+mod console;
 pub(crate) mod context;
 pub(crate) mod demo;
 pub(crate) mod dev;

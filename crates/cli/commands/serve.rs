@@ -173,9 +173,6 @@ pub(crate) struct LimitArgs {
     /// Maximum number of rejection reports per second from one client address; further ones fail with RATE_LIMITED; 0 means no limit
     #[arg(long, env = "PALISADE_REPORTS_PER_SECOND", default_value_t = ApiLimits::default().reports_per_second, hide_short_help = true)]
     reports_per_second: u32,
-    /// Maximum number of stale holders to remember from rejection reports; the node forgets the oldest first
-    #[arg(long, env = "PALISADE_REJECTIONS_MAX", default_value_t = RejectionLimits::default().stale_holders_max, hide_short_help = true)]
-    rejections_max: usize,
     /// Number of rejections of one stale holder by one resource within 10 s that count as a storm
     #[arg(long, env = "PALISADE_STORM_REJECTIONS", default_value_t = RejectionLimits::default().storm_rejections, hide_short_help = true)]
     storm_rejections: u64,
@@ -199,7 +196,7 @@ impl LimitArgs {
     }
 
     fn rejections(&self) -> RejectionLimits {
-        RejectionLimits { stale_holders_max: self.rejections_max, storm_rejections: self.storm_rejections }
+        RejectionLimits { storm_rejections: self.storm_rejections }
     }
 }
 

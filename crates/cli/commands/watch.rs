@@ -40,7 +40,7 @@ pub(crate) struct WatchArgs {
     /// Watch all locks with this prefix; an empty prefix means all locks
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// Continue after this position, INDEX or INCARNATION:INDEX [default: now]
+    /// Continue after this position, INDEX or INCARNATION:INDEX; 0 starts with the oldest known event [default: now]
     #[arg(long, value_name = "POSITION", conflicts_with = "snapshot")]
     pub(crate) from: Option<FromPosition>,
     /// Print the current state first
@@ -76,6 +76,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &WatchArgs) -> Result<Exit
         (None, prefix) => Filter::Prefix(prefix.clone().unwrap_or_default()),
     };
     let from = match arguments.from {
+        Some(FromPosition(Position { incarnation: None, index: 0 })) => Start::Oldest,
         Some(FromPosition(position)) => Start::After(position),
         None if arguments.snapshot => Start::Snapshot,
         None => Start::Now,

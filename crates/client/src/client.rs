@@ -161,7 +161,12 @@ impl Client {
         limit: u32,
         after: &str,
     ) -> Result<v1::ListLocksResponse, CallError> {
-        let request = v1::ListLocksRequest { prefix: prefix.to_owned(), limit, after: after.to_owned() };
+        let request = v1::ListLocksRequest {
+            prefix: prefix.to_owned(),
+            limit,
+            after: after.to_owned(),
+            busiest: false,
+        };
         call!(self, ListLocks, request)
     }
 

@@ -84,7 +84,7 @@ impl Watch {
     pub fn position(&self) -> Option<Position> {
         match self.from {
             From::After(position) => Some(position),
-            From::Now | From::Snapshot => None,
+            From::Now | From::Oldest | From::Snapshot => None,
         }
     }
 
@@ -181,9 +181,15 @@ impl Watch {
         let (lock, prefix) = fields(&self.filter);
         let after = match self.from {
             From::After(at) => Some(position(at.incarnation, at.index)),
-            From::Now | From::Snapshot => None,
+            From::Now | From::Oldest | From::Snapshot => None,
         };
-        v1::WatchRequest { lock, prefix, after, snapshot: matches!(self.from, From::Snapshot) }
+        v1::WatchRequest {
+            lock,
+            prefix,
+            after,
+            snapshot: matches!(self.from, From::Snapshot),
+            oldest: matches!(self.from, From::Oldest),
+        }
     }
 
     fn take(&mut self, message: v1::WatchResponse) -> Result<(), CallError> {

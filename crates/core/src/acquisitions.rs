@@ -153,9 +153,12 @@ impl Acquisitions {
         self.plain.get(&number).map(|plain| plain.held())
     }
 
-    /// Removes a plain hold. Returns the hash of its request and the slot that it held.
-    pub(crate) fn remove_compact(&mut self, number: RequestNumber) -> Option<(RequestHash, HeldPart)> {
-        self.plain.remove(&number).map(|plain| (plain.content, plain.held()))
+    /// Removes a plain hold. Returns the hash and the time of its request, and the slot that it held.
+    pub(crate) fn remove_compact(
+        &mut self,
+        number: RequestNumber,
+    ) -> Option<(RequestHash, WallTime, HeldPart)> {
+        self.plain.remove(&number).map(|plain| (plain.content, plain.arrived_at, plain.held()))
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::ids::{AcquisitionId, ClientName, LockName, LogIndex, Slot, WallTime};
+use crate::ids::{AcquisitionId, ClientName, LockName, LogIndex, Millis, Slot, WallTime};
 use crate::limits::{HISTORY_EXPIRED_DEFAULT, HISTORY_OTHERS_DEFAULT};
 use crate::mode::Mode;
 use crate::reply::EndReason;
@@ -38,6 +38,8 @@ pub struct EndedHold {
     pub client: ClientName,
     /// The token of the tenure.
     pub token: Token,
+    /// The wall clock time of the acquire request. It equals `granted_at` if the holder didn't wait.
+    pub requested_at: WallTime,
     /// The entry that granted the lock.
     pub grant: LogIndex,
     /// The wall clock time of that entry.
@@ -47,6 +49,18 @@ pub struct EndedHold {
     pub end: LogIndex,
     /// The wall clock time of that entry.
     pub ended_at: WallTime,
+    /// `None` if the hold ended normally.
+    pub loss: Option<Box<Loss>>,
+}
+
+/// The circumstances in which a hold was lost. They are for display only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    pub ttl: Millis,
+    /// The lock-delay that this hold required.
+    pub lock_delay: Millis,
+    /// The time from the holder's last renewal to its expiry. `None` if it is unknown, or if the hold didn't expire.
+    pub silence: Option<Millis>,
 }
 
 /// How many ended holds are remembered. Replicated, and changed by a command.

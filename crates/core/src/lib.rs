@@ -25,6 +25,7 @@ pub mod payload;
 pub mod queue;
 pub mod rejections;
 pub mod reply;
+pub mod reports;
 pub mod rights;
 pub mod sequencer;
 pub mod sequencer_text;

@@ -22,6 +22,10 @@ pub const DELAY_RESOURCES_MAX: usize = 64;
 /// Maximum number of stale holders in one report of a resource. Rejections of further holders are reported as
 /// one sum.
 pub const REPORTED_HOLDERS_MAX: usize = 256;
+/// Maximum number of remembered sums of rejected writes. Each pair of a holder and a resource has one sum.
+pub const REJECTED_SUMS_MAX: usize = 1_000;
+/// The same for accepted writes.
+pub const ACCEPTED_SUMS_MAX: usize = 4_096;
 /// Maximum number of rights of a principal. Each request is compared with all of them.
 pub const RIGHTS_MAX: usize = 64;
 /// Maximum time for which the previous credential stays valid after a renewal: 30 days.
@@ -60,7 +64,7 @@ pub const ENDED_SESSION_TOKENS_MAX: usize = 16;
 pub const HISTORY_EXPIRED_DEFAULT: u32 = 65_536;
 /// Default number of other remembered holds (docs/spec.md, section 10).
 pub const HISTORY_OTHERS_DEFAULT: u32 = 16_384;
-/// Maximum of both settings. This many holds use about 200 MB.
+/// Maximum of both settings. This many holds use about 250 MB.
 pub const HISTORY_MAX: u32 = 1 << 20;
 
 /// Minimum TTL (docs/spec.md, section 3).

@@ -1,16 +1,18 @@
-//! Statistics about tokens that a resource rejected (docs/spec.md, section 8).
+//! Statistics about tokens that a resource rejected or accepted (docs/spec.md, section 8).
 //!
 //! The resource's library collects them, and a client reports them to the cluster. They are only used for
 //! metrics and messages.
 
 use std::collections::BTreeMap;
 
-use crate::ids::{AcquisitionId, ClientName, LockName, Slot};
-use crate::limits::REPORTED_HOLDERS_MAX;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{AcquisitionId, ClientName, LockName, Slot, WallTime};
+use crate::limits::{REPORTED_HOLDERS_MAX, TOKEN_MAX};
 use crate::token::Token;
 
 /// A holder whose token was rejected because it is outdated.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StaleHolder {
     pub lock: LockName,
     pub slot: Slot,
@@ -23,7 +25,7 @@ pub struct StaleHolder {
 }
 
 /// The reason why a token is outdated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RejectedBy {
     /// The resource has accepted a higher token before.
     HighWaterMark,
@@ -39,6 +41,40 @@ pub struct Refused {
     pub lowest_accepted: Token,
     /// Whether that limit was the high-water mark or the token floor.
     pub above: RejectedBy,
+}
+
+/// A holder whose writes were accepted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Writer {
+    pub lock: LockName,
+    pub slot: Slot,
+    pub token: Token,
+    /// The name of the client, if it is known.
+    pub client: Option<ClientName>,
+}
+
+/// A number of writes, with the times of the first and the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writes {
+    pub count: u64,
+    pub first_at: WallTime,
+    pub last_at: WallTime,
+}
+
+impl Writes {
+    pub fn one(at: WallTime) -> Self {
+        Self { count: 1, first_at: at, last_at: at }
+    }
+
+    /// Returns the sum. Its count stays within the range of JSON numbers.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            count: self.count.saturating_add(other.count).min(TOKEN_MAX),
+            first_at: self.first_at.min(other.first_at),
+            last_at: self.last_at.max(other.last_at),
+        }
+    }
 }
 
 /// Reasons for rejections other than an outdated token.
@@ -111,9 +147,12 @@ pub struct Rejections {
     pub unnamed: u64,
     /// Rejections for other reasons.
     pub others: BTreeMap<Reason, u64>,
+    /// The writes that the resource accepted meanwhile. Those of holders beyond the limit are left out.
+    pub accepted: BTreeMap<Writer, Writes>,
 }
 
 impl Rejections {
+    /// Returns whether nothing was rejected.
     pub fn is_empty(&self) -> bool {
         self.stale.is_empty() && self.unnamed == 0 && self.others.is_empty()
     }
@@ -129,6 +168,15 @@ impl Rejections {
         }
     }
 
+    /// Adds accepted writes of a holder.
+    pub fn add_accepted(&mut self, writer: Writer, writes: Writes) {
+        if let Some(known) = self.accepted.get_mut(&writer) {
+            *known = known.plus(writes);
+        } else if self.accepted.len() < REPORTED_HOLDERS_MAX {
+            self.accepted.insert(writer, writes);
+        }
+    }
+
     /// Adds rejections for another reason.
     pub fn add_other(&mut self, reason: Reason, count: u64) {
         let known = self.others.entry(reason).or_default();
@@ -141,6 +189,9 @@ impl Rejections {
             self.add_stale(holder, refused);
         }
         self.unnamed = self.unnamed.saturating_add(later.unnamed);
+        for (writer, writes) in later.accepted {
+            self.add_accepted(writer, writes);
+        }
         for (reason, count) in later.others {
             self.add_other(reason, count);
         }

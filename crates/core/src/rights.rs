@@ -66,6 +66,8 @@ pub enum RightError {
 }
 
 impl Verb {
+    pub const ALL: [Self; 5] = [Self::Observe, Self::Acquire, Self::Fence, Self::Break, Self::Admin];
+
     pub fn word(self) -> &'static str {
         match self {
             Self::Observe => "observe",
@@ -140,8 +142,7 @@ impl FromStr for Verb {
     type Err = RightError;
 
     fn from_str(word: &str) -> Result<Self, RightError> {
-        let all = [Self::Observe, Self::Acquire, Self::Fence, Self::Break, Self::Admin];
-        all.into_iter().find(|verb| verb.word() == word).ok_or(RightError::UnknownVerb)
+        Self::ALL.into_iter().find(|verb| verb.word() == word).ok_or(RightError::UnknownVerb)
     }
 }
 

@@ -235,6 +235,7 @@ impl Node {
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
         self.tasks.spawn(coordinator.keyring.clone().follow_files());
         self.tasks.spawn(proposer::run(coordinator.clone()));
+        self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
         if !coordinator.config.insecure {
             self.tasks.spawn(overlaps::run(coordinator.clone()));

@@ -50,6 +50,8 @@ enum ContextCommand {
     Remove(NamedArgs),
     /// Print the certificate authority of the context in use, as PEM
     Authority,
+    /// Print the access token of the context in use, to paste it into the console
+    Token,
     /// Print options for `curl -K`, with the access token, and store the authority next to the context
     Curl,
 }
@@ -85,6 +87,7 @@ pub(crate) fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Fa
         Some(ContextCommand::Show) => show::show(globals),
         Some(ContextCommand::Remove(NamedArgs { name })) => remove(globals, name),
         Some(ContextCommand::Authority) => show::authority(globals),
+        Some(ContextCommand::Token) => show::token(globals),
         Some(ContextCommand::Curl) => show::curl(globals),
     };
     result.map(|()| Exit::OK).map_err(|error| Failure::new(Exit::USAGE, error))

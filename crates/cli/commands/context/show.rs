@@ -1,4 +1,4 @@
-//! Prints contexts for people and for other programs. Only [`curl`] prints the access token.
+//! Prints contexts for people and for other programs. Only [`token`] and [`curl`] print the access token.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -102,6 +102,12 @@ pub(super) fn authority(globals: &Globals) -> anyhow::Result<()> {
     let authority = globals.context()?.context.authority;
     let authority = authority.context("no context with an authority is in use; name one with --context")?;
     Ok(io::stdout().write_all(authority.as_bytes())?)
+}
+
+pub(super) fn token(globals: &Globals) -> anyhow::Result<()> {
+    let token = globals.context()?.context.access_token()?;
+    let token = token.context("no context with an access token is in use; name one with --context")?;
+    Ok(writeln!(io::stdout(), "{token}")?)
 }
 
 /// Prints a config file of curl. Other users can read the arguments of a process, so the access token must not be one of them.

@@ -22,12 +22,13 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::LockName;
+use palisade_server::Node;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::play::Stage;
 use self::story::{Fencing, Story};
-use super::Failure;
 use super::dev::{LocalOptions, start_nodes};
+use super::{Failure, console};
 use crate::args::{Globals, duration};
 use crate::exit::Exit;
 use crate::output::{Output, span};
@@ -64,6 +65,9 @@ pub(crate) struct DemoArgs {
     /// Keep the directory with the logs of the workers and the files that they wrote
     #[arg(long)]
     pub(crate) keep: bool,
+    /// Keep the cluster running until Ctrl-C, without TLS, and print the addresses of the timelines in its console
+    #[arg(long)]
+    pub(crate) console: bool,
 }
 
 /// The choices of `--round`.
@@ -94,6 +98,16 @@ struct Demo<'a> {
     pause: Duration,
     folder: &'a Path,
     quiet: bool,
+    /// The browser then needs neither a certificate nor an access token. The cluster has only the data of the demo.
+    is_insecure: bool,
+}
+
+/// The cluster after the demo. Its nodes are dropped together instead of being stopped, because they have no data on disk. If they
+/// stopped one after the other, they would report lost connections.
+struct Cluster {
+    _nodes: Vec<Node>,
+    /// The address of each round in the console.
+    timelines: Vec<(Fencing, String)>,
 }
 
 pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit, Failure> {
@@ -106,15 +120,17 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
         pause,
         folder: folder.path(),
         quiet: globals.quiet,
+        is_insecure: arguments.console,
     };
+    let mut interrupted = std::pin::pin!(interrupted());
     let played = tokio::select! {
         played = demo.play() => played,
-        error = interrupted() => Err(error),
+        error = &mut interrupted => Err(error),
     };
     if arguments.keep {
         say!("palisade: kept the directory {}", folder.keep().display());
     }
-    let story = played.map_err(failed)?;
+    let (story, cluster) = played.map_err(failed)?;
     if let Some(path) = &arguments.svg {
         let drawn = std::fs::write(path, svg::draw(&story));
         drawn.with_context(|| format!("could not write {}", path.display())).map_err(failed)?;
@@ -124,10 +140,17 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
         |output| render::page(&story, width(), &|tone, word| output.paint(tone, word)),
         || story.json(),
     )?;
-    match story.check() {
-        Ok(()) => Ok(Exit::OK),
-        Err(reason) => Err(failed(anyhow!(reason))),
+    story.check().map_err(|reason| failed(anyhow!(reason)))?;
+    if arguments.console {
+        for (fencing, address) in &cluster.timelines {
+            say!("palisade: {}: {address}", fencing.title());
+        }
+        say!("palisade: open the timelines in a browser; stop the cluster with Ctrl-C");
+        interrupted.await;
+    } else if !globals.quiet {
+        say!("palisade: to see the timeline in a browser, run: palisade demo --console");
     }
+    Ok(Exit::OK)
 }
 
 /// Returns the length of the pause, which must be longer than the lease.
@@ -149,14 +172,17 @@ fn checked_pause(arguments: &DemoArgs) -> anyhow::Result<Duration> {
 }
 
 impl Demo<'_> {
-    /// Starts the cluster, plays the rounds and stops the cluster. After an error, dropping the workers kills them.
-    async fn play(&self) -> anyhow::Result<Story> {
+    /// Starts the cluster and plays the rounds. After an error, dropping the workers kills them.
+    async fn play(&self) -> anyhow::Result<(Story, Cluster)> {
         self.log("starting three nodes");
         let addresses = addresses()?;
-        let started = start_nodes("demo", &addresses, LocalOptions::default()).await;
+        let started =
+            start_nodes("demo", &addresses, LocalOptions { data_dir: None, is_insecure: self.is_insecure })
+                .await;
         let (nodes, context) = started.map_err(|failure| anyhow!("{failure}"))?;
         let context_file = self.folder.join("context.json");
         context.write(&context_file).context("could not write the context for the workers")?;
+        let overview = console::overview(&context, &addresses[0].0);
         let client = Client::new(ClientConfig::from_context(context))?;
         let status = client.status(false).await?;
         let (leader, term) = (status.leader, status.term);
@@ -171,6 +197,7 @@ impl Demo<'_> {
             pause: self.pause,
             rounds: Vec::new(),
         };
+        let mut timelines = Vec::new();
         for fencing in self.rounds {
             self.log(&format!("{}: A is frozen for {}", fencing.title(), span(self.pause)));
             let stage = Stage {
@@ -181,13 +208,12 @@ impl Demo<'_> {
                 ttl: self.ttl,
                 pause: self.pause,
             };
+            let began = console::now();
             story.rounds.push(stage.play(*fencing).await?);
+            timelines.push((*fencing, console::timeline(&overview, &lock, began..console::now())));
         }
         client.close().await;
-        // Drop all nodes at once instead of stopping them properly. They have no data on disk that could be lost. If they
-        // stopped one after the other, they would report lost connections.
-        drop(nodes);
-        Ok(story)
+        Ok((story, Cluster { _nodes: nodes, timelines }))
     }
 
     fn log(&self, text: &str) {
@@ -245,6 +271,7 @@ mod tests {
             pause: pause.map(Duration::from_secs),
             svg: None,
             keep: false,
+            console: false,
         }
     }
 

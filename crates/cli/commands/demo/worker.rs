@@ -13,7 +13,8 @@ use anyhow::{Context, anyhow};
 use clap::Args;
 use palisade_client::{Client, LockGuard, ReleaseError, Session};
 use palisade_core::held_lock::HeldLock;
-use palisade_core::ids::{ClusterId, LockName, Slot};
+use palisade_core::ids::{ClientName, ClusterId, LockName, ResourceName, Slot};
+use palisade_core::rejections::{Rejections, Writer, Writes};
 use palisade_fence::adapters::file::FileResource;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::super::{Failure, client_config};
+use super::super::{Failure, client_config, console};
 use super::story::Line;
 use crate::args::Globals;
 use crate::exit::Exit;
@@ -117,6 +118,7 @@ fn send(report: &Report) -> io::Result<()> {
 
 struct Worker {
     client: Client,
+    name: ClientName,
     session: Session,
     lock: LockName,
     resource: Resource,
@@ -153,14 +155,18 @@ impl Worker {
             Resource::Plain(arguments.file.clone())
         };
         let session = client.open_session().await?;
-        Ok(Self { client, session, lock, resource, held: None })
+        Ok(Self { client, name: ClientName::new(&arguments.name)?, session, lock, resource, held: None })
     }
 
     async fn execute(&mut self, order: Order) -> anyhow::Result<Report> {
         match order {
             Order::Acquire => self.acquire().await,
             Order::Claim => self.claim().await,
-            Order::Write { text } => self.write(&text).await,
+            Order::Write { text } => {
+                let report = self.write(&text).await?;
+                self.report_write().await?;
+                Ok(report)
+            }
             Order::Release => self.release().await,
         }
     }
@@ -207,6 +213,20 @@ impl Worker {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Tells the cluster what the file did with the last write, so that the console shows it.
+    async fn report_write(&self) -> anyhow::Result<()> {
+        let (resource, writes) = match &self.resource {
+            Resource::Fenced { fence, .. } => ("fenced file", fence.stats().take_rejections()),
+            Resource::Plain(_) => {
+                let (lock, token) = (self.lock.clone(), self.latest_grant()?.guard.token());
+                let writer = Writer { lock, slot: Slot(0), token, client: Some(self.name.clone()) };
+                let accepted = [(writer, Writes::one(console::now()))].into();
+                ("plain file", Rejections { accepted, ..Rejections::default() })
+            }
+        };
+        Ok(self.client.report_rejections(&ResourceName::new(resource)?, writes, Duration::ZERO).await?)
     }
 
     /// Verifies the sequencer, as a resource would. Fetches the keys again if the sequencer has an unknown one.

@@ -38,11 +38,10 @@ pub(crate) struct DevArgs {
 }
 
 /// The options of a cluster in this process.
-#[derive(Default)]
 pub(crate) struct LocalOptions<'a> {
     /// With `None`, the data and the cluster key are only in memory.
-    data_dir: Option<&'a Path>,
-    is_insecure: bool,
+    pub(crate) data_dir: Option<&'a Path>,
+    pub(crate) is_insecure: bool,
 }
 
 /// Starts a cluster in this process, and waits until all nodes are ready. Returns them with a context that may do everything.
@@ -136,6 +135,13 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
 fn print_examples(arguments: &DevArgs, context: &DevContext, endpoint: &str) {
     let context = context.describe();
     let curl = if arguments.insecure { "curl http" } else { "curl -K <(palisade context curl) https" };
+    let console = if arguments.insecure {
+        format!("http://{endpoint}/ui/")
+    } else {
+        format!(
+            "https://{endpoint}/ui/\n  accept its certificate, and paste the output of `palisade context token`"
+        )
+    };
     let storage = match &arguments.data_dir {
         Some(directory) => format!("data in {}", directory.display()),
         None => "data in memory".to_owned(),
@@ -145,6 +151,8 @@ fn print_examples(arguments: &DevArgs, context: &DevContext, endpoint: &str) {
 {context}  palisade status
   palisade lock nightly -- sh -c 'echo token $PALISADE_TOKEN'
   {curl}://{endpoint}/metrics
+
+  console: {console}
 "
     );
     // The cluster works even if stdout is closed.

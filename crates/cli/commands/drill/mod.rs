@@ -6,6 +6,7 @@
 
 mod holder;
 mod run;
+mod timeline;
 mod verdict;
 
 use std::ffi::OsString;
@@ -21,9 +22,10 @@ use tokio::time::timeout;
 
 use self::holder::{First, Second};
 use self::run::{Run, StopCondition, StopReason};
+use self::timeline::{FIRST_CLIENT, RunEnds, SECOND_CLIENT};
 use self::verdict::{RejectionRule, Report, Verdict};
 use super::endpoints::check_reachable;
-use super::{Failure, client_config};
+use super::{Failure, client_config, console};
 use crate::args::{Globals, duration};
 use crate::exit::Exit;
 use crate::output::Output;
@@ -133,17 +135,19 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
     };
     let (lock, limit) = (&arguments.name, arguments.patience);
     let config = |name: &str, ttl| {
-        let mut config = client_config(globals, Some(&format!("drill, {name} holder")))?;
+        let mut config = client_config(globals, Some(name))?;
         config.ttl = ttl;
         Ok::<_, Failure>(config)
     };
-    let (first, env) = First::acquire(config("first", arguments.ttl)?, lock.clone(), limit).await?;
+    let (first, env) = First::acquire(config(FIRST_CLIENT, arguments.ttl)?, lock.clone(), limit).await?;
+    let began = console::now();
     let mut report = Report {
         lock: lock.to_string(),
         first: env.token,
         second: None,
         stopped: None,
         verified: None,
+        console: None,
         // The real verdict follows after the runs.
         verdict: Verdict::Inconclusive(String::new()),
     };
@@ -168,10 +172,11 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
         StopReason::Time | StopReason::Output => "stopped the first run and froze its holder".to_owned(),
     });
 
-    let (second, env) = Second::acquire(config("second", SECOND_TTL)?, lock.clone(), limit).await?;
+    let (second, env) = Second::acquire(config(SECOND_CLIENT, SECOND_TTL)?, lock.clone(), limit).await?;
     report.second = Some(env.token);
     log(format!("the lease expired; the second holder acquired {lock}, token {}", env.token));
     let ended = Run::start("second", &arguments.command, env, globals.quiet)?.end(limit).await?;
+    let second_ended = console::now();
     report.verdict = match ended {
         None => Verdict::Inconclusive(format!("the second run didn't end within {limit:?}")),
         Some(ended) if !ended.status.success() => Verdict::Inconclusive(format!(
@@ -187,8 +192,15 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
             judge_late_write(arguments, first_run).await?
         }
     };
+    let ends = RunEnds { second: second_ended, first: console::now() };
     second.release().await;
     verify(arguments, &mut report).await?;
+    let config = client_config(globals, None)?;
+    let overview = console::find_overview(&config.context.context).await;
+    if let Err(error) = timeline::report_writes(config, lock, &report, ends).await {
+        log(format!("could not add the writes to the timeline: {error}"));
+    }
+    report.console = overview.map(|overview| console::timeline(&overview, lock, began..console::now()));
     Ok(report)
 }
 

@@ -69,6 +69,8 @@ pub(super) struct Report {
     /// Whether `--verify` succeeded. `None` if it didn't run.
     pub(super) verified: Option<bool>,
     pub(super) verdict: Verdict,
+    /// The address of the timeline. `None` if the drill ended before there was a second holder.
+    pub(super) console: Option<String>,
 }
 
 impl Report {
@@ -82,6 +84,11 @@ impl Report {
     }
 
     pub(super) fn to_text(&self, output: Output) -> String {
+        let timeline = self.console.as_ref().map(|address| format!("\ntimeline: {address}"));
+        self.verdict_text(output) + &timeline.unwrap_or_default()
+    }
+
+    fn verdict_text(&self, output: Output) -> String {
         let first = self.first;
         match (&self.verdict, self.second) {
             (Verdict::Rejected(reason), Some(second)) => format!(
@@ -122,6 +129,7 @@ impl Report {
             "second_token": self.second,
             "stopped": stopped,
             "verified": self.verified,
+            "console": self.console,
         })
     }
 }

@@ -102,6 +102,8 @@ service! {
     confirm_floor(ConfirmFloorRequest) -> ConfirmFloorResponse,
     report_rejections(ReportRejectionsRequest) -> ReportRejectionsResponse,
     list_rejections(ListRejectionsRequest) -> ListRejectionsResponse,
+    list_writes(ListWritesRequest) -> ListWritesResponse,
+    me(MeRequest) -> MeResponse,
     break_lock(BreakLockRequest) -> BreakLockResponse,
     end_session(EndSessionRequest) -> EndSessionResponse,
     set_capacity(SetCapacityRequest) -> SetCapacityResponse,

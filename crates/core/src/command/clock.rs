@@ -5,16 +5,31 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{AcquisitionId, LogIndex, RequestNumber, SessionId};
+use crate::ids::{AcquisitionId, LogIndex, Millis, RequestNumber, SessionId};
+
+/// A session whose lease has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    pub session: SessionId,
+    /// The session's last command that the leader had applied. After a later command, the session doesn't expire.
+    pub last_command: LogIndex,
+    /// The time since the session's last renewal, for the history. `None` if this leader has received none.
+    pub silence: Option<Millis>,
+}
+
+impl Expiry {
+    /// Returns an expiry without the time of the last renewal.
+    pub fn new(session: SessionId, last_command: LogIndex) -> Self {
+        Self { session, last_command, silence: None }
+    }
+}
 
 /// Expires a session like `ExpireSessions`, but its locks that were granted without the client's knowledge are free
 /// immediately. Nobody can have used them, so they need no lock-delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireUnnotified {
     pub epoch: LogIndex,
-    pub session: SessionId,
-    /// The session's last command that the leader had applied. After a later command, the session doesn't expire.
-    pub last_command: LogIndex,
+    pub expiry: Expiry,
     /// The acquisitions whose grant was never sent to the client.
     pub unnotified: Vec<RequestNumber>,
 }

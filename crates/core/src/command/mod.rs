@@ -24,13 +24,14 @@ use crate::ids::{
     NodeId, NodeName, Principal, SessionId, Slot, Term, WallTime,
 };
 use crate::limits::Limits;
+use crate::reports::ReportChanges;
 use crate::token::TokenBase;
 
 pub use self::access::{AccessChange, ChangeAccess, NewCredential, NewLimits};
 pub use self::admin::{
     BreakLock, ConfirmFloor, EndSession, SetCapacity, SetDelayRule, SetLimits, SetVersion,
 };
-pub use self::clock::{EndOverdue, ExpireUnnotified, MissedDeadline, RecordKeepalives, Tick};
+pub use self::clock::{EndOverdue, ExpireUnnotified, Expiry, MissedDeadline, RecordKeepalives, Tick};
 pub use self::holder::{
     Acquire, AcquirePart, Cancel, HoldOptions, LockDelay, Release, ReportProgress, SetCheckpoint,
     SetMetadata, Wait,
@@ -106,6 +107,8 @@ pub enum Command {
     ExpireUnnotified(ExpireUnnotified),
     /// Restores items of a backup. An admin command.
     Restore(Restore),
+    /// Records the writes that resources have reported. Proposed by the leader.
+    RecordReports(RecordReports),
 }
 
 /// Creates the cluster.
@@ -184,9 +187,7 @@ pub struct ExpireSessions {
     /// The lease epoch of the leader that measured the leases. If another leader has taken over since then, the
     /// command has no effect.
     pub epoch: LogIndex,
-    /// Each session with the index of its last command that the leader had applied. If a later command
-    /// exists, the session stays.
-    pub sessions: Vec<(SessionId, LogIndex)>,
+    pub sessions: Vec<Expiry>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,6 +206,14 @@ pub struct EndWait {
     /// The lease epoch of the leader that measured the wait, as in `ExpireSessions`.
     pub epoch: LogIndex,
     pub acquisition: AcquisitionId,
+}
+
+/// Copies the leader's latest sums of reported writes to the lock table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordReports {
+    /// The lease epoch of the leader that added up the reports, as in `ExpireSessions`.
+    pub epoch: LogIndex,
+    pub changes: ReportChanges,
 }
 
 impl Command {
@@ -236,6 +245,7 @@ impl Command {
             | Self::SetDelayRule(_)
             | Self::SetLimits(_)
             | Self::Restore(_)
+            | Self::RecordReports(_)
             | Self::ConfirmFloor(_)
             | Self::SetVersion(_) => None,
         }
@@ -269,6 +279,7 @@ impl Command {
             Self::SetDelayRule(_) => "set_delay_rule",
             Self::SetLimits(_) => "set_limits",
             Self::Restore(_) => "restore",
+            Self::RecordReports(_) => "record_reports",
             Self::ConfirmFloor(_) => "confirm_floor",
             Self::SetVersion(_) => "set_version",
         }

@@ -108,6 +108,8 @@ fn ended_hold(end: u64, ended: EndReason) -> EndedHold {
         ended,
         end: LogIndex(end),
         ended_at: WallTime(0),
+        requested_at: WallTime(0),
+        loss: None,
     }
 }
 

@@ -140,6 +140,7 @@ impl Command {
             | Self::ExpireSessions(_)
             | Self::ExpireUnnotified(_)
             | Self::Tick(_)
+            | Self::RecordReports(_)
             | Self::EndWait(_)
             | Self::EndOverdue(_)
             | Self::EndLockDelay(_) => Some((Verb::Admin, Target::Cluster)),

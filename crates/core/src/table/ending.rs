@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::principal_limits::slot_usage;
 use super::{ApplyContext, EndedSession, LockTable};
 use crate::event::{Event, LockEvent, SessionEvent};
-use crate::history::EndedHold;
-use crate::ids::{AcquisitionId, ClientName, LockName, Principal, RequestNumber, SessionId};
+use crate::history::{EndedHold, Loss};
+use crate::ids::{
+    AcquisitionId, ClientName, LockName, Millis, Principal, RequestNumber, SessionId, WallTime,
+};
 use crate::limits::{DELAY_RESOURCES_MAX, ENDED_SESSION_TOKENS_MAX};
 use crate::lock::{ActiveDelay, PendingDelay, Predecessor, SlotState, Tenure};
 use crate::reply::EndReason;
@@ -19,10 +21,11 @@ use crate::session::{
 use crate::token::Token;
 use crate::usage::Usages;
 
-/// The names of a session. Its holds need them when they end, after the session has left the table.
+/// The names and the TTL of a session. Its holds need them when they end, after the session has left the table.
 struct Owner {
     client: ClientName,
     principal: Principal,
+    ttl: Millis,
 }
 
 impl LockTable {
@@ -58,10 +61,10 @@ impl LockTable {
         let Some(session) = self.sessions.get_mut(&id.session) else { return };
         let owner = session.owner();
         // Most acquisitions hold one lock without options, and have a compact form (`acquisitions.rs`). Avoid expanding it.
-        if let Some((content, part)) = session.acquisitions.remove_compact(id.number) {
+        if let Some((content, requested_at, part)) = session.acquisitions.remove_compact(id.number) {
             self.usages.subtract(&owner.principal, slot_usage(&part.lock, &[]));
             session.remember_end(&mut self.usages, id.number, content, std::slice::from_ref(&part), ended);
-            return self.end_hold(ctx, id, &part, &owner, ended);
+            return self.end_hold(ctx, id, &part, requested_at, &owner, ended);
         }
         let Some(acquisition) = session.acquisitions.remove(id.number) else { return };
         self.usages.subtract(&owner.principal, acquisition.usage());
@@ -88,8 +91,9 @@ impl LockTable {
             return self.end_acquisition(ctx, id, ended);
         }
         held.retain(|part| !ends(part));
+        let requested_at = acquisition.arrived_at;
         for part in parts {
-            self.end_hold(ctx, id, part, &owner, ended);
+            self.end_hold(ctx, id, part, requested_at, &owner, ended);
         }
     }
 
@@ -106,7 +110,7 @@ impl LockTable {
             AcquisitionState::Waiting => self.leave_queues(ctx, id, acquisition, ended, None),
             AcquisitionState::Holding { held, .. } => {
                 for part in held {
-                    self.end_hold(ctx, id, part, owner, ended);
+                    self.end_hold(ctx, id, part, acquisition.arrived_at, owner, ended);
                 }
             }
         }
@@ -118,12 +122,17 @@ impl LockTable {
         ctx: &mut ApplyContext,
         id: AcquisitionId,
         part: &HeldPart,
+        requested_at: WallTime,
         owner: &Owner,
         ended: EndReason,
     ) {
         let Some(lock) = self.locks.get_mut(&part.lock) else { return };
         let Some(SlotState::Held(tenure)) = lock.slots.get_mut(&part.slot) else { return };
         let Some(holder) = tenure.holders.remove(&id) else { return };
+        // If the client never learned of the grant, it can't have used the lock, so no lock-delay is needed.
+        let needs_delay = ended.starts_lock_delay() && !ctx.unnotified.contains(&id);
+        let lock_delay = if needs_delay { holder.delay } else { Millis(0) };
+        let loss = Loss { ttl: owner.ttl, lock_delay, silence: ctx.silence };
         let hold = EndedHold {
             // `History::remember` sets the number.
             number: 0,
@@ -133,15 +142,16 @@ impl LockTable {
             acquisition: id,
             client: owner.client.clone(),
             token: tenure.token,
+            requested_at,
             grant: holder.grant,
             granted_at: holder.granted_at,
             ended,
             end: ctx.at.index,
             ended_at: ctx.at.wall,
+            loss: ended.starts_lock_delay().then(|| Box::new(loss)),
         };
-        // The lock-delay starts at the end of the tenure, which is now unless there are other shared holders. If the
-        // client never learned of the grant, it can't have used the lock, so no lock-delay is needed.
-        if ended.starts_lock_delay() && !ctx.unnotified.contains(&id) {
+        // The lock-delay starts at the end of the tenure, which is now unless there are other shared holders.
+        if needs_delay {
             let delay = PendingDelay {
                 delay: holder.delay,
                 resources: holder.fenced_by,
@@ -211,7 +221,7 @@ impl LockTable {
 
 impl Session {
     fn owner(&self) -> Owner {
-        Owner { client: self.client.clone(), principal: self.principal.clone() }
+        Owner { client: self.client.clone(), principal: self.principal.clone(), ttl: self.ttl }
     }
 
     /// Remembers how an acquisition ended, in case the client repeats its request.

@@ -1,6 +1,6 @@
 use super::{ApplyContext, LockTable};
-use crate::command::{ExpireSessions, ExpireUnnotified};
-use crate::ids::{AcquisitionId, LogIndex, SessionId};
+use crate::command::{ExpireSessions, ExpireUnnotified, Expiry};
+use crate::ids::AcquisitionId;
 use crate::reply::{EndReason, Reply};
 
 impl LockTable {
@@ -13,27 +13,32 @@ impl LockTable {
         if !self.is_current_epoch(expire.epoch) {
             return Reply::Done;
         }
-        for (id, last_command) in &expire.sessions {
-            if self.is_silent_since(*id, *last_command) {
-                self.end_session(ctx, *id, EndReason::Expired);
-            }
+        for expiry in &expire.sessions {
+            self.expire(ctx, expiry);
         }
         Reply::Done
     }
 
     /// Ends one session in the same way, but without a lock-delay for grants that its client never learned of.
     pub(super) fn expire_unnotified(&mut self, ctx: &mut ApplyContext, expire: &ExpireUnnotified) -> Reply {
-        let session = expire.session;
-        if self.is_current_epoch(expire.epoch) && self.is_silent_since(session, expire.last_command) {
+        let session = expire.expiry.session;
+        if self.is_current_epoch(expire.epoch) {
             let numbers = expire.unnotified.iter();
             ctx.unnotified = numbers.map(|number| AcquisitionId { session, number: *number }).collect();
-            self.end_session(ctx, session, EndReason::Expired);
+            self.expire(ctx, &expire.expiry);
         }
         Reply::Done
     }
 
-    /// Returns whether a session is live and has sent no command after `last_command`.
-    fn is_silent_since(&self, session: SessionId, last_command: LogIndex) -> bool {
-        self.sessions.get(&session).is_some_and(|session| session.last_command == last_command)
+    /// Ends a session, unless it has sent a command after `last_command`.
+    fn expire(&mut self, ctx: &mut ApplyContext, expiry: &Expiry) {
+        if self
+            .sessions
+            .get(&expiry.session)
+            .is_some_and(|session| session.last_command == expiry.last_command)
+        {
+            ctx.silence = expiry.silence;
+            self.end_session(ctx, expiry.session, EndReason::Expired);
+        }
     }
 }

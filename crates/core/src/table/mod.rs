@@ -32,6 +32,7 @@ mod open_session;
 mod principal_limits;
 mod read;
 mod record_keepalives;
+mod record_reports;
 mod release;
 mod remembered;
 mod report_progress;
@@ -72,12 +73,13 @@ use crate::command::{ClusterVersion, Command, Envelope, Member};
 use crate::event::Event;
 use crate::history::History;
 use crate::ids::{
-    AcquisitionId, ClusterId, ClusterName, Incarnation, KeyHash, LockName, LockPrefix, LogIndex, NodeId,
-    Principal, SessionId, Term, WallTime,
+    AcquisitionId, ClusterId, ClusterName, Incarnation, KeyHash, LockName, LockPrefix, LogIndex, Millis,
+    NodeId, Principal, SessionId, Term, WallTime,
 };
 use crate::limits::Limits;
 use crate::lock::{DelayRule, Lock};
 use crate::reply::{Applied, EntryMeta, Refusal, Reply};
+use crate::reports::Reports;
 use crate::session::Session;
 use crate::token::TokenBase;
 use crate::usage::Usages;
@@ -101,6 +103,7 @@ pub struct LockTable {
     delay_rules: BTreeMap<LockPrefix, DelayRule>,
     ticks: Ticks,
     changes: Arc<Changes>,
+    reports: Arc<Reports>,
 }
 
 /// Minutes counted by the leaders. A new leader uses them to find out how much of a long lease has passed
@@ -171,6 +174,8 @@ pub(crate) struct ApplyContext {
     contended: Vec<(AcquisitionId, LockName)>,
     /// Acquisitions that end without a lock-delay, because their client never learned of the grant.
     unnotified: Vec<AcquisitionId>,
+    /// The time since the last renewal of the session that is expiring, if it is known.
+    silence: Option<Millis>,
     /// The number of acquisitions that deadlock searches can still visit.
     search_budget: u32,
 }
@@ -206,6 +211,7 @@ impl LockTable {
             delay_rules: BTreeMap::new(),
             ticks: Ticks::default(),
             changes: Arc::default(),
+            reports: Arc::default(),
         }
     }
 
@@ -226,6 +232,7 @@ impl LockTable {
             touched: Vec::new(),
             contended: Vec::new(),
             unnotified: Vec::new(),
+            silence: None,
             search_budget: self.header.limits.deadlock_search_max,
         };
         let reply = self.run(&mut ctx, envelope);
@@ -289,6 +296,7 @@ impl LockTable {
             Command::SetDelayRule(set) => self.set_delay_rule(set, self.this_change()),
             Command::SetLimits(set) => self.set_limits(set, self.this_change()),
             Command::Restore(restore) => self.restore(ctx, restore),
+            Command::RecordReports(record) => self.record_reports(record),
             Command::ConfirmFloor(confirm) => self.confirm_floor(ctx, confirm),
         }
     }

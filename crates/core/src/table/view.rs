@@ -26,6 +26,8 @@ pub struct LockView {
     pub slots: Vec<SlotView>,
     /// The first 1,000 waiters, in order of arrival.
     pub queue: Vec<WaiterView>,
+    /// The number of all waiters.
+    pub waiting: u32,
     /// Of all slots, the holder whose hold ended last. `None` if there was none, or if it is forgotten.
     pub predecessor: Option<Predecessor>,
     /// The checkpoints by slot, including those of free slots.
@@ -90,6 +92,7 @@ impl LockTable {
             delay_rule: self.delay_rule_of(name).map(|(prefix, rule)| (prefix.clone(), rule.clone())),
             slots: Vec::new(),
             queue: Vec::new(),
+            waiting: lock.map_or(0, |lock| lock.queue.len()),
             predecessor: self
                 .slot_memories
                 .of_lock(name)

@@ -5,7 +5,7 @@
 use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::{LockName, Slot};
 use palisade_core::mode::Mode;
-use palisade_core::rejections::{Refused, RejectedBy, StaleHolder};
+use palisade_core::rejections::{Refused, RejectedBy, StaleHolder, Writer};
 use palisade_core::sequencer::issuer;
 use palisade_core::signed_floor::FloorStatement;
 use palisade_core::token::Token;
@@ -146,7 +146,12 @@ impl<S> Fence<S> {
             }
             (Some(error), _) => Decision::Other(error.response().reason),
             (None, Act::Claim) => Decision::Claimed,
-            (None, Act::Write) => Decision::Written,
+            (None, Act::Write) => Decision::Written(Writer {
+                lock: held.lock().clone(),
+                slot,
+                token: presented,
+                client: held.client().cloned(),
+            }),
         };
         // Callers can name any number of locks, but only those of this resource are counted separately.
         let lock = self.scope.locks.get(held.lock());

@@ -8,9 +8,10 @@ mod exposition;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
 
-use palisade_core::ids::{ClientName, LockName, ResourceName};
-use palisade_core::rejections::{Reason, Refused, Rejections, StaleHolder};
+use palisade_core::ids::{ClientName, LockName, ResourceName, WallTime};
+use palisade_core::rejections::{Reason, Refused, Rejections, StaleHolder, Writer, Writes};
 use palisade_core::token::Token;
 
 /// Maximum number of pairs of lock and client that are counted separately. Further clients are counted together for each lock,
@@ -76,7 +77,7 @@ type Key = (Option<LockName>, Option<ClientName>);
 #[derive(Clone, Debug)]
 pub(crate) enum Decision {
     Claimed,
-    Written,
+    Written(Writer),
     Stale(StaleHolder, Refused),
     Other(Reason),
 }
@@ -118,7 +119,7 @@ impl FenceStats {
         exposition::text(self.resource.as_ref(), &counts, &inner.reasons, &inner.gaps)
     }
 
-    /// Returns the rejections since the last call, to report them to the cluster. Call it regularly.
+    /// Returns the rejections and the accepted writes since the last call, to report them to the cluster. Call it regularly.
     ///
     /// Memory use is limited, even if nobody calls this.
     pub fn take_rejections(&self) -> Rejections {
@@ -135,7 +136,10 @@ impl FenceStats {
         let (counts, gap) = inner.counted.entry(key).or_default();
         match decision {
             Decision::Claimed => counts.claimed += 1,
-            Decision::Written => counts.written += 1,
+            Decision::Written(writer) => {
+                counts.written += 1;
+                inner.unreported.add_accepted(writer, Writes::one(now()));
+            }
             Decision::Stale(holder, rejection) => {
                 counts.stale += 1;
                 let (presented, lowest_accepted) = (holder.presented, rejection.lowest_accepted);
@@ -156,6 +160,13 @@ impl FenceStats {
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the time of a write, for display only. The time of its report would be wrong: if this process freezes in between, a
+/// timely write would look like a late one.
+fn now() -> WallTime {
+    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    WallTime(u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX))
 }
 
 impl Counts {

@@ -27,18 +27,30 @@ fn stale(client: &str, presented: u64, lowest_accepted: u64) -> Decision {
     )
 }
 
+fn written(token: u64) -> Decision {
+    let (lock, token) = (LockName::new("a").unwrap(), Token::new(token).unwrap());
+    Decision::Written(Writer { lock, slot: Slot(0), token, client: None })
+}
+
+#[test]
+fn accepted_writes_are_added_up_for_at_most_256_holders() {
+    let stats = FenceStats::default();
+    for token in (1..1_000).chain([1]) {
+        stats.count(None, None, written(token));
+    }
+    let counts: Vec<_> = stats.take_rejections().accepted.values().map(|writes| writes.count).collect();
+    assert_eq!((counts.len(), counts[0], counts[1]), (256, 2, 1));
+    assert!(stats.take_rejections().accepted.is_empty());
+}
+
 #[test]
 fn clients_are_counted_separately_for_each_lock() {
     let stats = FenceStats::default();
     let (a, b) = (lock("a"), lock("b"));
     let vm = client("vm/1");
-    for decision in [
-        Decision::Claimed,
-        Decision::Written,
-        Decision::Written,
-        stale("vm/1", 34, 74),
-        stale("vm/1", 36, 41),
-    ] {
+    for decision in
+        [Decision::Claimed, written(41), written(41), stale("vm/1", 34, 74), stale("vm/1", 36, 41)]
+    {
         stats.count(Some(&a), Some(&vm), decision);
     }
     stats.count(Some(&b), Some(&vm), Decision::Other(Reason::WrongMode));
@@ -61,7 +73,7 @@ fn invented_client_names_need_limited_memory() {
         let name = format!("client {number}");
         stats.count(Some(&a), Some(&client(&name)), stale(&name, 34, 41));
     }
-    stats.count(Some(&b), Some(&client("late")), Decision::Written);
+    stats.count(Some(&b), Some(&client("late")), written(41));
     let list = stats.list();
     assert_eq!(list.len(), CLIENTS_MAX + 2, "one more for each lock");
     let others = |lock: &LockName| {

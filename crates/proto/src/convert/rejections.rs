@@ -1,8 +1,8 @@
-//! Converts reports about rejected tokens, and requests to list them.
+//! Converts reports about rejected and accepted writes, and requests to list them.
 
 use palisade_core::ids::{ClientName, LockName, LockPrefix, Millis, ResourceName, Slot, WallTime};
 use palisade_core::limits::REPORTED_HOLDERS_MAX;
-use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder};
+use palisade_core::rejections::{Reason, Refused, RejectedBy, Rejections, StaleHolder, Writer, Writes};
 use palisade_core::token::Token;
 
 use super::{BadArgument, common};
@@ -38,15 +38,17 @@ pub fn report(report: Report) -> v1::ReportRejectionsRequest {
         unnamed: rejections.unnamed,
         others: others.collect(),
         ago_ms: ago.0,
+        accepted: rejections.accepted.iter().map(|(writer, writes)| accepted(writer, *writes)).collect(),
     }
 }
 
-pub fn report_from(wire: &v1::ReportRejectionsRequest) -> Result<Report, BadArgument> {
+/// Reads a report that arrives at the time `now`.
+pub fn report_from(wire: &v1::ReportRejectionsRequest, now: WallTime) -> Result<Report, BadArgument> {
     let resource = ResourceName::new(&wire.resource)?;
-    if wire.stale.len() > REPORTED_HOLDERS_MAX {
+    let holders = wire.stale.len().max(wire.accepted.len());
+    if holders > REPORTED_HOLDERS_MAX {
         let words = format!(
-            "a report can have at most {REPORTED_HOLDERS_MAX} stale holders, but has {}",
-            wire.stale.len()
+            "a report can have at most {REPORTED_HOLDERS_MAX} holders in each list, but has {holders}"
         );
         return Err(BadArgument::over(words, u64::try_from(REPORTED_HOLDERS_MAX).unwrap_or(u64::MAX)));
     }
@@ -57,6 +59,10 @@ pub fn report_from(wire: &v1::ReportRejectionsRequest) -> Result<Report, BadArgu
     for refusal in &wire.stale {
         let (holder, refused) = refusal_from(refusal)?;
         rejections.add_stale(holder, refused);
+    }
+    for accepted in &wire.accepted {
+        let (writer, writes) = accepted_from(accepted, now)?;
+        rejections.add_accepted(writer, writes);
     }
     for other in &wire.others {
         // A resource of a later version may send other reasons. They count as `Undecided`.
@@ -105,6 +111,33 @@ fn refusal_from(wire: &v1::StaleRejection) -> Result<(StaleHolder, Refused), Bad
     Ok((holder, Refused { count: wire.count, lowest_accepted, above }))
 }
 
+pub fn accepted(writer: &Writer, writes: Writes) -> v1::AcceptedWrites {
+    v1::AcceptedWrites {
+        lock: writer.lock.as_str().to_owned(),
+        slot: writer.slot.0,
+        token: writer.token.get(),
+        client: writer.client.as_ref().map_or("", ClientName::as_str).to_owned(),
+        count: writes.count,
+        first_at_us: writes.first_at.0,
+        last_at_us: writes.last_at.0,
+    }
+}
+
+fn accepted_from(wire: &v1::AcceptedWrites, now: WallTime) -> Result<(Writer, Writes), BadArgument> {
+    if wire.count == 0 {
+        return Err(BadArgument::new("the number of accepted writes must be at least 1"));
+    }
+    let writer = Writer {
+        lock: LockName::new(&wire.lock)?,
+        slot: Slot(wire.slot),
+        token: common::token_from(wire.token)?,
+        client: Some(ClientName::new(&wire.client)?).filter(|client| !client.as_str().is_empty()),
+    };
+    let at_most = |micros, latest: WallTime| if micros == 0 { latest } else { latest.min(WallTime(micros)) };
+    let last_at = at_most(wire.last_at_us, now);
+    Ok((writer, Writes { count: wire.count, first_at: at_most(wire.first_at_us, last_at), last_at }))
+}
+
 /// A request to list stale holders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
@@ -115,9 +148,12 @@ pub struct Listing {
 }
 
 /// A limit of 0 means the default. A limit above the maximum means the maximum.
+pub fn list_limit(limit: u32) -> usize {
+    (if limit == 0 { LIST_DEFAULT } else { limit.min(LIST_MAX) }) as usize
+}
+
 pub fn list_rejections(wire: &v1::ListRejectionsRequest) -> Result<Listing, BadArgument> {
-    let limit = if wire.limit == 0 { LIST_DEFAULT } else { wire.limit.min(LIST_MAX) };
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let limit = list_limit(wire.limit);
     Ok(Listing { prefix: LockPrefix::new(&wire.prefix)?, since: WallTime(wire.since_us), limit })
 }
 
@@ -131,6 +167,8 @@ mod tests {
     use palisade_core::ids::{AcquisitionId, RequestNumber, SessionId};
 
     use super::*;
+
+    const NOW: WallTime = WallTime(1_000);
 
     fn token(number: u64) -> Token {
         Token::new(number).expect("a valid token")
@@ -151,6 +189,9 @@ mod tests {
         rejections.add_stale(holder(Some("billing-3"), Some(acquisition)), lowest_accepted);
         rejections.add_stale(holder(None, None), Refused { above: RejectedBy::Floor, ..lowest_accepted });
         rejections.add_other(Reason::Forged, 5);
+        let StaleHolder { lock, slot, client, .. } = holder(Some("billing-4"), None);
+        let writes = Writes { count: 2, first_at: WallTime(700), last_at: WallTime(800) };
+        rejections.add_accepted(Writer { lock, slot, token: token(41), client }, writes);
         Report {
             resource: ResourceName::new("orders-db").expect("a valid name"),
             rejections,
@@ -160,7 +201,7 @@ mod tests {
 
     #[test]
     fn report_can_be_converted_back() {
-        assert_eq!(report_from(&report(sample())), Ok(sample()));
+        assert_eq!(report_from(&report(sample()), NOW), Ok(sample()));
     }
 
     #[test]
@@ -168,7 +209,7 @@ mod tests {
         let with = |change: &dyn Fn(&mut v1::ReportRejectionsRequest)| {
             let mut wire = report(sample());
             change(&mut wire);
-            report_from(&wire)
+            report_from(&wire, NOW)
         };
         assert!(with(&|wire| wire.resource.clear()).is_err());
         assert!(with(&|wire| wire.stale[0].lock.clear()).is_err());
@@ -179,16 +220,28 @@ mod tests {
         assert!(with(&|wire| wire.stale[0].token = 0).is_err());
         assert!(with(&|wire| wire.stale[0].lowest_accepted = 1 << 53).is_err());
         assert!(with(&|wire| wire.stale[0].count = 0).is_err());
+        assert!(with(&|wire| wire.accepted[0].count = 0).is_err());
+        assert!(with(&|wire| wire.accepted = vec![wire.accepted[0].clone(); 257]).is_err());
         let many = |wire: &mut v1::ReportRejectionsRequest| wire.stale = vec![wire.stale[0].clone(); 257];
         assert!(with(&many).is_err_and(|bad| v1::Error::from(bad).message.contains("256")));
         assert!(with(&|wire| wire.others = vec![wire.others[0].clone(); 65]).is_err());
     }
 
     #[test]
+    fn missing_and_future_times_of_writes_mean_now() {
+        for at in [0, u64::MAX] {
+            let wire =
+                v1::AcceptedWrites { first_at_us: at, last_at_us: at, ..report(sample()).accepted.remove(0) };
+            let (_, writes) = accepted_from(&wire, NOW).expect("the report is valid");
+            assert_eq!((writes.first_at, writes.last_at), (NOW, NOW));
+        }
+    }
+
+    #[test]
     fn unknown_rejection_reason_is_counted() {
         let mut wire = report(sample());
         wire.others.push(v1::OtherRejection { reason: "wrong_weather".to_owned(), count: 2 });
-        let others = report_from(&wire).expect("the request is valid").rejections.others;
+        let others = report_from(&wire, NOW).expect("the request is valid").rejections.others;
         assert_eq!((others[&Reason::Forged], others[&Reason::Undecided]), (5, 2));
     }
 

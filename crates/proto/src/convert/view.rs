@@ -28,6 +28,8 @@ pub struct LockList {
     /// The list starts after this name.
     pub after: String,
     pub limit: usize,
+    /// The list has only locks with waiters, and the longest queue comes first.
+    pub is_busiest: bool,
 }
 
 pub fn list_locks(message: &v1::ListLocksRequest) -> Result<LockList, BadArgument> {
@@ -36,7 +38,15 @@ pub fn list_locks(message: &v1::ListLocksRequest) -> Result<LockList, BadArgumen
             LockName::new(text)?;
         }
     }
-    Ok(LockList { prefix: message.prefix.clone(), after: message.after.clone(), limit: limit(message.limit) })
+    if message.busiest && !message.after.is_empty() {
+        return Err(BadArgument::new("set either `after` or `busiest`, not both"));
+    }
+    Ok(LockList {
+        prefix: message.prefix.clone(),
+        after: message.after.clone(),
+        limit: limit(message.limit),
+        is_busiest: message.busiest,
+    })
 }
 
 /// A request for a list of sessions, sorted by ID.
@@ -106,6 +116,7 @@ pub fn lock(view: &LockView, base: TokenBase, applied: LogIndex) -> v1::Lock {
         queue: view.queue.iter().map(|waiter| waiter_view(waiter, base)).collect(),
         previous: view.predecessor.as_ref().map(|previous| previous_hold(previous, base)),
         rejections: Vec::new(),
+        waiting: view.waiting,
         token_base: base.get(),
         index: base.at(applied),
     }
@@ -197,6 +208,7 @@ mod tests {
 
     fn view() -> LockView {
         LockView {
+            waiting: 0,
             lock: LockName::new("orders/7").expect("a valid name"),
             capacity: 1,
             capacity_set: false,
@@ -315,7 +327,7 @@ mod tests {
     #[test]
     fn lock_list_has_at_most_1000_entries() {
         let of = |prefix: &str, limit| {
-            list_locks(&v1::ListLocksRequest { prefix: prefix.to_owned(), limit, after: String::new() })
+            list_locks(&v1::ListLocksRequest { prefix: prefix.to_owned(), limit, ..Default::default() })
         };
         assert_eq!(of("", 0).map(|list| list.limit), Ok(1_000));
         assert_eq!(of("orders/", 5).map(|list| list.limit), Ok(5));

@@ -51,6 +51,8 @@ pub enum From {
     /// With the next event.
     Now,
     After(Position),
+    /// With the oldest event that the node remembers.
+    Oldest,
     /// With the current state.
     Snapshot,
 }
@@ -75,6 +77,7 @@ pub enum LockEventKind {
         slot: Slot,
         token: Token,
         mode: Mode,
+        capacity: u32,
         metadata: Payload,
     },
     /// A holder changed its metadata.
@@ -122,11 +125,12 @@ pub enum LockEventKind {
 
 /// Returns which locks to watch, and where to start.
 pub fn watch(request: &v1::WatchRequest) -> Result<(Filter, From), BadArgument> {
-    let from = match (&request.after, request.snapshot) {
-        (Some(_), true) => return Err(BadArgument::new("set either `after` or `snapshot`, not both")),
-        (Some(position), false) => From::After(position_from(position)?),
-        (None, true) => From::Snapshot,
-        (None, false) => From::Now,
+    let from = match (&request.after, request.snapshot, request.oldest) {
+        (Some(position), false, false) => From::After(position_from(position)?),
+        (None, true, false) => From::Snapshot,
+        (None, false, true) => From::Oldest,
+        (None, false, false) => From::Now,
+        _ => return Err(BadArgument::new("set only one of `after`, `snapshot` and `oldest`")),
     };
     Ok((filter(&request.lock, &request.prefix)?, from))
 }
@@ -170,7 +174,8 @@ pub fn event(event: &LockEvent) -> v1::LockEvent {
             who = Some(waiter);
             Kind::Queued
         }
-        LockEventKind::Granted { who: holder, slot, token, mode, metadata } => {
+        LockEventKind::Granted { who: holder, slot, token, mode, capacity, metadata } => {
+            wire.capacity = *capacity;
             who = Some(holder);
             wire.metadata = common::text(metadata);
             (wire.slot, wire.token, wire.mode) = (slot.0, token.get(), common::mode(*mode).into());
@@ -261,6 +266,8 @@ fn page(limit: u32, before: u64) -> (usize, Option<u64>) {
 }
 
 pub fn ended_hold(hold: &EndedHold, base: TokenBase) -> v1::EndedHold {
+    let loss = hold.loss.as_deref();
+    let last_heard = |silence: Millis| hold.ended_at.0.saturating_sub(silence.0.saturating_mul(1_000));
     v1::EndedHold {
         id: hold.number + 1,
         lock: hold.lock.as_str().to_owned(),
@@ -275,6 +282,10 @@ pub fn ended_hold(hold: &EndedHold, base: TokenBase) -> v1::EndedHold {
         ended: common::ended(hold.ended).into(),
         end_index: base.at(hold.end),
         ended_at_us: hold.ended_at.0,
+        queued_at_us: if hold.requested_at < hold.granted_at { hold.requested_at.0 } else { 0 },
+        ttl_ms: loss.map_or(0, |loss| loss.ttl.0),
+        lock_delay_ms: loss.map_or(0, |loss| loss.lock_delay.0),
+        last_heard_at_us: loss.and_then(|loss| loss.silence).map_or(0, last_heard),
     }
 }
 
@@ -311,7 +322,13 @@ mod tests {
         let of = |lock: &str, prefix: &str, after: Option<&str>, snapshot| {
             let after =
                 after.map(|incarnation| v1::LogPosition { incarnation: incarnation.to_owned(), index: 7 });
-            watch(&v1::WatchRequest { lock: lock.to_owned(), prefix: prefix.to_owned(), after, snapshot })
+            watch(&v1::WatchRequest {
+                lock: lock.to_owned(),
+                prefix: prefix.to_owned(),
+                after,
+                snapshot,
+                oldest: false,
+            })
         };
         assert_eq!(of("", "", None, false), Ok((Filter::Prefix(String::new()), From::Now)));
         let orders = Filter::Lock(LockName::new("orders").expect("a valid name"));

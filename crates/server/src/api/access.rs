@@ -36,8 +36,8 @@ pub(crate) enum Locks<'a> {
     NewSession,
     /// All locks that a session holds or waits for.
     OfSession(u64),
-    /// The locks for which a resource reports rejections.
-    Reported(&'a [v1::StaleRejection]),
+    /// The locks for which a resource reports writes.
+    Reported(&'a v1::ReportRejectionsRequest),
     /// The locks that are checked without a sequencer. Anybody could guess these values to learn who holds a lock.
     Unsigned(&'a [v1::CheckItem]),
 }
@@ -93,7 +93,11 @@ impl Locks<'_> {
             Self::Prefix(text) => rights.for_all(verb, text).is_none().then(|| prefix(text)),
             Self::Parts(parts) => parts.iter().find_map(|part| lock(&part.lock)),
             // A report without locks still changes the metrics.
-            Self::Reported(stale) => stale.iter().find_map(|stale| lock(&stale.lock)).or_else(|| any("")),
+            Self::Reported(report) => {
+                let stale = report.stale.iter().map(|stale| stale.lock.as_str());
+                let accepted = report.accepted.iter().map(|accepted| accepted.lock.as_str());
+                stale.chain(accepted).find_map(lock).or_else(|| any(""))
+            }
             Self::Unsigned(items) => {
                 items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| lock(&item.lock))
             }

@@ -1,5 +1,5 @@
 //! HTTP on the client port: `POST /v1/<operation>` with the operation's message as JSON, `GET` for operations that only read,
-//! health, metrics, and the public keys. See docs/http.md.
+//! health, metrics, the console, and the public keys. See docs/http.md.
 
 use axum::Router as Routes;
 use axum::body::{Body, to_bytes};
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::access::Access;
-use super::{Api, authenticate, client_of, operations, sse};
+use super::{Api, authenticate, client_of, console, operations, sse};
 use crate::coordinator::Authenticated;
 use crate::{error, metrics};
 
@@ -39,7 +39,7 @@ pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
         .route("/.well-known/jwks.json", get(jwks))
         .with_state(api.clone());
     // These paths need no credential and have no rate limit, so that probes always work and resources always get the keys.
-    checked.merge(health_routes(api.clone())).merge(keys).fallback(not_found)
+    checked.merge(health_routes(api.clone())).merge(keys).merge(console::routes()).fallback(not_found)
 }
 
 /// All paths of the port for metrics. They need no credential.
@@ -171,7 +171,9 @@ async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::b
 }
 
 fn document(status: StatusCode, kind: HeaderValue, document: &Value) -> Response {
-    (status, [(header::CONTENT_TYPE, kind)], document.to_string() + "\n").into_response()
+    // Otherwise a browser could keep what the console has read on its disk.
+    let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    (status, [(header::CONTENT_TYPE, kind), no_store], document.to_string() + "\n").into_response()
 }
 
 /// An error as a problem document (RFC 9457).

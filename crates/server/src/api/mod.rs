@@ -8,6 +8,7 @@
 mod access;
 mod authenticate;
 mod call;
+mod console;
 mod health;
 pub(crate) mod http;
 pub(crate) mod operations;

@@ -110,10 +110,13 @@ operations! {
             ),
         }
         report_rejections: ReportRejections(call, m: ReportRejectionsRequest) -> ReportRejectionsResponse {
-            access: To(Fence, Reported(&m.stale)), load: Always, repeatable: true, run: call.report_rejections(m),
+            access: To(Fence, Reported(m)), load: Always, repeatable: true, run: call.report_rejections(m),
         }
         list_rejections: ListRejections(call, m: ListRejectionsRequest) -> ListRejectionsResponse {
             access: To(Observe, Filtered(&m.prefix)), load: Always, repeatable: true, run: call.list_rejections(m),
+        }
+        list_writes: ListWrites(call, m: ListWritesRequest) -> ListWritesResponse {
+            access: To(Observe, One(&m.lock)), load: Always, repeatable: true, run: call.list_writes(m),
         }
         break_lock: BreakLock(call, m: BreakLockRequest) -> BreakLockResponse {
             access: To(Break, One(&m.lock)), load: WorkUnderWay, repeatable: true,
@@ -205,6 +208,9 @@ operations! {
         }
         get_status(api, _caller, m: GetStatusRequest) -> GetStatusResponse {
             access: Access::Status, run: api.status(m.local),
+        }
+        me(api, caller, m: MeRequest) -> MeResponse {
+            access: Access::Status, run: async { Ok(api.coordinator.me(caller, &m)) },
         }
     }
     public {

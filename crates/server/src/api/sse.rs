@@ -9,6 +9,7 @@ use palisade_proto::convert::error::error_of;
 use palisade_proto::json::problem as problem_document;
 use palisade_proto::v1::{self, watch_response::Event};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tonic::Status;
 
 use super::Api;
@@ -26,6 +27,9 @@ pub(super) struct WatchQuery {
     lock: String,
     prefix: String,
     snapshot: bool,
+    oldest: bool,
+    /// Snapshots leave out empty fields.
+    compact: bool,
     /// The `id` of the last event that the caller got.
     after: Option<String>,
 }
@@ -53,15 +57,19 @@ async fn open(
     // A browser that lost its stream repeats its request with this header. It then needs no second snapshot.
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
     let after = last.or(query.after.as_deref()).map(read_position).transpose()?;
-    let snapshot = query.snapshot && after.is_none();
-    let request = v1::WatchRequest { lock: query.lock, prefix: query.prefix, after, snapshot };
+    let [snapshot, oldest] = [query.snapshot, query.oldest].map(|start| start && after.is_none());
+    let request = v1::WatchRequest { lock: query.lock, prefix: query.prefix, after, snapshot, oldest };
     let mut frames = api.open_watch(authenticated, &request).await?;
     // Wait for the first message, so that a watch that can't begin fails with an HTTP error. Later errors are sent as events.
     let first = frames.next().await.ok_or_else(error::no_quorum)?.map_err(|status| from_status(&status))?;
-    let events = futures_util::stream::once(async { Ok(first) }).chain(frames).map(|message| match message {
-        Ok(message) => events(message),
-        Err(status) => event("error", None, &problem_document(&from_status(&status))),
-    });
+    let events =
+        futures_util::stream::once(async { Ok(first) }).chain(frames).map(move |message| match message {
+            Ok(v1::WatchResponse { event: Some(Event::Snapshot(part)) }) if query.compact => {
+                snapshot_event(&part, &compact(&part))
+            }
+            Ok(message) => events(message),
+            Err(status) => event("error", None, &problem_document(&from_status(&status))),
+        });
     let hello = futures_util::stream::once(async { format!("retry: {RETRY_MS}\n\n") });
     let body = Body::from_stream(hello.chain(events).map(Ok::<_, std::convert::Infallible>));
     let headers = [
@@ -88,10 +96,35 @@ fn events(message: v1::WatchResponse) -> String {
             texts.collect()
         }
         Some(Event::Resync(resync)) => event("resync", None, &resync),
-        // Only the last part has an `id`. If the stream breaks earlier, the caller needs the whole snapshot again.
-        Some(Event::Snapshot(part)) => event("snapshot", part.position.as_ref().filter(|_| part.last), &part),
+        Some(Event::Snapshot(part)) => snapshot_event(&part, &part),
         Some(Event::Progress(position)) => event("progress", Some(&position), &position),
         None => String::new(),
+    }
+}
+
+/// Only the last part has an `id`. If the stream breaks earlier, the caller needs the whole snapshot again.
+fn snapshot_event(part: &v1::LockSnapshot, data: &impl Serialize) -> String {
+    event("snapshot", part.position.as_ref().filter(|_| part.last), data)
+}
+
+/// Returns a part of a snapshot without the fields of its locks that are empty, or the same for all locks.
+fn compact(part: &v1::LockSnapshot) -> Value {
+    let mut part = json!(part);
+    for lock in part["locks"].as_array_mut().into_iter().flatten() {
+        (lock["index"], lock["token_base"]) = (Value::Null, Value::Null);
+        remove_empty_fields(lock);
+    }
+    part
+}
+
+fn remove_empty_fields(value: &mut Value) {
+    match value {
+        Value::Array(elements) => elements.iter_mut().for_each(remove_empty_fields),
+        Value::Object(fields) => fields.retain(|_, field| {
+            remove_empty_fields(field);
+            !(field.is_null() || *field == false || *field == 0 || *field == "" || *field == json!([]))
+        }),
+        _ => {}
     }
 }
 

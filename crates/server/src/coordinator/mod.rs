@@ -28,6 +28,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use palisade_core::ids::{LogIndex, NodeId, Principal, SessionId, Term};
+use palisade_core::reports::Reports;
 use palisade_core::table::LockTable;
 use palisade_host::{Host, Moment};
 use palisade_proto::v1;
@@ -225,7 +226,7 @@ impl Coordinator {
             let mine = lease.node == self.node && lease.nonce == self.nonce && lease.term == term;
             mine.then(|| {
                 self.clock.lock().lead(now, lease.epoch, table);
-                self.rejections.reset(self.wall(), &self.metrics);
+                self.rejections.reset(table.reports().clone(), &self.metrics);
                 self.token_base.store(table.header().token_base.get(), Ordering::Relaxed);
                 *self.member_progress.lock() = Progress::new(lease.epoch);
                 let serving = Serving { term, epoch: lease.epoch };
@@ -249,7 +250,7 @@ impl Coordinator {
         self.event_routes.clear();
         self.process_health.clear();
         self.last_seen.lock().clear();
-        self.rejections.reset(self.wall(), &self.metrics);
+        self.rejections.reset(Reports::default(), &self.metrics);
     }
 
     /// Remembers a stream, so that its open requests fail if the quorum is lost.

@@ -1,20 +1,38 @@
 //! Lists principals, and issues their access tokens. The log has only the generation of an access token.
 
+use palisade_core::access::Caller;
 use palisade_core::command::{ChangeAccess, Command};
 use palisade_core::ids::KeyId;
 use palisade_core::reply::{self, Refusal, Reply};
+use palisade_core::rights::Verb;
 use palisade_host::tls::NODE_NAME;
 use palisade_proto::convert::{self, BadArgument, access};
 use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
 
-use super::Call;
 use super::reads::millis;
+use super::{Call, Coordinator};
 
 /// A page of principals ends after about this many bytes.
 const PAGE_BYTES: usize = 128 << 10;
 /// The approximate size of a listed principal in bytes, without its rights.
 const PRINCIPAL_BYTES: usize = 256;
+
+impl Coordinator {
+    /// Returns the name and the rights of a caller. They don't depend on whether the lock is in use, so they reveal nothing.
+    pub(crate) fn me(&self, caller: &Caller, request: &v1::MeRequest) -> v1::MeResponse {
+        let rights = self.rights_of(caller);
+        let is_allowed = |verb: &Verb| match request.lock.as_str() {
+            "" => rights.for_any(*verb, "").is_some(),
+            lock => rights.for_lock(*verb, lock).is_some(),
+        };
+        v1::MeResponse {
+            principal: caller.principal.to_string(),
+            rights: rights.iter().map(ToString::to_string).collect(),
+            may: Verb::ALL.into_iter().filter(is_allowed).map(|verb| verb.to_string()).collect(),
+        }
+    }
+}
 
 impl Call<'_> {
     pub(crate) fn add_principal(&self, request: &v1::AddPrincipalRequest) -> Option<Proposal> {

@@ -1,5 +1,7 @@
 //! Linearizable reads, and the signed sequencers of a session's locks.
 
+use std::cmp::Reverse;
+
 use palisade_core::ids::{AcquisitionId, LockName, SessionId, Slot};
 use palisade_core::lock::Lock;
 use palisade_core::rights::{Rights, Verb};
@@ -16,6 +18,8 @@ use crate::signer;
 
 /// A lock with more slots, holders and waiters than this takes as long to read as a list.
 const SMALL_LOCK_MAX: usize = 16;
+/// The list of the busiest locks shows this many waiters of each, so that a few long queues don't fill its page.
+const BUSIEST_WAITERS_MAX: usize = 10;
 
 impl Call<'_> {
     /// Responds with the result of `read`, after this node has confirmed that it still leads. Returns `None`, because nothing is
@@ -61,16 +65,23 @@ impl Call<'_> {
             Err(bad) => return self.fail(bad),
         };
         self.read_all(move |coordinator, table| {
-            let listed = |name: &&LockName| {
-                name.as_str().starts_with(&list.prefix)
+            let listed = |(name, lock): &(&LockName, &Lock)| {
+                !(list.is_busiest && lock.queue.is_empty())
+                    && name.as_str().starts_with(&list.prefix)
                     && name.as_str() > list.after.as_str()
                     && rights.may_observe(name.as_str())
             };
-            let mut names: Vec<&LockName> = table.locks().map(|(name, _)| name).filter(listed).collect();
+            let rank = |lock: &Lock| Reverse(if list.is_busiest { lock.queue.len() } else { 0 });
+            let mut names: Vec<_> =
+                table.locks().filter(listed).map(|(name, lock)| (rank(lock), name)).collect();
             names.sort_unstable();
             let mut more = names.len() > list.limit;
-            let locks =
-                names.into_iter().take(list.limit).map(|name| coordinator.lock_view(table, name, &rights));
+            let waiters_max = if list.is_busiest { BUSIEST_WAITERS_MAX } else { usize::MAX };
+            let locks = names.into_iter().take(list.limit).map(|(_, name)| {
+                let mut lock = coordinator.lock_view(table, name, &rights);
+                lock.queue.truncate(waiters_max);
+                lock
+            });
             let (locks, index) =
                 (page(locks, &mut more), table.header().token_base.at(table.header().applied));
             response::Result::ListLocks(v1::ListLocksResponse { locks, more, index })
@@ -147,7 +158,7 @@ impl Coordinator {
     fn lock_view(&self, table: &LockTable, name: &LockName, rights: &Rights) -> v1::Lock {
         let mut view = crate::lock_view::limited(table, name);
         let now = self.host.clock.now();
-        view.rejections = self.rejections.of(name, now);
+        view.rejections = self.rejections.of(name, self.wall());
         let clock = self.clock.lock();
         for slot in &mut view.slots {
             if let Some(held) = &mut slot.held {

@@ -1,15 +1,41 @@
-//! Collects the reports of resources about rejected writes. No decision depends on these reports, so they need no
-//! confirmed leadership.
+//! Collects the reports of resources about their writes, and records them for the next leader. No decision depends on these
+//! reports, so they need no confirmed leadership.
 
-use palisade_core::ids::WallTime;
-use palisade_proto::convert::rejections as convert;
+use std::sync::Arc;
+use std::time::Duration;
+
+use palisade_core::command::{Command, RecordReports};
+use palisade_core::ids::{LockName, WallTime};
+use palisade_proto::convert::{BadArgument, rejections as convert};
 use palisade_proto::v1::{self, response};
-use palisade_raft::Proposal;
+use palisade_raft::{LoadLevel, Proposal};
 
 use super::{Call, Coordinator};
 use crate::rejections::Now;
 
+/// Minimum time between two log entries with reports.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+
 impl Coordinator {
+    /// Copies the changed sums of reported writes to the log, forever. What fails or doesn't fit follows with the next entry.
+    pub(crate) async fn record_reports(self: Arc<Self>) {
+        loop {
+            self.rejections.reported.notified().await;
+            while let Some(record) = self.unrecorded_reports() {
+                if self.replica.load_level() == LoadLevel::Normal {
+                    let _ = self.replica.propose(Command::RecordReports(record)).await;
+                }
+                tokio::time::sleep(RECORD_INTERVAL).await;
+            }
+        }
+    }
+
+    fn unrecorded_reports(&self) -> Option<RecordReports> {
+        let epoch = self.serving()?.epoch;
+        let changes = self.replica.read(|table| self.rejections.changes_since(table.reports()))?;
+        Some(RecordReports { epoch, changes })
+    }
+
     pub(super) fn wall(&self) -> WallTime {
         WallTime(self.host.clock.wall_micros())
     }
@@ -17,7 +43,7 @@ impl Coordinator {
 
 impl Call<'_> {
     pub(crate) fn report_rejections(&self, request: &v1::ReportRejectionsRequest) -> Option<Proposal> {
-        let report = match convert::report_from(request) {
+        let report = match convert::report_from(request, self.coordinator.wall()) {
             Ok(report) => report,
             Err(bad) => return self.fail(bad),
         };
@@ -26,12 +52,23 @@ impl Call<'_> {
         self.answer(response::Result::ReportRejections(v1::ReportRejectionsResponse {}))
     }
 
+    pub(crate) fn list_writes(&self, request: &v1::ListWritesRequest) -> Option<Proposal> {
+        let (since, limit) = (WallTime(request.since_us), convert::list_limit(request.limit));
+        match LockName::new(&request.lock) {
+            Ok(lock) => self.read_all(move |coordinator, _| {
+                let mut list = coordinator.rejections.list_writes(&lock, since, limit);
+                list.writes = super::lists::page(list.writes, &mut list.more);
+                response::Result::ListWrites(list)
+            }),
+            Err(bad) => self.fail(BadArgument::from(bad)),
+        }
+    }
+
     pub(crate) fn list_rejections(&self, request: &v1::ListRejectionsRequest) -> Option<Proposal> {
         let rights = self.rights();
         match convert::list_rejections(request) {
             Ok(list) => self.read_all(move |coordinator, _| {
-                let now = coordinator.host.clock.now();
-                let mut list = coordinator.rejections.list(&list, &rights, now);
+                let mut list = coordinator.rejections.list(&list, &rights, coordinator.wall());
                 list.rejections = super::lists::page(list.rejections, &mut list.more);
                 response::Result::ListRejections(list)
             }),

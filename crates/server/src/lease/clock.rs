@@ -154,10 +154,12 @@ impl LeaseClock {
     fn command_applied(&mut self, now: Moment, session: SessionId, index: LogIndex, reopened: bool) {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return };
         lease.last_command = index;
+        // The request that opens a session has no `PendingActivity`.
+        lease.last_heard.get_or_insert(now);
         // The reply to the command can show the client what it holds.
         lease.unnotified.clear();
         if reopened || lease.expiring.is_some() {
-            lease.deadline.renew(now);
+            lease.renew(now);
         }
     }
 
@@ -182,7 +184,7 @@ impl LeaseClock {
         }
         let Some(lease) = self.timers.sessions.get_mut(&activity.session) else { return };
         if renewed {
-            lease.deadline.renew(activity.received);
+            lease.renew(activity.received);
         }
         if activity.epoch != self.epoch {
             return;
@@ -208,14 +210,12 @@ impl LeaseClock {
             match &key {
                 Key::Session(id) => {
                     let Some(lease) = self.timers.sessions.get_mut(id) else { continue };
-                    match lease.due(now) {
-                        Some(last_command) if lease.unnotified.is_empty() => {
-                            expired.push((*id, last_command));
-                        }
+                    match lease.due(*id, now) {
+                        Some(expiry) if lease.unnotified.is_empty() => expired.push(expiry),
                         // The client never learned of some of its grants, so these need no lock-delay.
-                        Some(last_command) => {
-                            let (session, unnotified) = (*id, lease.unnotified.clone());
-                            let expire = ExpireUnnotified { epoch, session, last_command, unnotified };
+                        Some(expiry) => {
+                            let unnotified = lease.unnotified.clone();
+                            let expire = ExpireUnnotified { epoch, expiry, unnotified };
                             commands.push(Command::ExpireUnnotified(expire));
                         }
                         None => check_at = lease.next_check(now),

@@ -1,7 +1,6 @@
 //! Handles the results of the lease clock's own proposals.
 
-use palisade_core::command::Command;
-use palisade_core::ids::{LogIndex, SessionId};
+use palisade_core::command::{Command, Expiry};
 use palisade_host::Moment;
 
 use super::LeaseClock;
@@ -28,12 +27,12 @@ impl LeaseClock {
         let expiry_retry = (!committed).then_some(soon);
         match command {
             Command::ExpireSessions(expire) if expire.epoch == epoch => {
-                for (session, last_command) in &expire.sessions {
-                    self.retry_expiry(*session, *last_command, expiry_retry);
+                for expiry in &expire.sessions {
+                    self.retry_expiry(*expiry, expiry_retry);
                 }
             }
             Command::ExpireUnnotified(expire) if expire.epoch == epoch => {
-                self.retry_expiry(expire.session, expire.last_command, expiry_retry);
+                self.retry_expiry(expire.expiry, expiry_retry);
             }
             Command::EndLockDelay(end) if end.epoch == epoch => {
                 let timer = self.timers.delays.get(&(end.lock.clone(), end.slot));
@@ -57,7 +56,7 @@ impl LeaseClock {
     }
 
     /// Proposes an expiry again at `retry`, or withdraws it if `retry` is `None`.
-    fn retry_expiry(&mut self, session: SessionId, last_command: LogIndex, retry: Option<Moment>) {
+    fn retry_expiry(&mut self, Expiry { session, last_command, .. }: Expiry, retry: Option<Moment>) {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return };
         if lease.expiring != Some(last_command) {
             return;

@@ -74,8 +74,15 @@ impl LeaseClock {
         deadline.at = now + Self::with_drift(left);
         let check_at = deadline.at;
         let pending = PendingCount::default();
-        let lease =
-            Lease { deadline, last_command, pending, expiring: None, unnotified: Vec::new(), check_at };
+        let lease = Lease {
+            deadline,
+            last_command,
+            last_heard: None,
+            pending,
+            expiring: None,
+            unnotified: Vec::new(),
+            check_at,
+        };
         self.timers.insert_session(id, lease);
     }
 

@@ -6,7 +6,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use palisade_core::ids::{AcquisitionId, LockName, LogIndex, RequestNumber, SessionId, Slot};
+use palisade_core::command::Expiry;
+use palisade_core::ids::{AcquisitionId, LockName, LogIndex, Millis, RequestNumber, SessionId, Slot};
 use palisade_host::Moment;
 
 use super::deadlines::Holder;
@@ -42,6 +43,8 @@ pub(super) struct Lease {
     pub(super) deadline: Deadline,
     /// The session's last applied command.
     pub(super) last_command: LogIndex,
+    /// When this leader received the last renewal. `None` if it has received none.
+    pub(super) last_heard: Option<Moment>,
     /// Pending requests and keepalives.
     pub(super) pending: PendingCount,
     /// The value of `last_command` in the proposed expiry. While there is one, the session can't renew. `None` if no expiry is
@@ -211,13 +214,18 @@ impl PendingCount {
 }
 
 impl Lease {
-    /// Returns the session's last command if its lease has ended. The expiry must name this command. From then on, the session
-    /// can't renew.
-    pub(super) fn due(&mut self, now: Moment) -> Option<LogIndex> {
+    pub(super) fn renew(&mut self, received: Moment) {
+        self.deadline.renew(received);
+        self.last_heard = self.last_heard.max(Some(received));
+    }
+
+    /// Returns the expiry to propose if the lease has ended. From then on, the session can't renew.
+    pub(super) fn due(&mut self, session: SessionId, now: Moment) -> Option<Expiry> {
         if self.expiring.is_none() && now >= self.next_check(now) {
             self.expiring = Some(self.last_command);
         }
-        self.expiring
+        let since = |heard| Millis(u64::try_from(now.since(heard).as_millis()).unwrap_or(u64::MAX));
+        Some(Expiry { session, last_command: self.expiring?, silence: self.last_heard.map(since) })
     }
 
     /// Returns when the session must be checked next.

@@ -38,19 +38,18 @@ fn all(rejections: &Rejections, at: Now) -> v1::ListRejectionsResponse {
     rejections.list(
         &Listing { prefix, since: WallTime(0), limit: 1_000 },
         &Rights::from_iter([Right::ADMIN]),
-        at.moment,
+        at.wall,
     )
 }
 
 #[test]
 fn reports_of_one_holder_are_added_up() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
-    rejections.reset(now(0).wall, &metrics);
     rejections.report(now(1), report("orders/7", "worker-a", 34, 74, 2), &metrics);
     rejections.report(now(3), report("orders/7", "worker-a", 34, 41, 1), &metrics);
     rejections.report(now(2), report("orders/8", "worker-b", 36, 37, 1), &metrics);
     let lock = LockName::new("orders/7").expect("a valid name");
-    let [one] = &rejections.of(&lock, now(5).moment)[..] else { panic!("one holder") };
+    let [one] = &rejections.of(&lock, now(5).wall)[..] else { panic!("one holder") };
     // The lowest accepted token is that of the latest report (41). The largest gap is that of the first one (74 - 34).
     let refusal = one.stale.as_ref().expect("a refusal");
     assert_eq!((refusal.token, refusal.lowest_accepted, refusal.count, one.gap_max), (34, 41, 3, 40));
@@ -58,8 +57,8 @@ fn reports_of_one_holder_are_added_up() {
     assert_eq!((one.last_ago_ms, one.first_at_us, one.last_at_us), (2_000, 2_001_000_000, 2_003_000_000));
     let list = all(&rejections, now(5));
     let locks: Vec<_> = list.rejections.iter().filter_map(|one| Some(&*one.stale.as_ref()?.lock)).collect();
-    assert_eq!((locks, list.known_since_us, list.more), (vec!["orders/7", "orders/8"], 2_000_000_000, false));
-    rejections.reset(now(6).wall, &metrics);
+    assert_eq!((locks, list.known_since_us, list.more), (vec!["orders/7", "orders/8"], 0, false));
+    rejections.reset(Reports::default(), &metrics);
     assert!(all(&rejections, now(6)).rejections.is_empty());
 }
 
@@ -74,7 +73,7 @@ fn lists_are_filtered_and_limited() {
         let list = rejections.list(
             &Listing { prefix, since: since.wall, limit },
             &Rights::from_iter([Right::ADMIN]),
-            now(4).moment,
+            now(4).wall,
         );
         (list.rejections.len(), list.more)
     };
@@ -85,18 +84,17 @@ fn lists_are_filtered_and_limited() {
 
 #[test]
 fn the_holder_with_the_oldest_rejection_is_forgotten() {
-    let limits = RejectionLimits { stale_holders_max: 3, ..RejectionLimits::default() };
-    let (rejections, metrics) = (Rejections::new(limits), Metrics::default());
-    for second in 1..=5 {
+    let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
+    for second in 1..=1_002 {
         rejections.report(now(second), report(&format!("lock/{second}"), "w", 34, 41, 1), &metrics);
         // This holder is rejected again each second, so it is never the one with the oldest rejection.
         rejections.report(now(second), report("lock/1", "w", 34, 41, 1), &metrics);
     }
-    let list = all(&rejections, now(6));
-    let mut locks: Vec<_> =
-        list.rejections.iter().filter_map(|one| Some(one.stale.as_ref()?.lock.clone())).collect();
-    locks.sort();
-    assert_eq!((locks, list.forgotten), (["lock/1", "lock/4", "lock/5"].map(str::to_owned).to_vec(), 2));
+    let is_known = |lock| !rejections.of(&LockName::new(lock).expect("a valid name"), WallTime(0)).is_empty();
+    assert_eq!(["lock/1", "lock/2", "lock/3", "lock/4"].map(is_known), [true, false, false, true]);
+    let list = all(&rejections, now(1_003));
+    assert_eq!((list.forgotten, list.known_since_us), (2, now(3).wall.0));
+    assert_eq!(rejections.inner.lock().storms.len(), 1_000);
 }
 
 #[test]
@@ -114,7 +112,7 @@ fn storms_are_shown_and_counted_until_they_end() {
     assert_eq!((storm(now(20)), metrics.storms_active.get(), metrics.storms.get()), (0, 0, 1));
     rejections.report(now(30), report("orders/7", "worker-a", 34, 41, 10), &metrics);
     assert_eq!((storm(now(30)), metrics.storms.get()), (1, 2));
-    rejections.reset(now(31).wall, &metrics);
+    rejections.reset(Reports::default(), &metrics);
     assert_eq!((storm(now(31)), metrics.storms_active.get()), (0, 0));
 }
 

@@ -340,7 +340,9 @@ impl EdgeStream {
 
 /// Returns whether a request can have a large response although no lease or lock depends on it.
 fn is_list(request: &v1::Request) -> bool {
-    use v1::request::Op::{GetHistory, GetLock, ListIncidents, ListLocks, ListRejections, ListSessions};
+    use v1::request::Op::{
+        GetHistory, GetLock, ListIncidents, ListLocks, ListRejections, ListSessions, ListWrites,
+    };
     matches!(
         request.op,
         Some(
@@ -350,6 +352,7 @@ fn is_list(request: &v1::Request) -> bool {
                 | ListLocks(_)
                 | ListRejections(_)
                 | ListSessions(_)
+                | ListWrites(_)
         )
     )
 }

@@ -25,6 +25,7 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
                         slot: part.slot,
                         token: part.token,
                         mode: part.mode,
+                        capacity: table.lock(&part.lock).map_or(1, |lock| lock.capacity),
                         metadata: metadata(table, grant.acquisition),
                     },
                 }))

@@ -127,6 +127,11 @@ impl EventLog {
         self.applied
     }
 
+    /// Returns the position before the oldest event.
+    pub(super) fn oldest(&self) -> u64 {
+        self.complete_after
+    }
+
     /// Returns the next entries after a position, at most `max`.
     pub(super) fn after(&self, position: u64, max: usize) -> Result<Vec<Arc<EntryEvents>>, TooOld> {
         if position < self.complete_after {

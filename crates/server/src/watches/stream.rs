@@ -153,6 +153,7 @@ impl<T: StreamFormat> Stream<T> {
             }
             From::Snapshot => return Err(End::Error(error::behind())),
             From::Now => Position { incarnation: None, index: self.watches.log.lock().applied() },
+            From::Oldest => Position { incarnation: None, index: self.watches.log.lock().oldest() },
             From::After(position) => position,
         };
         // Check this before waiting, because this node may never reach an index of another incarnation.

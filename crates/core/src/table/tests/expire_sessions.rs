@@ -1,4 +1,4 @@
-use crate::command::{Command, ExpireSessions, ExpireUnnotified, LockDelay};
+use crate::command::{Command, ExpireSessions, ExpireUnnotified, Expiry, LockDelay};
 use crate::ids::{LogIndex, Millis, RequestNumber};
 use crate::reply::{EndReason, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, refusal, request};
@@ -71,7 +71,7 @@ fn former_leader_cannot_expire_sessions() {
     let mut test = TestTable::new();
     let a = test.open("a");
     test.hold(a, 1, "l");
-    let stale = ExpireSessions { epoch: test.epoch(), sessions: vec![(a, LogIndex(test.index))] };
+    let stale = ExpireSessions { epoch: test.epoch(), sessions: vec![Expiry::new(a, LogIndex(test.index))] };
     test.leader(2);
     assert_eq!(test.apply(Command::ExpireSessions(stale)), Reply::Done);
     assert!(test.table.session(a).is_some() && test.holder("l").is_some());
@@ -83,14 +83,14 @@ fn command_after_the_decision_prevents_the_expiry() {
     let (a, b) = (test.open("a"), test.open("b"));
     // With a token base of 0, a session ID is the index of the entry that opened the session. The leader has seen no
     // later command.
-    let decided = [(a, LogIndex(a.0)), (b, LogIndex(b.0))];
+    let decided = [Expiry::new(a, LogIndex(a.0)), Expiry::new(b, LogIndex(b.0))];
     test.cancel(a, 1);
     let epoch = test.epoch();
     test.apply(Command::ExpireSessions(ExpireSessions { epoch, sessions: decided.to_vec() }));
     assert!(test.table.session(a).is_some());
     assert!(test.table.session(b).is_none());
     // An index in the future doesn't match either.
-    let ahead = vec![(a, LogIndex(u64::MAX))];
+    let ahead = vec![Expiry::new(a, LogIndex(u64::MAX))];
     test.apply(Command::ExpireSessions(ExpireSessions { epoch, sessions: ahead }));
     assert!(test.table.session(a).is_some());
 }
@@ -108,9 +108,12 @@ fn undelivered_grant_leaves_no_lock_delay() {
     let last_command = test.table.session(b).expect("live").last_command;
     // The leader never sent the grant of request 2 to the client, so the client can't have used this lock.
     let unnotified = vec![RequestNumber(2)];
-    let expire = ExpireUnnotified { epoch: test.epoch(), session: b, last_command, unnotified };
+    let expire = ExpireUnnotified { epoch: test.epoch(), expiry: Expiry::new(b, last_command), unnotified };
     for stale in [LogIndex(last_command.0 - 1), LogIndex(last_command.0 + 1)] {
-        test.apply(Command::ExpireUnnotified(ExpireUnnotified { last_command: stale, ..expire.clone() }));
+        test.apply(Command::ExpireUnnotified(ExpireUnnotified {
+            expiry: Expiry::new(b, stale),
+            ..expire.clone()
+        }));
         assert!(test.table.session(b).is_some(), "a client that sent a command may know of its grant");
     }
     test.apply(Command::ExpireUnnotified(expire));
@@ -124,7 +127,8 @@ fn repeated_expiry_spares_a_newer_session() {
     let opening = test.open_command("a");
     test.apply(Command::OpenSession(opening.clone()));
     let first = crate::ids::SessionId(test.index);
-    let expire = ExpireSessions { epoch: test.epoch(), sessions: vec![(first, LogIndex(first.0))] };
+    let expire =
+        ExpireSessions { epoch: test.epoch(), sessions: vec![Expiry::new(first, LogIndex(first.0))] };
     test.apply(Command::ExpireSessions(expire.clone()));
     test.apply(Command::OpenSession(opening));
     let second = crate::ids::SessionId(test.index);

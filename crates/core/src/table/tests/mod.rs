@@ -25,6 +25,7 @@ mod open_session;
 mod partial_holds;
 mod principal_limits;
 mod record_keepalives;
+mod record_reports;
 mod release;
 mod report_progress;
 mod restore;

@@ -1,4 +1,4 @@
-use crate::command::{Command, ExpireSessions, RecordKeepalives};
+use crate::command::{Command, ExpireSessions, Expiry, RecordKeepalives};
 use crate::event::{Event, SessionEvent};
 use crate::ids::{LogIndex, SessionId};
 use crate::limits::KEEPALIVE_BATCH_MAX;
@@ -28,7 +28,7 @@ fn recorded_keepalive_prevents_an_earlier_expiry() {
     let a = test.open("a");
     let epoch = test.epoch();
     // With a token base of 0, the session ID is the index of the session's first command.
-    let decided = ExpireSessions { epoch, sessions: vec![(a, LogIndex(a.0))] };
+    let decided = ExpireSessions { epoch, sessions: vec![Expiry::new(a, LogIndex(a.0))] };
     keep(&mut test, &[a]);
     test.apply(Command::ExpireSessions(decided));
     assert!(test.table.session(a).is_some());

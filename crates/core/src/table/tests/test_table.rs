@@ -9,7 +9,7 @@
 use crate::access::Caller;
 use crate::command::{
     Acquire, AcquirePart, Bootstrap, Cancel, CloseSession, ClusterVersion, Command, EndLockDelay, EndWait,
-    Envelope, ExpireSessions, HoldOptions, LeaderReady, LockDelay, Member, OpenSession, Release,
+    Envelope, ExpireSessions, Expiry, HoldOptions, LeaderReady, LockDelay, Member, OpenSession, Release,
     ReportProgress, Tick, Wait,
 };
 use crate::event::{Event, LockEvent, SessionEvent};
@@ -303,7 +303,7 @@ impl TestTable {
         let epoch = self.epoch();
         let last =
             |id: &SessionId| self.table.session(*id).map_or(LogIndex(0), |session| session.last_command);
-        let sessions = sessions.iter().map(|id| (*id, last(id))).collect();
+        let sessions = sessions.iter().map(|id| Expiry::new(*id, last(id))).collect();
         self.apply(Command::ExpireSessions(ExpireSessions { epoch, sessions }));
     }
 

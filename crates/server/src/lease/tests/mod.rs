@@ -176,5 +176,5 @@ fn expired(commands: &[Command]) -> Vec<SessionId> {
         Command::ExpireSessions(expire) => Some(expire),
         _ => None,
     });
-    expiries.flat_map(|expire| &expire.sessions).map(|(session, _)| *session).collect()
+    expiries.flat_map(|expire| &expire.sessions).map(|expiry| expiry.session).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_core::command::{Command, ExpireSessions};
+use palisade_core::command::{Command, ExpireSessions, Expiry};
 use palisade_core::ids::Millis;
 
 use super::{LEASE, Leader, MILLISECOND, TTL, cancel, expired, open};
@@ -176,7 +176,9 @@ fn an_expiry_names_the_last_command_that_was_applied() {
     let last_command = leader.table.header().applied;
     leader.pass(LEASE);
     let epoch = leader.table.header().lease.expect("a leader").epoch;
-    let expected = Command::ExpireSessions(ExpireSessions { epoch, sessions: vec![(session, last_command)] });
+    let expiry =
+        Expiry { session, last_command, silence: Some(Millis(LEASE.as_millis().try_into().unwrap())) };
+    let expected = Command::ExpireSessions(ExpireSessions { epoch, sessions: vec![expiry] });
     assert_eq!(leader.due(), [expected]);
 }
 
@@ -193,7 +195,22 @@ fn a_pending_command_is_repeated_after_failure_or_timeout() {
     assert!(!leader.can_renew(session));
     assert_eq!(leader.due(), []);
     leader.pass(Duration::from_millis(50));
-    assert_eq!(leader.due(), first);
+    assert_eq!(expired(&leader.due()), [session]);
     leader.pass(Duration::from_secs(5));
-    assert_eq!(leader.due(), first);
+    assert_eq!(expired(&leader.due()), [session]);
+}
+
+#[test]
+fn an_expiry_says_when_this_leader_last_heard_the_client() {
+    let mut leader = Leader::ready();
+    let [heard, unheard] = [leader.open(), leader.open()];
+    leader.lead(9);
+    for _ in 0..2 {
+        leader.pass(Duration::from_secs(1));
+        assert!(leader.renew(heard, leader.now));
+    }
+    leader.pass(Duration::from_secs(30));
+    let [Command::ExpireSessions(expire)] = &leader.due()[..] else { panic!("one command") };
+    let silence = |session| expire.sessions.iter().find(|expiry| expiry.session == session).unwrap().silence;
+    assert_eq!([heard, unheard].map(silence), [Some(Millis(30_000)), None]);
 }

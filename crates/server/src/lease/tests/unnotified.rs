@@ -55,8 +55,7 @@ fn a_client_learns_nothing_while_its_session_expires() {
     let waiter = dead_holder(&mut leader);
     leader.pass(LEASE);
     let due = leader.due();
-    let expires_waiter =
-        |command: &Command| matches!(command, Command::ExpireUnnotified(expire) if expire.session == waiter);
+    let expires_waiter = |command: &Command| matches!(command, Command::ExpireUnnotified(expire) if expire.expiry.session == waiter);
     assert!(due.iter().any(expires_waiter), "{due:?}");
     assert!(!expired(&due).contains(&waiter));
     assert!(!leader.clock.notify(waiter));

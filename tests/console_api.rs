@@ -1,0 +1,169 @@
+//! Tests what the console needs from a node, without a browser: its files, and the reads that only it uses.
+
+use std::fs;
+use std::path::Path;
+
+use palisade_proto::v1;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use crate::live::{Http, Live, eventually, get, name, new_key, soon};
+use crate::security::principals::{HOUR, add, call, lock_as};
+
+/// Sends a request with these headers, and without an access token.
+async fn send(live: &Live, request: &str, headers: &str) -> Http {
+    let request =
+        format!("{request} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n{headers}\r\n", live.address(0));
+    eventually("the node responds", async || live.http_as(0, None).send(&request).await).await
+}
+
+async fn read(live: &Live, operation: &str, body: Value) -> Value {
+    call(live, 0, Some(&live.root_token()), operation, body).await.json()
+}
+
+#[tokio::test]
+async fn every_file_of_the_console_is_served_without_a_token() {
+    let live = Live::start_secure(1).await;
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/server/ui");
+    let names = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let files = names.filter(|name| !name.starts_with('.')).map(|name| (name.clone(), name));
+    let pages = ["", "lock?name=a.b/c"].map(|page| (page.to_owned(), "index.html".to_owned()));
+    for (path, name) in files.chain(pages) {
+        let request = format!("GET /ui/{path}");
+        let file = send(&live, &request, "If-None-Match: \"old\"\r\n").await;
+        assert_eq!(
+            (file.status, &file.body),
+            (200, &fs::read_to_string(folder.join(&name)).unwrap()),
+            "{name}"
+        );
+        let kind = match name.rsplit('.').next().unwrap() {
+            "js" => "text/javascript".to_owned(),
+            "svg" => "image/svg+xml".to_owned(),
+            text => format!("text/{text}"),
+        };
+        for header in
+            [&kind, "content-security-policy: default-src 'none'", "nosniff", "no-referrer", "no-cache"]
+        {
+            assert!(file.head.contains(header) && !file.head.contains("unsafe"), "{name}: {}", file.head);
+        }
+        let etag = file.head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
+        assert_eq!(send(&live, &request, &format!("If-None-Match: {etag}\r\n")).await.status, 304);
+    }
+    for request in ["GET /", "GET /ui"] {
+        assert!(send(&live, request, "").await.head.contains("location: /ui/"));
+    }
+    for request in ["GET /ui/missing.js", "GET /ui/../Cargo.toml"] {
+        assert_eq!(send(&live, request, "").await.status, 404);
+    }
+}
+
+#[tokio::test]
+async fn other_sites_can_only_link_to_the_console() {
+    let live = Live::start_secure(1).await;
+    for (request, site, mode, status) in [
+        ("GET /ui/lock?name=a", "cross-site", "navigate", 200),
+        ("GET /ui/app.js", "same-origin", "cors", 200),
+        ("GET /ui/app.js", "cross-site", "no-cors", 403),
+        ("POST /v1/break_lock", "same-origin", "cors", 401),
+        ("POST /v1/break_lock", "same-site", "cors", 403),
+    ] {
+        let headers = format!("Sec-Fetch-Site: {site}\r\nSec-Fetch-Mode: {mode}\r\n");
+        assert_eq!(send(&live, request, &headers).await.status, status, "{request} from {site}");
+    }
+}
+
+#[tokio::test]
+async fn the_metrics_port_has_no_console() {
+    let mut live = Live::prepare(1);
+    // This node never starts. It only provides a free port.
+    let spare = live.add_node();
+    let address = live.address(spare).to_owned();
+    live.cluster = live.cluster.with_arguments(&["--metrics-listen", &address]);
+    live.cluster.start_node(0).unwrap();
+    for (path, status) in [("/livez", 200), ("/ui/", 404), ("/", 404)] {
+        assert_eq!(eventually("the port responds", async || get(&address, path).await).await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn a_printed_token_tells_what_its_principal_may_do() {
+    let live = Live::start_secure(1).await;
+    let rights = ["acquire *", "break orders/*"];
+    let context = live.context_file(&add(&live.client(HOUR), "ops", &rights).await);
+    let printed = live.palisade_as(&context).args(["context", "token"]).output().unwrap().stdout;
+    let token = String::from_utf8(printed).unwrap();
+    let verbs = ["observe", "acquire", "break"];
+    for (lock, may) in [("", &verbs[..]), ("orders/1", &verbs[..]), ("billing/1", &verbs[..2])] {
+        let me = call(&live, 0, Some(token.trim()), "me", json!({ "lock": lock })).await.json();
+        assert_eq!(me, json!({ "principal": "ops", "rights": rights, "may": may }));
+    }
+}
+
+#[tokio::test]
+async fn the_busiest_locks_have_the_longest_queues() {
+    let live = Live::start_secure(1).await;
+    let client = live.client(HOUR);
+    let mut waits = tokio::task::JoinSet::new();
+    for (lock, waiters) in [("a", 1), ("b", 0), ("c", 12)] {
+        lock_as(&live, &live.root_token(), lock).await;
+        for _ in 0..waiters {
+            let session = client.open_session().await.unwrap();
+            waits.spawn(async move { session.lock(name(lock)).acquire().await.is_ok() });
+        }
+    }
+    eventually("all clients wait", async || (live.status(0).await?.waiters == 13).then_some(())).await;
+    let list = read(&live, "list_locks", json!({ "busiest": true })).await;
+    let row = |lock: &Value| json!([lock["name"], lock["waiting"], lock["queue"].as_array().unwrap().len()]);
+    let rows: Value = list["locks"].as_array().unwrap().iter().map(row).collect();
+    assert_eq!(rows, json!([["c", 12, 10], ["a", 1, 1]]));
+}
+
+#[tokio::test]
+async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
+    let live = Live::start_secure(1).await;
+    let silent =
+        || json!({ "key": new_key(), "lock": "l", "ttl_ms": 2_000, "lock_delay_ms": 700, "wait": true });
+    let holds = eventually("a client has waited for a silent holder", async || {
+        read(&live, "lock", silent()).await["token"].as_u64()?;
+        let key = new_key();
+        read(&live, "lock", json!({ "key": key, "lock": "l", "wait": true })).await;
+        read(&live, "unlock", json!({ "key": key })).await;
+        let holds = read(&live, "get_history", json!({ "lock": "l" })).await["holds"].take();
+        (holds[0]["queued_at_us"] != 0).then_some(holds)
+    })
+    .await;
+    let [next, lost] = [0, 1].map(|hold| {
+        let hold = &holds[hold];
+        move |field: &str| hold[field].as_u64().unwrap()
+    });
+    assert_eq!(["ttl_ms", "lock_delay_ms"].map(lost), [2_000, 700], "{holds}");
+    assert!((2_000_000..60_000_000).contains(&(lost("ended_at_us") - lost("last_heard_at_us"))), "{holds}");
+    assert!((lost("granted_at_us")..next("granted_at_us")).contains(&next("queued_at_us")), "{holds}");
+    assert_eq!(["ttl_ms", "lock_delay_ms", "last_heard_at_us"].map(next), [0; 3], "{holds}");
+}
+
+#[tokio::test]
+async fn a_compact_snapshot_has_the_same_locks_in_fewer_bytes() {
+    let live = Live::start_secure(1).await;
+    lock_as(&live, &live.root_token(), "l").await;
+    let snapshot = async |compact: bool| {
+        let mut stream = live.http(0).net.connect(live.address(0)).await.unwrap();
+        // HTTP/1.0 has no chunks, so each line of the body arrives as it is.
+        let request = format!(
+            "GET /v1/watch?snapshot=true&compact={compact} HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n",
+            live.root_token()
+        );
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut lines = BufReader::new(stream).lines();
+        loop {
+            let line = soon("the snapshot arrives", lines.next_line()).await.unwrap().unwrap();
+            if let Some(data) = line.strip_prefix("data: ") {
+                return (data.len(), serde_json::from_str::<v1::LockSnapshot>(data).unwrap().locks.remove(0));
+            }
+        }
+    };
+    let ((full_bytes, full), (compact_bytes, compact)) = (snapshot(false).await, snapshot(true).await);
+    assert_eq!(compact, v1::Lock { index: 0, token_base: 0, ..full });
+    assert!(compact_bytes < full_bytes * 2 / 3, "{compact_bytes} of {full_bytes}");
+}

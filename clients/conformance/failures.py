@@ -134,6 +134,18 @@ def lost_lock_is_not_released_while_the_work_runs(test):
 
 
 @scenario
+def unlock_after_a_loss_keeps_the_lock_delay(test):
+    relay, context = test.use_relay()
+    actor = test.actor(context, SHORT_TTL)
+    held = actor.hold(test.name)
+    with relay.responses_held_back():
+        held.lost_at()
+    actor.unlock(held).fails_with("lost")
+    test.wait_for_expiry()
+    assert test.state()["previous"]["ended"] == "expired", "a write that the loss interrupted may still be on its way"
+
+
+@scenario
 def broken_lock_is_reported_as_lost(test):
     actor = test.actor(ttl=MEDIUM_TTL)
     held = actor.hold(test.name)

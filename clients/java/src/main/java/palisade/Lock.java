@@ -102,6 +102,7 @@ public final class Lock implements AutoCloseable {
      * Releases the lock. The next holder can start immediately, so stop your work first. Further calls do nothing.
      *
      * <p>If the cluster doesn't confirm the release within 10 s, the client logs a warning, and the lock expires by itself.
+     * A lost lock is never released, so that the lock-delay applies.
      *
      * @throws LockLostException if the lock was lost before, so that a part of your work may have run without it
      */
@@ -116,9 +117,14 @@ public final class Lock implements AutoCloseable {
             isClosed = true;
             monitor.notifyAll();
         }
-        session.release();
-        session.awaitEnd(reason == null ? Session.UNLOCK_MILLIS_MAX : Session.CLEANUP_MILLIS_MAX);
-        reason = session.lossAtRelease().orElse(reason);
+        if (reason == null) {
+            session.release();
+            session.awaitEnd(Session.UNLOCK_MILLIS_MAX);
+            reason = session.lossAtRelease().orElse(null);
+        } else {
+            // The loss may have aborted a write that is still on its way. A release would skip the lock-delay.
+            session.forget();
+        }
         if (reason != null) {
             throw new LockLostException(name(), reason);
         }

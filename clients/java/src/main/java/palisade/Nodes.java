@@ -91,7 +91,7 @@ final class Nodes {
         idle.clear();
     }
 
-    /** Stops keeping connections. Calls still work, because a lock can be released after its client was closed. */
+    /** Stops keeping connections. Calls still work, because a release can continue after its client was closed. */
     synchronized void close() {
         isClosed = true;
         closeIdle();

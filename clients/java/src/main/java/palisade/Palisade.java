@@ -125,7 +125,7 @@ public final class Palisade implements AutoCloseable {
     /**
      * Ends all waits with the error {@code CANCELLED}, and closes the connections.
      *
-     * <p>Locks that are still open are lost. They aren't released until you close them, because their work may still run.
+     * <p>Locks that are still open are lost. They expire instead of being released, because their work may still run.
      */
     @Override
     public void close() {

@@ -17,7 +17,7 @@ final class Session {
     /** How long the client tries to release a lock. Afterwards the lock expires by itself. */
     static final long UNLOCK_MILLIS_MAX = 10_000;
     /** How long a caller waits for the release after a failure. The release then continues in the background. */
-    static final long CLEANUP_MILLIS_MAX = 500;
+    private static final long CLEANUP_MILLIS_MAX = 500;
     /** The cluster gets this long for its first response, so that a short timeout can still acquire a free lock. */
     private static final long FIRST_RESPONSE_MILLIS = 5_000;
     /** The cluster ends the wait itself, and gets this much longer than the timeout to say so. */
@@ -78,10 +78,15 @@ final class Session {
             } catch (PalisadeException | InterruptedException error) {
                 Background.log(level, "could not release " + name + ", so it expires after its TTL: " + error.getMessage());
             } finally {
-                onEnded.accept(this);
-                ended.countDown();
+                forget();
             }
         });
+    }
+
+    /** Ends the session in this client, without telling the cluster. */
+    void forget() {
+        onEnded.accept(this);
+        ended.countDown();
     }
 
     /** Waits for the release. An interrupt ends the wait and stays set. */

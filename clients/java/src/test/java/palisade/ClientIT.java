@@ -50,7 +50,7 @@ public class ClientIT {
     }
 
     @Test
-    public void checkAndCloseBothReportTheLoss() {
+    public void closeReportsALossAndReleasesNothing() throws Exception {
         var lost = assertThrows(LockLostException.class, () -> {
             try (Lock lock = client.lock("suppressed")) {
                 client.close();
@@ -58,6 +58,7 @@ public class ClientIT {
             }
         });
         assertEquals(LockLostException.class, lost.getSuppressed()[0].getClass());
+        assertTrue(TestCluster.readLock("suppressed").number("token") > 0);
     }
 
     @Test

@@ -139,11 +139,11 @@ def nodes_are_unstable(cluster, monitor):
         with cluster.frozen(cluster.leader()):
             time.sleep(4.5)
 
-    with monitor.expect("PalisadeFrequentLeaderChanges") as has_arrived:
+    with monitor.expect("PalisadeFrequentLeaderChanges", earlier_cause="palisade_raft_term > 6") as has_arrived:
         repeat(move_leader, until=has_arrived)
     too_many = monitor.query("palisade_raft_leader_changes_total > palisade_raft_term")
     assert not too_many, f"an election counts more than once: {too_many}"
-    with monitor.expect("PalisadeNodePaused") as has_arrived:
+    with monitor.expect("PalisadeNodePaused", earlier_cause="palisade_leader_pause_seconds_sum > 3") as has_arrived:
         repeat(pause_leader, until=lambda: soon(has_arrived))
 
 

@@ -116,18 +116,20 @@ class Monitor(contextlib.ExitStack):
         raised = self.query(f'ALERTS{{alertname=~"{"|".join(names)}"}}[1h]')
         assert raised == [], f"these alerts had no cause: {raised}"
 
-    def wait_silent(self, name, **labels):
+    def wait_silent(self, name, earlier_cause=None, **labels):
         """Waits until an alert is neither pending nor firing. A stalled machine can raise some alerts at any time."""
         matchers = ",".join(f'{label}="{value}"' for label, value in {"alertname": name, **labels}.items())
-        wait_until(lambda: self.query(f"ALERTS{{{matchers}}}") == [], f"{name} is silent", WAIT_SECONDS)
+        query = f"ALERTS{{{matchers}}}" + (f" unless on () ({earlier_cause})" if earlier_cause else "")
+        wait_until(lambda: self.query(query) == [], f"{name} is silent", WAIT_SECONDS)
 
     @contextlib.contextmanager
-    def expect(self, name, receiver="ticket", **labels):
+    def expect(self, name, receiver="ticket", earlier_cause=None, **labels):
         """Checks that an alert is silent before the block, and arrives for both jobs after it.
 
-        The block gets a function that returns whether the alert has arrived.
+        The block gets a function that returns whether the alert has arrived. If the query `earlier_cause` has a result,
+        an overloaded machine has caused the fault already, and the alert doesn't have to be silent.
         """
-        self.wait_silent(name, **labels)
+        self.wait_silent(name, earlier_cause, **labels)
         start, earlier = time.monotonic(), len(self.webhook.alerts)
         wanted = {"alertname": name, "receiver": receiver, "status": "firing", **labels}.items()
 

@@ -93,7 +93,7 @@ public final class Palisade implements AutoCloseable {
     /**
      * Waits for a lock, and returns nothing if it wasn't free in time. With a timeout of zero, it doesn't join the queue.
      *
-     * <p>If no node responds at all, the call fails about 2 s after the timeout. It gives the nodes at least 5 s.
+     * <p>If no node responds at all, the call fails about 5 s after the timeout.
      *
      * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request

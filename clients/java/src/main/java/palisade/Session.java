@@ -18,10 +18,8 @@ final class Session {
     static final long UNLOCK_MILLIS_MAX = 10_000;
     /** How long a caller waits for the release after a failure. The release then continues in the background. */
     private static final long CLEANUP_MILLIS_MAX = 500;
-    /** The cluster gets this long for its first response, so that a short timeout can still acquire a free lock. */
-    private static final long FIRST_RESPONSE_MILLIS = 5_000;
-    /** The cluster ends the wait itself, and gets this much longer than the timeout to say so. */
-    private static final long GRACE_MILLIS = 2_000;
+    /** The cluster ends the wait itself. Its first response may be this late, because a new JVM needs long for a TLS handshake. */
+    private static final long GRACE_MILLIS = 5_000;
 
     final String name;
     private final Nodes nodes;
@@ -109,7 +107,7 @@ final class Session {
         boolean hasResponded = false;
         boolean isQueued = false;
         while (true) {
-            long limitMillis = isQueued ? timeoutMillis : Math.max(timeoutMillis + GRACE_MILLIS, FIRST_RESPONSE_MILLIS);
+            long limitMillis = isQueued ? timeoutMillis : timeoutMillis + GRACE_MILLIS;
             var call = new Call(nodes, request, hasResponded ? Persistence.WHILE_ACCEPTED : Persistence.WHILE_REACHABLE);
             Optional<Response> result = call.sendUntil(() -> isCanceled || started.ageMillis() >= limitMillis);
             if (isCanceled) {

@@ -43,5 +43,5 @@ export function pending({ problem }) {
   if (!problem) return note('Loading…');
   if (problem.title === 'NO_QUORUM') return note('This is unknown while the cluster has no quorum.');
   const outcome = problem.status === 403 ? 'No permission' : 'Could not load this';
-  return note(phrase`${outcome}: ${named(problem.message)}. ${problem.status === 403 && problem.advice}`);
+  return note(`${outcome}: ${problem.message}`);
 }

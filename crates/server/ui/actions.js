@@ -25,6 +25,14 @@ export function askToEndSession({ client, session }) {
   });
 }
 
+function explain({ title, status, isFinal, message }) {
+  // This is also the answer to a second attempt, if the first one has worked.
+  if (title === 'NOT_HELD' || status === 410) return 'This hold has already ended.';
+  return isFinal
+    ? `The cluster refused this: ${message}`
+    : `The outcome is unknown: ${message}. You can safely try again.`;
+}
+
 function ask({ question, effect, verb, send }) {
   const failure = h('p', { class: 'bad', role: 'alert' });
   // Cancel comes first, so that it has the focus.
@@ -44,10 +52,7 @@ function ask({ question, effect, verb, send }) {
       await send();
       dialog.close();
     } catch (error) {
-      const { isFinal, message } = caught(error);
-      failure.textContent = isFinal
-        ? `The cluster refused this: ${message}.`
-        : `The outcome is unknown: ${message}. You can safely try again.`;
+      failure.textContent = explain(caught(error));
       button.disabled = false;
       cancel.focus();
     }

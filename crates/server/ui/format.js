@@ -12,7 +12,7 @@ export function duration(ms) {
   const seconds = Math.round(ms / 1000);
   const [[unit, size], [smallUnit, smallSize] = []] = UNITS.filter(([, length]) => seconds >= length);
   const rest = Math.floor((seconds % size) / smallSize);
-  return `${Math.floor(seconds / size)}\u00a0${unit}${rest ? ` ${rest}\u00a0${smallUnit}` : ''}`;
+  return `${Math.floor(seconds / size)}\u00a0${unit}${rest ? `\u00a0${rest}\u00a0${smallUnit}` : ''}`;
 }
 
 /** Formats the time since a moment. It has whole seconds, because it changes while you read it. */
@@ -41,7 +41,8 @@ export function tokenShortener(tokens) {
   const [low, high] = [Math.min(...tokens), Math.max(...tokens)].map(String);
   let shared = 0;
   while (low.length === high.length && shared < low.length - 3 && low[shared] === high[shared]) shared += 1;
-  return (token) => (shared ? `…${String(token).slice(shared)}` : String(token));
+  // U+2060 prevents a line break after the dots.
+  return (token) => (shared ? `…\u2060${String(token).slice(shared)}` : String(token));
 }
 
 /** The end reasons of holds that were lost. Each text continues "X lost the lock: …". */

@@ -2,7 +2,7 @@
 
 import { h, named, phrase } from './dom.js';
 import { duration, LOSSES, moment, plural } from './format.js';
-import { noRejection } from './page-incidents.js';
+import { noLateWrite } from './page-incidents.js';
 import { successorOf } from './story.js';
 
 /**
@@ -15,9 +15,11 @@ export function findIncident(whole, shown, id) {
   const hold = candidates.find((candidate) => candidate.id === id) ?? candidates.sort((a, b) => b.to - a.to)[0];
   if (!hold) return null;
   const late = whole.late.filter((write) => write.hold === hold);
+  const next = successorOf(hold, whole.holds);
   return {
     hold,
-    next: successorOf(hold, whole.holds),
+    next,
+    nextWrite: next && whole.accepted.find(({ token, slot }) => token === next.token && slot === next.slot),
     delay: whole.delays.find(({ slot, index }) => slot === hold.slot && index === hold.end_index),
     // If one resource accepted a late write, the rejections of others must not hide it.
     write: late.find(({ isRejected }) => !isRejected) ?? late[0],
@@ -25,7 +27,7 @@ export function findIncident(whole, shown, id) {
 }
 
 /** Returns the steps. Each has a `title`, a `text`, a `tone`, and its place: the time `at` in the row of a `hold`. */
-export function stepsOf({ hold, next, delay, write }, short) {
+export function stepsOf({ hold, next, nextWrite, delay, write }, short) {
   const steps = [
     {
       hold,
@@ -39,7 +41,8 @@ export function stepsOf({ hold, next, delay, write }, short) {
       at: Math.max(hold.from, hold.silentSince),
       tone: 'warn',
       title: 'Holder went silent',
-      text: phrase`The cluster heard nothing from it after ${moment(hold.silentSince)}.
+      text: phrase`The cluster heard nothing from it after
+        ${hold.silentSince === hold.from ? 'the grant' : moment(hold.silentSince)}.
         ${write ? 'It was frozen or cut off.' : 'It had crashed, or was frozen or cut off.'}`,
     },
     endStep(hold, delay),
@@ -47,7 +50,9 @@ export function stepsOf({ hold, next, delay, write }, short) {
       hold: next,
       at: next.from,
       title: 'New holder',
-      text: phrase`${named(next.client)} got the lock with the higher token ${short(next.token)}.`,
+      text: phrase`${named(next.client)} got the lock with the higher token ${short(next.token)}.
+        ${nextWrite && phrase`${named(nextWrite.resource)} accepted what it wrote.`}
+        ${next.ended && !next.isLost && 'This holder then released the lock.'}`,
     },
     write && writeStep(write, short),
   ];
@@ -60,7 +65,7 @@ function endStep(hold, delay) {
     return { ...place, title: 'Lock released', text: 'It released the lock before its work had ended.' };
   }
   const reason = hold.silentSince
-    ? `After ${duration(hold.to - hold.silentSince)} of silence, its lease expired and the cluster took the lock away.`
+    ? `After ${silence(hold)}, its lease expired and the cluster took the lock away.`
     : `It lost the lock because ${LOSSES[hold.ended]}.`;
   const pause = delay?.isActive
     ? ' The lock-delay now gives it time to stop.'
@@ -71,7 +76,7 @@ function endStep(hold, delay) {
 function writeStep({ hold, from, resource, count, token, isRejected }, short) {
   const outcome = isRejected
     ? `rejected ${count === 1 ? 'the write, so it' : `${plural(count, 'write')}, so they`} did no harm.`
-    : 'accepted this after a write of a newer holder. Check your data.';
+    : 'accepted this after a write of a newer holder, according to the reported times. Check your data.';
   return {
     hold,
     at: from,
@@ -83,21 +88,18 @@ function writeStep({ hold, from, resource, count, token, isRejected }, short) {
 }
 
 /** Says the outcome in two sentences. */
-export function incidentSummary({ hold, write }, reports) {
-  const verb = hold.isLost ? `${hold.silentSince ? 'went silent and ' : ''}lost` : 'released';
-  const start = phrase`${named(hold.client)} ${verb} the lock at ${moment(hold.to)}`;
-  if (!write) return h('p', { class: 'story' }, start, '. ', noRejection(hold.to, reports));
+export function incidentSummary({ hold, write }, { reports, writes }) {
+  const summary = (...rest) => h('p', { class: 'story' }, 'At ', moment(hold.to), ', ', named(hold.client), rest);
+  const end = `${hold.isLost ? 'lost' : 'released'} the lock${hold.silentSince ? ` after ${silence(hold)}` : ''}`;
+  if (!write) return summary(` ${end}. `, noLateWrite(hold.to, reports, writes));
   const outcome = write.isRejected
-    ? `rejected ${plural(write.count, 'late write')}.`
-    : 'accepted a late write, which may have damaged data.';
-  return h(
-    'p',
-    { class: 'story' },
-    start,
-    ', but continued to work. ',
-    h('strong', named(write.resource), ' ', outcome),
-  );
+    ? h('b', phrase`${named(write.resource)} rejected ${plural(write.count, 'late write')}, which did no harm.`)
+    : h('strong', phrase`${named(write.resource)} accepted a late write, which may have damaged data.`);
+  return summary(` ${end}, but wrote again. `, outcome);
 }
+
+const silence = ({ last_heard_at_us, silentSince, to }) =>
+  `${last_heard_at_us ? '' : 'at least '}${duration(to - silentSince)} of silence`;
 
 export function stepList(steps) {
   const item = ({ tone, title, text }) => h('li', { class: tone }, h('b', title), ' ', h('p', text));

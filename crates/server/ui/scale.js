@@ -57,7 +57,8 @@ function stretch(pieces, spans) {
     for (const { from, to, share } of spans) {
       const inside = pieces.filter((piece) => piece.from >= from && piece.to <= to);
       const factor = (share * total(pieces)) / total(inside);
-      if (!inside.length || factor <= 1) continue;
+      // A small gain isn't worth the loss of a linear scale.
+      if (!inside.length || factor <= (isStretched ? 1 : 1.3)) continue;
       for (const piece of inside) piece.weight *= factor;
       isStretched = true;
     }
@@ -65,22 +66,25 @@ function stretch(pieces, spans) {
   return isStretched;
 }
 
-/** Returns the labels of the axis. Round times would suggest a linear scale, so a stretched one labels `moments`. */
+/**
+ * Returns the labels of the axis. Round times would suggest a linear scale. So any other scale labels `moments`, and
+ * other events where there is much room.
+ */
 export function ticks({ x, pieces, pixelsPerMs, isStretched }, moments) {
+  const isLinear = !isStretched && !pieces.some((piece) => piece.isQuiet);
+  const [from, to] = [pieces[0].from, pieces.at(-1).to];
   const needed = TICK_DISTANCE / pixelsPerMs;
   const step = TICK_STEPS_MS.find((size) => size >= needed) ?? Math.ceil(needed / DAY_MS) * DAY_MS;
-  const roundTimes = [];
-  pieces.forEach(({ from, to, isQuiet }, i) => {
-    if (isQuiet) return;
-    if (pieces[i - 1]?.isQuiet) roundTimes.push(from);
-    for (let time = Math.ceil(from / step) * step; time <= to; time += step) roundTimes.push(time);
-  });
+  const times = isLinear ? [] : [...moments, ...pieces.map((piece) => piece.from)];
+  for (let time = Math.ceil(from / step) * step; isLinear && time <= to; time += step) times.push(time);
   let format = isStretched || step < 1000 ? exactClock : clock;
-  if (pieces.at(-1).to - pieces[0].from > DAY_MS) format = (time) => `${day(time)}, ${clock(time).slice(0, 5)}`;
+  if (to - from > DAY_MS) format = (time) => `${day(time)}, ${clock(time).slice(0, 5)}`;
   const labels = [];
-  for (const time of isStretched ? moments : roundTimes) {
-    const hasRoom = !labels.length || x(time) - labels.at(-1).x >= TICK_DISTANCE - 1;
-    if (hasRoom) labels.push({ x: x(time), text: format(time) });
+  for (const time of times) {
+    const position = x(time);
+    const distance = isLinear || moments.includes(time) ? TICK_DISTANCE - 1 : 2 * TICK_DISTANCE;
+    if (labels.some((label) => Math.abs(label.x - position) < distance)) continue;
+    if (labels.every((label) => label.text !== format(time))) labels.push({ x: position, text: format(time) });
   }
   return labels;
 }

@@ -7,6 +7,11 @@ import { fromMicros } from './api.js';
 import { LOSSES } from './format.js';
 import { acquisitionOf } from './locks.js';
 
+/** The clocks of two reporters can differ by this much, so a normal handover can look like overlapping writes. */
+const CLOCK_TOLERANCE_MS = 5000;
+/** If the last message of a holder is this close to its grant, it was the acquire request itself. */
+const SAME_MOMENT_MS = 50;
+
 /** Returns the holders of a lock, each with its slot. */
 export const holdersOf = (lock) =>
   lock.slots.flatMap(({ slot, held }) => (held?.holders ?? []).map((holder) => ({ ...holder, slot })));
@@ -27,11 +32,14 @@ export function story({ lock, history, reports, writes }, events, now) {
   const byKey = new Map([...holdersOf(lock), ...history].map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
   const holds = [...byKey.values()].map((hold) => holdSpan(hold, queued, now));
   holds.sort((a, b) => a.grant_index - b.grant_index);
-  const accepted = writes.map((row) => writeSpan(row.resource, row.accepted, row.accepted));
+  const accepted = acceptedSpans(writes);
   const rejected = reports.rejections
     .filter(({ stale }) => stale.lock === lock.name)
     .map((row) => ({ ...writeSpan(row.resource, row.stale, row), isRejected: true, newer: row.stale.lowest_accepted }));
-  const late = [...rejected, ...takeLateWrites(accepted)].map((write) => ({ ...write, hold: writerOf(write, holds) }));
+  const late = [...rejected, ...takeLateWrites(accepted, holds.filter((hold) => hold.isLost))].map((write) => ({
+    ...write,
+    hold: writerOf(write, holds),
+  }));
   return {
     holds,
     waits: waitSpans(lock, events, queued, now),
@@ -45,7 +53,8 @@ function holdSpan(hold, queued, now) {
   const from = fromMicros(hold.granted_at_us);
   const to = Math.max(from, hold.ended ? fromMicros(hold.ended_at_us) : now);
   // A new leader doesn't know the last keepalive. The holder was then silent for at least its TTL.
-  const silentSince = hold.ended === 'expired' ? fromMicros(hold.last_heard_at_us) || to - hold.ttl_ms : null;
+  let silentSince = hold.ended === 'expired' ? fromMicros(hold.last_heard_at_us) || to - hold.ttl_ms : null;
+  if (Math.abs(silentSince - from) < SAME_MOMENT_MS) silentSince = from;
   const queuedAt = fromMicros(hold.queued_at_us) || queued.get(acquisitionOf(hold));
   return { ...hold, from, to, queuedAt, silentSince, isLost: hold.ended in LOSSES };
 }
@@ -85,11 +94,14 @@ function writeSpan(resource, writer, { first_at_us, last_at_us }) {
   return { ...writer, resource, from: fromMicros(first_at_us), to: fromMicros(last_at_us) };
 }
 
+export const acceptedSpans = ({ writes }) => writes.map((row) => writeSpan(row.resource, row.accepted, row.accepted));
+
 /** Finds writes that a resource accepted after those of a newer holder, and cuts them off their spans in `accepted`. */
-function takeLateWrites(accepted) {
+export function takeLateWrites(accepted, lostHolds) {
   return accepted.flatMap((write) => {
+    const tolerance = lostHolds.some(({ token }) => token === write.token) ? 0 : CLOCK_TOLERANCE_MS;
     const isSamePlace = (other) => other.resource === write.resource && other.slot === write.slot;
-    const overtaking = accepted.filter((other) => other.token > write.token && other.from < write.to);
+    const overtaking = accepted.filter((other) => other.token > write.token && other.from + tolerance < write.to);
     const [newer] = overtaking.filter(isSamePlace).sort((a, b) => a.from - b.from);
     if (!newer) return [];
     // Reports are sums, so only the last write is known to be late.

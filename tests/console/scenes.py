@@ -1,0 +1,105 @@
+"""Makes things happen in a cluster, so that the console has something to show."""
+
+import contextlib
+import json
+import secrets
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from cluster import PROGRAM, CallFailed, wait_until
+
+HOUR_MS = 3_600_000
+INVOICES = "billing/invoices"
+
+
+def hold(cluster, lock, client, **options):
+    """Acquires a lock for an hour, and returns the grant with its `key`."""
+    key = secrets.token_hex(16)
+    return cluster.call("lock", key=key, lock=lock, client=client, ttl_ms=HOUR_MS, **options) | {"key": key}
+
+
+def open_session(cluster, client):
+    key = secrets.token_hex(16)
+    return cluster.call("open_session", key=key, client=client, ttl_ms=HOUR_MS) | {"key": key}
+
+
+def request(cluster, client, *parts):
+    """Lets a new session hold these locks or wait for them, and returns it. The client's name must be new for them."""
+    session = open_session(cluster, client)
+    body = json.dumps({"key": session["key"], "number": 1, "locks": parts, "wait": True})
+
+    def has_arrived():
+        # The response only comes with the grant. The request stays in the queue without its connection.
+        with contextlib.closing(cluster.connect(0)) as connection:
+            connection.request("POST", "/v1/acquire", body, cluster.headers())
+            return any(json.dumps(client) in json.dumps(cluster.lock(parts[0]["lock"])) for _ in range(20))
+
+    wait_until(has_arrived, f"{client} holds or waits")
+    return session
+
+
+def break_lock(cluster, lock, token, **options):
+    try:
+        cluster.call("break_lock", lock=lock, token=token, **options)
+    except CallFailed as failure:
+        # After a change of the leader, a repeated call finds the lock broken.
+        if failure.problem["title"] != "NOT_HELD":
+            raise
+
+
+def everyday_locks(cluster):
+    for shard in range(1, 12):
+        hold(cluster, f"orders/shard-{shard}", f"orders-{shard % 4 + 1}")
+    hold(cluster, "deploy/api", "runner-1", metadata="release 4.2")
+    for number in range(2, 8):
+        request(cluster, f"runner-{number}", {"lock": "deploy/api"})
+    for number in range(1, 4):
+        hold(cluster, "catalog/snapshot", f"web-{number}", mode="shared")
+        hold(cluster, "gpu/pool", f"trainer-{number}", capacity=4)
+    break_lock(cluster, "migrations/users", hold(cluster, "migrations/users", "migrator-1")["token"])
+
+
+@contextlib.contextmanager
+def worker(cluster, client, ttl_ms):
+    program = Path(__file__).with_name("worker.py")
+    command = [sys.executable, program, INVOICES, client, str(ttl_ms), cluster.folder / "invoices-db"]
+    with subprocess.Popen(command, env=cluster.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def frozen_holder(cluster, pause=0):
+    """Freezes billing-1 until billing-2 has its lock, and lets it write again. Writes are `pause` seconds apart."""
+
+    def write(process, times, outcome):
+        for _ in range(times):
+            time.sleep(pause)
+            print(file=process.stdin, flush=True)
+            assert process.stdout.readline().strip() == outcome
+
+    with worker(cluster, "billing-1", 6000) as first:
+        write(first, 3, "accepted")
+        with worker(cluster, "billing-2", HOUR_MS) as second:
+            write(first, 5, "accepted")
+            first.send_signal(signal.SIGSTOP)
+            write(second, 8, "accepted")
+            first.send_signal(signal.SIGCONT)
+            write(first, 3, "rejected")
+            write(second, 2, "accepted")
+
+
+def drill(cluster, lock, *, is_fenced):
+    """Runs `palisade drill` with a file as the resource, and returns the page that it recommends."""
+    script = 'echo $PALISADE_TOKEN > "$0"; [ $PALISADE_DRILL != first ] || kill -STOP 0'
+    if is_fenced:
+        script += '; [ $PALISADE_TOKEN -ge $(cat "$0") ]'
+    command = [PROGRAM, "drill", lock, "--ttl", "6s", "--after", "30s", "--timeout", "60s", "-o", "json"]
+    command += ["--", "sh", "-c", script, cluster.folder / secrets.token_hex(8)]
+    result = subprocess.run(command, env=cluster.environment, capture_output=True, text=True, timeout=180)
+    assert result.returncode == (0 if is_fenced else 1), result
+    return json.loads(result.stdout)["console"].split("/ui/")[1]

@@ -1,0 +1,105 @@
+"""The console while nodes fail, and after they have forgotten their events."""
+
+import re
+
+import scenes
+from browser import ConsoleTest, expect, lock_page
+from cluster import wait_until
+
+SET_HIDDEN = """(value) => {
+    Object.defineProperty(document, 'hidden', { value, configurable: true });
+    document.dispatchEvent(new Event('visibilitychange'));
+}"""
+
+
+class EmptyCluster(ConsoleTest):
+    def test_empty_pages_say_that_they_are_empty(self):
+        self.tab.open()
+        for page, text in (("Overview", "No holder lost"), ("Locks", "No lock is in use"), ("Incidents", "No holder lost")):
+            self.tab.click("link", page)
+            self.tab.sees(text)
+            self.inspect(f"empty-{page.lower()}", [("light", 1440)])
+
+    def test_console_connects_when_the_node_first_responds(self):
+        # A node that is down can't serve the page, so the browser drops the calls instead.
+        self.page.route("**/v1/**", lambda route: route.abort())
+        self.tab.load()
+        self.tab.sees("This node is unavailable")
+        self.inspect("unavailable")
+        self.page.unroute("**/v1/**")
+        self.tab.sees("Sign in", "h1")
+
+
+class Failures(ConsoleTest):
+    node_options = ("--watch-history", "16")
+
+    def forget_events(self, lock):
+        for number in range(25):
+            self.cluster.call("unlock", key=scenes.hold(self.cluster, lock, f"job-{number}", wait=True)["key"])
+
+    def test_killed_nodes_are_named_until_they_return(self):
+        scenes.hold(self.cluster, "survivor", "patient")
+        self.tab.open()
+        with self.cluster.killed(2):
+            self.tab.sees(re.compile("Degraded.*n3 .*unreachable"), ".hero")
+            expect(self.page.locator(".brand .unreachable")).to_have_count(1)
+            self.inspect("degraded")
+            with self.cluster.killed(1):
+                self.tab.sees(re.compile("No quorum.*n2 and n3"), ".hero")
+                self.inspect("no-quorum")
+                self.tab.load(lock_page("survivor"))
+                self.tab.sees("The cluster has no quorum", ".notice")
+                self.tab.sees("unknown while the cluster has no quorum")
+                self.inspect("no-quorum-lock")
+        self.tab.sees("survivor is held by patient")
+        self.tab.sees("Healthy", ".top")
+
+    def test_hanging_node_is_noticed_and_no_event_is_missed(self):
+        scenes.hold(self.cluster, "before", "early")
+        self.tab.open("locks")
+        self.tab.sees("early")
+        self.tab.sees("Healthy", ".top")
+        with self.cluster.frozen(0):
+            self.tab.sees("Disconnected", ".top")
+            now = "import('/ui/api.js').then((api) => api.now())"
+            stopped_at = self.page.evaluate(now)
+            expect(self.page.get_by_role("link", name="n2")).to_have_attribute("href", f"//{self.cluster.endpoints[1]}/ui/locks")
+            scenes.hold(self.cluster, "meanwhile", "unseen")
+            self.inspect("disconnected")
+            self.assertEqual(self.page.evaluate(now), stopped_at)
+        self.tab.sees("unseen")
+        expect(self.page.locator(".notice")).to_have_count(0)
+
+    def test_hidden_tab_closes_its_watch_and_catches_up(self):
+        grant = scenes.hold(self.cluster, "hidden/old", "a")
+        watches = set()
+        self.page.on("request", lambda request: "/v1/watch" in request.url and watches.add(request))
+        for end in ("requestfailed", "requestfinished"):
+            self.page.on(end, lambda request: watches.discard(request))
+        self.tab.open("locks?q=hidden/")
+        self.tab.sees("hidden/old")
+        # A headless browser never hides a tab by itself.
+        self.page.evaluate(SET_HIDDEN, True)
+        wait_until(lambda: self.page.evaluate("document.hidden") and not watches, "the watch is closed")
+        self.cluster.call("unlock", key=grant["key"])
+        scenes.hold(self.cluster, "hidden/new", "b")
+        self.forget_events("noise")
+        self.page.evaluate(SET_HIDDEN, False)
+        expect(self.page.locator("tbody th")).to_have_text(["hidden/new"])
+
+    def test_incident_outlives_its_events_and_its_leader(self):
+        token = scenes.hold(self.cluster, "old", "sleeper")["token"]
+        scenes.break_lock(self.cluster, "old", token, lock_delay_ms=500)
+        self.forget_events("old")
+        stale = {"lock": "old", "token": token, "lowest_accepted": token + 1, "count": 1}
+        self.cluster.call("report_rejections", resource="archive", stale=[stale])
+        with self.cluster.killed(self.cluster.leader()):
+            self.cluster.wait_ready()
+        self.tab.open(f"token?token={token}")
+        self.tab.sees("sleeper no longer holds old")
+        self.tab.click("link", "Incidents")
+        self.tab.click("link", "old")
+        for text in ("A lock-delay of", "job-0 got the lock", "archive rejected"):
+            self.tab.sees(text, ".steps")
+        self.tab.sees("15 others", ".timeline")
+        self.inspect("forgotten")

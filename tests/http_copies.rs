@@ -105,7 +105,7 @@ async fn refused_copies_keep_the_grant_of_another_copy() {
                 return;
             }
             assert_eq!(response.json()["title"], "LOCK_HELD");
-            if copy == 0 {
+            if copy < 3 {
                 call(address, "unlock", &holder).await;
             }
         };

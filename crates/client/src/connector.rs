@@ -13,6 +13,7 @@ use palisade_host::{SharedNet, channel};
 use palisade_proto::convert::error::{error_of, status_of};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tonic::service::interceptor::InterceptedService;
@@ -41,11 +42,23 @@ pub(crate) struct Connector {
     pub(crate) keepalive: Duration,
     /// A node has accepted a call of this client.
     was_accepted: AtomicBool,
+    /// The address and the error of the last call. `None` if that call succeeded, or if no call has ended yet.
+    last_failure: Mutex<Option<String>>,
 }
 
 impl Connector {
     pub(crate) fn new(credentials: CredentialSource, nodes: Arc<KnownNodes>, keepalive: Duration) -> Self {
-        Self { credentials, nodes, keepalive, was_accepted: AtomicBool::new(false) }
+        Self {
+            credentials,
+            nodes,
+            keepalive,
+            was_accepted: AtomicBool::new(false),
+            last_failure: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn last_failure(&self) -> Option<String> {
+        self.last_failure.lock().clone()
     }
 
     /// Makes one call on a new connection. Fails if the node belongs to an earlier incarnation. The caller must set a timeout.
@@ -65,17 +78,20 @@ impl Connector {
             Ok(response) => {
                 self.nodes.record_token_base(palisade_proto::token_base_of(response.metadata()))?;
                 self.was_accepted.store(true, Ordering::Relaxed);
+                *self.last_failure.lock() = None;
                 return Ok(response.into_inner());
             }
             Err(status) => status,
         };
         self.nodes.record_token_base(palisade_proto::token_base_of(status.metadata()))?;
-        Err(match self.explain_tls(net, address, &credentials, &status).await {
+        let status = match self.explain_tls(net, address, &credentials, &status).await {
             Some(message) => {
                 status_of(&v1::Error { name: TLS_FAILED.to_owned(), message, ..v1::Error::default() })
             }
             None => status,
-        })
+        };
+        *self.last_failure.lock() = Some(format!("{address}: {}", status.message()));
+        Err(status)
     }
 
     /// Returns an error message with advice if the call failed because of TLS, and otherwise `None`.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use palisade_core::ids::{LockName, NameError, ResourceName, SessionId, TaskName};
 use palisade_core::reply::EndReason;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::client::Client;
 use crate::driver::{ClientHandle, Command, Dropped, GrantSender, HeldPart, SessionHandle};
-use crate::error::{AcquireError, CallError, LostReason, RequestedLocks};
+use crate::error::{AcquireError, CallError, LostReason, OpenError, RequestedLocks};
 use crate::guard::LockGuard;
 use crate::guard_set::GuardSet;
 use crate::spec::{AcquireSpec, Part, WaitFor};
@@ -114,22 +114,14 @@ impl<G> AcquireBuilder<G> {
         let Self { owner, spec, guard: PhantomData } = self;
         let owner = owner.map_err(|error| AcquireError::BadArgument { message: error.to_string() })?;
         spec.check()?;
-        let locks = spec.requested_locks();
-        let limit = match spec.wait {
-            WaitFor::Limited(limit) => Some(limit + WAIT_GRACE),
+        let deadline = match spec.wait {
+            WaitFor::Limited(limit) => Some(Instant::now() + limit + WAIT_GRACE),
             WaitFor::Nothing | WaitFor::Session => None,
         };
-        let grant = async {
-            match owner {
-                Owner::Session(session) => wait_for_grant(session, spec, locks.clone()).await,
-                // Without the box, the larger future would also be copied for each request of an existing session.
-                Owner::NewSession(client) => Box::pin(wait_in_new_session(client, spec)).await,
-            }
-        };
-        match limit {
-            // Dropping `grant` cancels the request in the background. If the lock was granted in this moment, it is released.
-            Some(limit) => timeout(limit, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock: locks })),
-            None => grant.await,
+        match owner {
+            Owner::Session(session) => wait_in_session(session, spec, deadline).await,
+            // Without the box, the larger future would also be copied for each request of an existing session.
+            Owner::NewSession(client) => Box::pin(wait_in_new_session(client, spec, deadline)).await,
         }
     }
 }
@@ -212,11 +204,47 @@ impl IntoFuture for AcquireBuilder<GuardSet> {
     }
 }
 
+/// Returns `None` if there is a deadline, and it passes first.
+async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        Some(deadline) => timeout_at(deadline, future).await.ok(),
+        None => Some(future.await),
+    }
+}
+
+async fn wait_in_session(
+    session: Arc<SessionHandle>,
+    spec: AcquireSpec,
+    deadline: Option<Instant>,
+) -> Result<GuardSet, AcquireError> {
+    let lock = spec.requested_locks();
+    // Dropping `grant` cancels the request in the background. If the lock was granted in this moment, it is released.
+    let grant = wait_for_grant(session, spec, lock.clone());
+    until(deadline, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock }))
+}
+
 /// Opens a session for this request alone, and waits for the grant.
-async fn wait_in_new_session(client: Client, spec: AcquireSpec) -> Result<GuardSet, AcquireError> {
+async fn wait_in_new_session(
+    client: Client,
+    spec: AcquireSpec,
+    deadline: Option<Instant>,
+) -> Result<GuardSet, AcquireError> {
+    let mut has_waited = false;
     loop {
-        let session = client.open(client.new_key()).await?;
-        match wait_for_grant(session.clone(), spec.clone(), spec.requested_locks()).await {
+        let session = match until(deadline, client.open(client.new_key())).await {
+            // The cluster was reachable before, so a standby continues to wait for it.
+            Some(Err(OpenError::Unavailable { .. })) if has_waited => continue,
+            Some(opened) => opened?,
+            // A job that skips its work after a timeout must notice that it never reached the cluster.
+            None => {
+                let last = client.handle.settings.connector.last_failure();
+                return Err(AcquireError::Unreachable {
+                    last: last.unwrap_or_else(|| "no response".to_owned()),
+                });
+            }
+        };
+        has_waited = true;
+        match wait_in_session(session.clone(), spec.clone(), deadline).await {
             // The process was paused or cut off while it waited. Its work hasn't begun, so it can queue again.
             Err(AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)) => {}
             Err(error) => return Err(error),

@@ -123,6 +123,10 @@ impl HeldPart {
 
     /// Releases the slot in the background.
     pub(crate) fn release(&self) {
+        // A write of the interrupted work may still be on its way, so the lock needs its lock-delay.
+        if self.acquisition.session.shared.lose_if_lease_ended() {
+            return;
+        }
         self.lose(LostReason::Ended(EndReason::Released));
         self.acquisition.session.client.clean_up(Dropped::Guard(self.acquisition.id, self.part_index));
     }

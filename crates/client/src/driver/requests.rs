@@ -106,6 +106,10 @@ impl Driver {
         deadline: Instant,
     ) {
         let Some(record) = self.sessions.get_mut(&id.0) else { return };
+        // The lock of such a session needs its lock-delay. The next tick forgets the session.
+        if record.shared.lose_if_lease_ended() {
+            return;
+        }
         match &mut record.closing {
             Some(closing) => {
                 if reply.is_some() {

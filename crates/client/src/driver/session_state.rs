@@ -145,7 +145,9 @@ pub(crate) struct SessionHandle {
 
 impl Drop for SessionHandle {
     fn drop(&mut self) {
-        self.client.clean_up(Dropped::Session(self.shared.id()));
+        if !self.shared.lose_if_lease_ended() {
+            self.client.clean_up(Dropped::Session(self.shared.id()));
+        }
     }
 }
 

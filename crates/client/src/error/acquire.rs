@@ -191,7 +191,7 @@ impl From<OpenError> for AcquireError {
 }
 
 impl AcquireError {
-    /// Returns whether the request only failed because the lock wasn't free within its timeout, or immediately.
+    /// Returns whether the lock wasn't granted within the timeout, or wasn't free for a request that doesn't wait.
     pub fn is_timeout(&self) -> bool {
         matches!(
             self,

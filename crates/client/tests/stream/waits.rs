@@ -1,6 +1,6 @@
 //! Tests waits for locks, the limit of requests without a response, and moves to the leader.
 
-use palisade_client::{AcquireError, LostReason, SessionState};
+use palisade_client::{AcquireError, Client, ClientConfig, LostReason, SessionState};
 use palisade_core::reply::EndReason;
 use palisade_proto::v1;
 use palisade_proto::v1::event::Event;
@@ -215,4 +215,18 @@ async fn a_client_leaves_a_node_that_knows_no_leader() {
     let mut stream = leading.accept_as_leader().await;
     let (session, ()) = tokio::join!(client.open_session(), stream.open(7));
     assert!(session.is_ok());
+}
+
+#[tokio::test]
+async fn timeout_without_a_cluster_names_the_address() {
+    let client = Client::new(ClientConfig::new(["127.0.0.1:1"])).expect("a client");
+    // This waits for a refused connection, which could take longer than the timeout on a busy machine.
+    client.keys().await.expect_err("no node listens");
+    let error = client
+        .lock("orders")
+        .timeout(std::time::Duration::from_millis(1))
+        .await
+        .expect_err("no node listens");
+    assert_eq!(error.name(), "UNAVAILABLE");
+    assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
 }

@@ -39,8 +39,8 @@ def timed_out_waiter_leaves_the_queue(test):
     a, b = test.actor(), test.actor()
     a.hold(test.name)
     began = time.monotonic()
-    b.lock(test.name, timeout_ms=2000).fails_with("timeout")
-    assert time.monotonic() - began > 1.9
+    b.lock(test.name, timeout_ms=8000).fails_with("timeout")
+    assert time.monotonic() - began > 7.9
     test.wait_for_queue(0)
 
 

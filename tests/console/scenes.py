@@ -50,6 +50,25 @@ def break_lock(cluster, lock, token, **options):
             raise
 
 
+def recorded_reports(cluster, *locks):
+    """Returns the number of rows of reported writes for each lock, once a change of the leader can't lose them."""
+    # The leader writes reports to the log a second after its previous ones. Each new session waits for all earlier entries.
+    open_session(cluster, "")
+    time.sleep(1.2)
+    open_session(cluster, "")
+    return [len(cluster.lock(lock)["rejections"] + cluster.call("list_writes", lock=lock)["writes"]) for lock in locks]
+
+
+def report(cluster, lock, **fields):
+    """Sends the first report about a lock, and repeats it if a change of the leader has lost it."""
+
+    def is_recorded():
+        cluster.call("report_rejections", **fields)
+        return recorded_reports(cluster, lock) != [0]
+
+    wait_until(is_recorded, "the report is in the log")
+
+
 def everyday_locks(cluster):
     for shard in range(1, 12):
         hold(cluster, f"orders/shard-{shard}", f"orders-{shard % 4 + 1}")

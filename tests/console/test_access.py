@@ -113,7 +113,7 @@ class Access(ConsoleTest):
             scenes.break_lock(self.cluster, name, old, lock_delay_ms=0)
             new = scenes.hold(self.cluster, name, client, wait=True, metadata="\u202e<script>alert(1)</script>")["token"]
             stale = {"lock": name, "token": old, "lowest_accepted": new, "client": client, "count": 1}
-            self.cluster.call("report_rejections", resource=client, stale=[stale])
+            scenes.report(self.cluster, name, resource=client, stale=[stale])
         self.tab.open()
         for number, name in enumerate(names):
             self.tab.click("link", "Locks")

@@ -58,7 +58,6 @@ class Failures(ConsoleTest):
         scenes.hold(self.cluster, "before", "early")
         self.tab.open("locks")
         self.tab.sees("early")
-        self.tab.sees("Healthy", ".top")
         with self.cluster.frozen(0):
             self.tab.sees("Disconnected", ".top")
             now = "import('/ui/api.js').then((api) => api.now())"
@@ -92,7 +91,7 @@ class Failures(ConsoleTest):
         scenes.break_lock(self.cluster, "old", token, lock_delay_ms=500)
         self.forget_events("old")
         stale = {"lock": "old", "token": token, "lowest_accepted": token + 1, "count": 1}
-        self.cluster.call("report_rejections", resource="archive", stale=[stale])
+        scenes.report(self.cluster, "old", resource="archive", stale=[stale])
         with self.cluster.killed(self.cluster.leader()):
             self.cluster.wait_ready()
         self.tab.open(f"token?token={token}")

@@ -104,9 +104,9 @@ export function takeLateWrites(accepted, lostHolds) {
     const overtaking = accepted.filter((other) => other.token > write.token && other.from + tolerance < write.to);
     const [newer] = overtaking.filter(isSamePlace).sort((a, b) => a.from - b.from);
     if (!newer) return [];
-    // Reports are sums, so only the last write is known to be late.
+    // Reports are sums, so only the times of the first and the last write are known.
     const late = { ...write, from: write.to, isRejected: false, newer: newer.token };
-    Object.assign(write, { to: newer.from, count: null });
+    Object.assign(write, { to: Math.min(write.from, newer.from), count: null });
     return [late];
   });
 }

@@ -12,6 +12,7 @@ import http.client
 import itertools
 import json
 import os
+import shutil
 import signal
 import socket
 import ssl
@@ -45,6 +46,12 @@ def free_port():
     raise RuntimeError("all ports for tests are in use")
 
 
+def memory_folder():
+    """Returns a folder in memory, or `None` if there is none with enough space. Nodes report a problem below 1 GiB."""
+    folder = "/dev/shm"
+    return folder if os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30 else None
+
+
 def wait_until(condition, what, seconds=60):
     """Calls `condition` until its result is true, and returns that result."""
     deadline = time.monotonic() + seconds
@@ -74,6 +81,8 @@ class Cluster:
         if not PROGRAM.is_file():
             raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
         self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
+        # On a busy disk, one flush can outlast a short lease. The tests in Rust cover real disks.
+        self._data = tempfile.TemporaryDirectory(prefix="palisade-data-", dir=memory_folder())
         self._authority = ["--authority", authority] if authority else []
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
         self.options = [list(options) for _ in NODES]
@@ -104,6 +113,7 @@ class Cluster:
     def __exit__(self, *_):
         for node in list(self._processes):
             self.kill(node)
+        self._data.cleanup()
         self._temporary.cleanup()
 
     def start(self, node):
@@ -112,7 +122,7 @@ class Cluster:
         members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
         command = [PROGRAM, "serve", "--name", name, "--members", members, "--key", self.key]
         command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
-        command += ["--metrics-listen", self.metrics[node], "--data-dir", self.folder / name, *self.options[node]]
+        command += ["--metrics-listen", self.metrics[node], "--data-dir", Path(self._data.name, name), *self.options[node]]
         with open(self.folder / f"{name}.log", "ab") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
 

@@ -7,7 +7,7 @@ import signal
 import socket
 import time
 
-from cluster import NODES, free_port, wait_until
+from cluster import NODES, CallFailed, free_port, wait_until
 from scenario import MEDIUM_TTL, SHORT_TTL, scenario
 
 
@@ -149,7 +149,10 @@ def unlock_after_a_loss_keeps_the_lock_delay(test):
 def broken_lock_is_reported_as_lost(test):
     actor = test.actor(ttl=MEDIUM_TTL)
     held = actor.hold(test.name)
-    test.cluster.call("break_lock", lock=test.name, token=held.token)
+    # The call fails if it was repeated after a change of leader.
+    with contextlib.suppress(CallFailed):
+        test.cluster.call("break_lock", lock=test.name, token=held.token)
+    assert not test.state()["held"]
     held.lost_at()
     actor.check(held).fails_with("lost")
 

@@ -7,7 +7,8 @@ from cluster import Cluster, wait_until
 from relay import Relay
 
 # TTLs in seconds. A scenario that waits for a loss uses the short one. A scenario that outlasts a lease uses the medium one.
-SHORT_TTL, MEDIUM_TTL, LONG_TTL = 4, 7, 30
+# A renewal may take 55% of the TTL. With the medium one, that covers a failed leader and a stall of the machine together.
+SHORT_TTL, MEDIUM_TTL, LONG_TTL = 4, 10, 30
 
 SCENARIOS = []
 

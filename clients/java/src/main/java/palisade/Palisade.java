@@ -29,7 +29,8 @@ import java.util.concurrent.ConcurrentHashMap;
 public final class Palisade implements AutoCloseable {
     /** Each lock that is held, requested or being released needs a thread, and usually a connection. */
     private static final int SESSIONS_MAX = 1_000;
-    private static final long READ_MILLIS_MAX = 10_000;
+    /** Limits the calls that don't wait for other clients. */
+    static final long CALL_MILLIS_MAX = 10_000;
     private static final long CLOSE_MILLIS_MAX = 5_000;
     /** Stands for a wait without a timeout, and leaves room to add to it. */
     private static final long FOREVER_MILLIS = Long.MAX_VALUE / 2;
@@ -93,7 +94,7 @@ public final class Palisade implements AutoCloseable {
     /**
      * Waits for a lock, and returns nothing if it wasn't free in time. With a timeout of zero, it doesn't join the queue.
      *
-     * <p>If no node responds at all, the call fails about 5 s after the timeout.
+     * <p>If no node responds at all, the call fails about 5 s after the timeout, or after 10 s if that is zero.
      *
      * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
@@ -110,7 +111,7 @@ public final class Palisade implements AutoCloseable {
     public Optional<Holder> holder(String name) throws InterruptedException {
         Moment started = Moment.now();
         var call = new Call(nodes, Request.immediate("get_lock", Map.of("lock", name), ttlMillis), Call.Persistence.WHILE_REACHABLE);
-        Response response = call.sendUntil(() -> isClosed || started.ageMillis() >= READ_MILLIS_MAX)
+        Response response = call.sendUntil(() -> isClosed || started.ageMillis() >= CALL_MILLIS_MAX)
                 .orElseThrow(() -> isClosed ? Session.canceled() : call.failure());
         if (response.kind() != Response.Kind.DONE) {
             throw response.error();

@@ -104,10 +104,11 @@ final class Session {
     private Optional<Response> awaitGrant(Map<String, Object> options, long timeoutMillis) throws InterruptedException {
         Moment started = Moment.now();
         Request request = createLockRequest(options, timeoutMillis);
+        long firstResponseMillis = timeoutMillis == 0 ? Palisade.CALL_MILLIS_MAX : timeoutMillis + GRACE_MILLIS;
         boolean hasResponded = false;
         boolean isQueued = false;
         while (true) {
-            long limitMillis = isQueued ? timeoutMillis : timeoutMillis + GRACE_MILLIS;
+            long limitMillis = isQueued ? timeoutMillis : firstResponseMillis;
             var call = new Call(nodes, request, hasResponded ? Persistence.WHILE_ACCEPTED : Persistence.WHILE_REACHABLE);
             Optional<Response> result = call.sendUntil(() -> isCanceled || started.ageMillis() >= limitMillis);
             if (isCanceled) {

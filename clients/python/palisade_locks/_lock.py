@@ -11,6 +11,7 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
 from dataclasses import dataclass
+from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
 from ._acquisition import Acquisition
@@ -36,6 +37,8 @@ class Block:
     nodes: Nodes
     acquisition: Acquisition
     held: Held
+    # The frame with the `with` statement. It is `None` after the block, so that its variables are freed.
+    frame: FrameType | None
     is_running: bool = True
     is_canceled_by_loss: bool = False
     # A task can acquire a lock while it cleans up after a cancellation.
@@ -61,21 +64,23 @@ class BaseLock:
                     raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
         return Acquisition(self._nodes, self._request | {"client": self._request["client"] or _process_name()}, self._timeout)
 
-    def _begin(self, owner: object, acquisition: Acquisition, held: Held) -> Block:
-        block = Block(owner, self._nodes, acquisition, held)
+    def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType) -> Block:
+        block = Block(owner, self._nodes, acquisition, held, frame)
         _enclosing.set((*(other for other in _enclosing.get() if other.is_running), block))
         self._blocks.append(block)
         return block
 
-    def _leave(self, owner: object) -> Block:
+    def _leave(self, owner: object, frame: FrameType) -> Block:
         blocks = self._blocks.copy()
-        # A block in a generator can end in another thread than it began, for example in a dependency of FastAPI.
-        candidates = [block for block in blocks if block.owner is owner][-1:] or blocks
+        # Blocks in generators can end in any order and in any thread, for example in a dependency of FastAPI.
+        same_frame = [block for block in blocks if block.frame is frame]
+        # With an `ExitStack`, a block begins and ends in different frames.
+        candidates = same_frame[-1:] or [block for block in blocks if block.owner is owner][-1:] or blocks
         if len(candidates) != 1:
             raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
         block = candidates[0]
         self._blocks.remove(block)
-        block.is_running = False
+        block.is_running, block.frame = False, None
         return block
 
 
@@ -88,7 +93,7 @@ class Lock(BaseLock):
             acquisition.start()
             held = acquisition.granted.result()
             held.check()
-            return self._begin(threading.current_thread(), acquisition, held).held
+            return self._begin(threading.current_thread(), acquisition, held, sys._getframe(1)).held
         except BaseException:
             acquisition.end()
             with contextlib.suppress(TimeoutError):
@@ -97,7 +102,7 @@ class Lock(BaseLock):
 
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
-        block = self._leave(threading.current_thread())
+        block = self._leave(threading.current_thread(), sys._getframe(1))
         if block.acquisition.engine.is_inherited:
             return
         block.held._release()
@@ -135,7 +140,7 @@ class AsyncLock(BaseLock):
             acquisition.end()
             await asyncio.wait([asyncio.wrap_future(acquisition.ended)], timeout=CLEANUP_SECONDS)
             raise
-        block = self._begin(task, acquisition, held)
+        block = self._begin(task, acquisition, held, sys._getframe(1))
         block.earlier_cancellations = task.cancelling()
 
         def cancel() -> None:
@@ -153,7 +158,7 @@ class AsyncLock(BaseLock):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         task = _current_task()
-        block = self._leave(task)
+        block = self._leave(task, sys._getframe(1))
         if block.acquisition.engine.is_inherited:
             return
         block.held._release()

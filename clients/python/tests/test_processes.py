@@ -146,6 +146,20 @@ def test_end_of_the_block_reveals_a_broken_lock(cluster, client, name):
                 break_lock(cluster, held)
 
 
+def test_interleaved_generators_release_their_own_slots(client, name):
+    semaphore = client.lock(name, capacity=2)
+
+    def dependency():
+        with semaphore as held:
+            yield held
+
+    first, second = dependency(), dependency()
+    finished, working = next(first), next(second)
+    first.close()
+    assert working.remaining and not finished.remaining
+    second.close()
+
+
 def test_decorator_refuses_functions_that_run_later(client, name):
     async def coroutine():
         pass

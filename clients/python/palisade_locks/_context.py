@@ -37,9 +37,11 @@ class Context:
     def read_again(self) -> "Context":
         """Returns the current credential. Keeps the old one if the file is unusable, because it may be half written."""
         try:
-            return replace(read(self.path), endpoints=self.endpoints) if self.path else self
+            current = replace(read(self.path), endpoints=self.endpoints) if self.path else self
         except PalisadeError:
             return self
+        # Without TLS, anybody on the network could read session keys and confirm renewals.
+        return self if self.authority and not current.authority else current
 
 
 def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) -> Context:
@@ -48,6 +50,9 @@ def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) 
     base = os.environ.get("XDG_CONFIG_HOME", "")
     folder = Path(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "palisade")
     if named:
+        if str(named).lstrip().startswith("{"):
+            # Any other error would print the text, including the access token.
+            raise PalisadeError("BAD_CONTEXT", "the context was given as JSON", "Give its name or path instead of its content.")
         is_name = isinstance(named, str) and not re.search(r"[/.\\]", named)
         context = read(folder / f"{named}.json" if is_name else Path(named))
         return replace(context, endpoints=_parse_endpoints(endpoints)) if endpoints else context

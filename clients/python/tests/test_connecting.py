@@ -44,6 +44,18 @@ def test_invalid_context_is_refused(cluster, fields):
     assert cluster.root["token"] not in repr(caught.value)
 
 
+def test_content_instead_of_a_path_is_not_printed():
+    with pytest.raises(PalisadeError, match="BAD_CONTEXT") as caught:
+        palisade_locks.connect(context='{"token": "SECRET"}')
+    assert "SECRET" not in str(caught.value)
+
+
+def test_running_client_keeps_tls(cluster):
+    context = find(cluster.write_context(), None)
+    context.path.write_text('{"endpoints": ["a:1"]}')
+    assert context.read_again() == context
+
+
 def test_representations_hide_secrets(cluster, client, name):
     with client.lock(name) as held:
         text = repr([vars(client), held])

@@ -23,6 +23,10 @@ record Context(
     /** Returns the first of: the named context, endpoints without TLS, the selected context, the local node without TLS. */
     static Context find(String argument, List<String> endpoints, Map<String, String> environment) {
         String named = argument.isEmpty() ? environment.getOrDefault("PALISADE_CONTEXT", "") : argument;
+        if (named.strip().startsWith("{")) {
+            // Any other error would print the text, including the access token.
+            throw invalid("the context was given as JSON; give its name or path instead of its content");
+        }
         if (named.contains("/") || named.contains(".")) {
             return read(Path.of(named).toAbsolutePath());
         }

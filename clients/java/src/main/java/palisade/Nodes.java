@@ -61,7 +61,9 @@ final class Nodes {
         Context previous = tls.context();
         try {
             Context current = previous.file() == null ? previous : Context.read(previous.file());
-            if (!current.equals(previous)) {
+            // Without TLS, anybody on the network could read session keys and confirm renewals.
+            boolean dropsTls = previous.usesTls() && !current.usesTls();
+            if (!current.equals(previous) && !dropsTls) {
                 tls = Tls.of(current);
             }
         } catch (PalisadeException error) {

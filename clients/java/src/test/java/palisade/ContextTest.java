@@ -66,6 +66,13 @@ public class ContextTest {
         assertEquals(context, nodes.reloadTls().context());
     }
 
+    @Test
+    public void contentInsteadOfAPathIsNotPrinted() {
+        var builder = Palisade.builder().context("{\"token\": \"SECRET\"}");
+        String message = assertThrows(PalisadeException.class, builder::connect).getMessage();
+        assertFalse(message, message.contains("SECRET"));
+    }
+
     private Path write(String name, String json) throws IOException {
         Path file = folder.getRoot().toPath().resolve(name);
         Files.createDirectories(file.getParent());

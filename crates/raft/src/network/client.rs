@@ -21,7 +21,7 @@ use palisade_proto::raft::v1::Body;
 use palisade_proto::raft::v1::peer_client::PeerClient as Grpc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -221,7 +221,8 @@ impl RaftNetworkV2<Types> for PeerClient {
             let input = stream::iter([first]).chain(input);
             let mut grpc = self.connected()?.bulk;
             let pending = PendingRequests::default();
-            let outbound = PacedAppends::new(input, pending.clone());
+            let (keep_sending, stopped) = oneshot::channel();
+            let outbound = PacedAppends::new(input, pending.clone()).take_until(stopped);
             let outbound = outbound.map(|request| Body { body: encode_append(&request) });
             let stalled = self.timeouts.stalled;
             let inbound = match tokio::time::timeout(stalled, grpc.append(self.request(outbound))).await {
@@ -230,7 +231,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 Err(_) => return Err(self.timed_out(RPCTypes::AppendEntries, stalled)),
             };
             let timed_out = self.timed_out(RPCTypes::AppendEntries, stalled);
-            let results = AppendResults { inbound, pending, stalled, timed_out };
+            let results = AppendResults { inbound, pending, stalled, timed_out, _keep_sending: keep_sending };
             let results = stream::unfold(Some(results), |results| async move {
                 let mut results = results?;
                 let next = results.next().await?;
@@ -314,6 +315,9 @@ struct AppendResults {
     pending: PendingRequests,
     stalled: Duration,
     timed_out: RpcError,
+    /// Dropping this ends the stream of requests, which runs in a task of the connection. That stream can hold a mutex of
+    /// openraft. If it stayed open after a timeout, openraft could never send entries to this follower again.
+    _keep_sending: oneshot::Sender<()>,
 }
 
 impl AppendResults {

@@ -296,3 +296,19 @@ async fn storage_of_another_node_is_rejected() {
     save_identity(&engine, identity(NodeId(2))).await.expect("the identity is saved");
     assert!(matches!(start(engine).await, Err(StartError::OtherIdentity { .. })));
 }
+
+#[tokio::test]
+async fn a_follower_catches_up_after_a_very_slow_flush() {
+    let nodes = three(config).await;
+    let follower = &nodes[(leader(&nodes).await + 1) % 3];
+    // The leader gives up its stream after five election timeouts, while the connection stays open.
+    let flush = config(follower.id).election_max * 7;
+    follower.memory.set_delay(flush);
+    propose(&nodes, open(1)).await;
+    tokio::time::sleep(flush).await;
+    follower.memory.set_delay(Duration::from_micros(500));
+
+    propose(&nodes, open(2)).await;
+    let applied = nodes[leader(&nodes).await].replica().status().applied;
+    until("the follower has caught up", || follower.replica().status().applied >= applied).await;
+}

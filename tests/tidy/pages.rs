@@ -111,7 +111,8 @@ fn links_have_a_target() {
         // Folders and pictures have no text.
         path.exists().then(|| fs::read_to_string(&path).unwrap_or_default())
     };
-    let pages = pages();
+    let mut pages = pages();
+    pages.extend(["clients", "deploy"].into_iter().flat_map(texts).filter(|page| page.path.ends_with(".md")));
     let problems =
         pages.iter().flat_map(|page| links(&page.text).filter_map(|link| check_link(page, link, read)));
     assert_none(&problems.collect::<Vec<_>>());

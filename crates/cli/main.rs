@@ -207,7 +207,7 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     }
     let matches = program.try_get_matches_from_mut(words)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
-    // A named context comes before PALISADE_ENDPOINTS. Only the flag replaces its endpoints.
+    // `--context` and PALISADE_CONTEXT override PALISADE_ENDPOINTS. Only `--endpoints` replaces that context's endpoints.
     let is_unused = cli.globals.named_context().is_some() || cli.globals.endpoints == [""];
     if is_unused && matches.value_source("endpoints") == Some(ValueSource::EnvVariable) {
         cli.globals.endpoints.clear();

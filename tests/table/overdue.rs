@@ -95,7 +95,7 @@ async fn hold_max_ends_a_hold_despite_progress_reports() {
     assert_eq!(status_name(&late), "OVERDUE");
 }
 
-/// A new leader starts short leases again in full. For longer ones, the log must say when they were renewed.
+/// A new leader gives short leases their full TTL again. For longer ones, the log must say when they were renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keepalives_of_long_leases_are_written_to_the_log() {
     let mut live = Live::start(3).await;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{SessionShared, TimedResponse};
 use crate::error::CallError;
 
-/// With this many unsent requests, the task takes no more commands.
+/// With this many unsent requests, the client's background task stops taking new calls from the application.
 const UNSENT_MAX: usize = 1_024;
 /// Shortest pause before a request is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -114,7 +114,7 @@ pub(super) struct RequestQueue {
     /// repeat them together.
     random: u64,
     next_tag: u64,
-    /// The number of requests without a response that the node accepts.
+    /// The node's limit on requests in flight.
     window: usize,
 }
 
@@ -153,7 +153,7 @@ impl RequestQueue {
         self.unsent.push_back(op);
     }
 
-    /// Adds a binding before all other requests, because the requests of its session need it.
+    /// Queues an `Op::Bind` before all other requests, because the requests of its session need it.
     pub(super) fn push_first(&mut self, op: Op) {
         self.unsent.push_front(op);
     }

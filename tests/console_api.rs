@@ -129,7 +129,7 @@ async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
         read(&live, "lock", json!({ "key": key, "lock": "l", "wait": true })).await;
         read(&live, "unlock", json!({ "key": key })).await;
         let holds = read(&live, "get_history", json!({ "lock": "l" })).await["holds"].take();
-        (holds[0]["queued_at_us"] != 0).then_some(holds)
+        (holds[0]["queued_at_us"].as_u64() > Some(0)).then_some(holds)
     })
     .await;
     let [next, lost] = [0, 1].map(|hold| {

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// A timeline shows this many milliseconds before its first event and after its last one.
-const MARGIN_MS: u64 = 250;
+pub(super) const MARGIN_MS: u64 = 250;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn now() -> WallTime {

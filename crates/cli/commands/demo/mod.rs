@@ -208,6 +208,8 @@ impl Demo<'_> {
                 ttl: self.ttl,
                 pause: self.pause,
             };
+            // Keep the previous round out of this round's timeline.
+            tokio::time::sleep(Duration::from_millis(console::MARGIN_MS)).await;
             let began = console::now();
             story.rounds.push(stage.play(*fencing).await?);
             timelines.push((*fencing, console::timeline(&overview, &lock, began..console::now())));

@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 use super::super::console;
 use super::verdict::{Report, Verdict};
 
-pub(super) const FIRST_CLIENT: &str = "drill, first holder";
-pub(super) const SECOND_CLIENT: &str = "drill, second holder";
+pub(super) const FIRST_CLIENT: &str = "drill-worker-1";
+pub(super) const SECOND_CLIENT: &str = "drill-worker-2";
 /// The drill doesn't know the real name of the resource.
-const RESOURCE: &str = "drill target";
+const RESOURCE: &str = "drill-resource";
 /// Time for the resource's own report of the rejection. Resources report once a second.
 const REPORT_WAIT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

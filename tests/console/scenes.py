@@ -33,7 +33,7 @@ def request(cluster, client, *parts):
 
     def has_arrived():
         # The response only comes with the grant. The request stays in the queue without its connection.
-        with contextlib.closing(cluster.connect(0)) as connection:
+        with contextlib.suppress(OSError), contextlib.closing(cluster.connect(0)) as connection:
             connection.request("POST", "/v1/acquire", body, cluster.headers())
             return any(json.dumps(client) in json.dumps(cluster.lock(parts[0]["lock"])) for _ in range(20))
 

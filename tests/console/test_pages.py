@@ -30,12 +30,12 @@ class Pages(ConsoleTest):
 
     @classmethod
     def play_incidents(cls):
+        scenes.everyday_locks(cls.cluster)
         with ThreadPoolExecutor() as pool:
             fenced = pool.submit(scenes.drill, cls.cluster, "drill/fenced", is_fenced=True)
             unfenced = pool.submit(scenes.drill, cls.cluster, "drill/unfenced", is_fenced=False)
-            everyday = pool.submit(scenes.everyday_locks, cls.cluster)
             scenes.frozen_holder(cls.cluster)
-        cls.fenced_drill, cls.unfenced_drill, _ = fenced.result(), unfenced.result(), everyday.result()
+        cls.fenced_drill, cls.unfenced_drill = fenced.result(), unfenced.result()
         [cls.lost] = cls.cluster.call("get_history", lock=INVOICES)["holds"]
 
     def assert_reading_order(self, *lines):

@@ -3,6 +3,7 @@
 For each line of input, it writes to a SQLite database that checks tokens, and reports the outcome to the cluster.
 """
 
+import contextlib
 import http.client
 import json
 import os
@@ -24,12 +25,13 @@ def call(operation, **fields):
     headers = {"Authorization": f"Bearer {context['token']}", "Content-Type": "application/json"}
     for _ in range(300):
         connection = http.client.HTTPSConnection(context["endpoints"][0], context=tls, timeout=120)
-        connection.request("POST", f"/v1/{operation}", json.dumps(fields), headers)
-        response = connection.getresponse()
-        if response.status < 500 and response.status != 429:
-            return json.load(response)
+        with contextlib.suppress(OSError), contextlib.closing(connection):
+            connection.request("POST", f"/v1/{operation}", json.dumps(fields), headers)
+            response = connection.getresponse()
+            if response.status < 500 and response.status != 429:
+                return json.load(response)
         time.sleep(0.2)
-    raise RuntimeError(f"{operation} failed with status {response.status}")
+    raise RuntimeError(f"the cluster gave no answer to {operation}")
 
 
 def renew():

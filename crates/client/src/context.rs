@@ -195,8 +195,14 @@ impl ContextFolder {
     ///
     /// # Errors
     ///
-    /// For a name, as [`ContextFolder::of_user`].
+    /// For a name, as [`ContextFolder::of_user`]. Also if the argument is the content of a context.
     pub fn resolve(name_or_path: &Path) -> Result<PathBuf, ContextError> {
+        // An error about a missing file would print the access token.
+        if name_or_path.to_string_lossy().trim_start().starts_with('{') {
+            return Err(ContextError::Invalid(
+                "expected a name or a path, but got JSON; save it to a file".to_owned(),
+            ));
+        }
         match name_or_path.to_str().filter(|word| !word.contains(['/', '.'])) {
             Some(name) => Ok(Self::of_user()?.file(name)),
             None => Ok(name_or_path.to_owned()),
@@ -261,6 +267,12 @@ mod tests {
         Context { token: None, token_file: Some("token".into()), ..context() }.write(&path).unwrap();
         std::fs::write(folder.path().join("token"), "pal1.other\n").unwrap();
         assert_eq!(Context::read(&path).unwrap().access_token(), Ok(Some("pal1.other".to_owned())));
+    }
+
+    #[test]
+    fn json_instead_of_a_path_is_not_printed() {
+        let error = ContextFolder::resolve(context().to_json().as_ref()).unwrap_err();
+        assert!(!error.to_string().contains("pal1.secret"), "{error}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::guard::LockGuard;
 use crate::guard_set::GuardSet;
 use crate::spec::{AcquireSpec, Part, WaitFor};
 
-/// The leader limits the wait, but a new leader starts counting again. So the client counts as well, and gives up this much
+/// The leader limits the wait, but a change of leader can delay that. So the client counts as well, and gives up this much
 /// later. Normally the leader's response arrives first, and no cancel is needed.
 const WAIT_GRACE: Duration = Duration::from_millis(500);
 

@@ -26,7 +26,7 @@ class ThreadedLock:
         self.lock, self.thread = lock, ThreadPoolExecutor(1)
 
     async def __aenter__(self):
-        # Python delivers signals only to the main thread. So `cancel` makes the thread's wait raise the exception instead.
+        # Python delivers signals only to the main thread. To interrupt this lock's thread, make its wait raise `Canceled`.
         acquisition = self.lock._prepare(None)
         self.lock._prepare = lambda _: acquisition
         try:

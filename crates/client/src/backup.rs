@@ -1,4 +1,4 @@
-//! Reads and restores the lines of a backup (`docs/backup.md`). Both need the right `admin`.
+//! Reads and restores the lines of a backup (`docs/backup.md`). Both calls need the right `admin`.
 
 use palisade_proto::v1;
 
@@ -16,7 +16,7 @@ impl Client {
         call!(self, Backup, v1::BackupRequest { cursor: cursor.to_owned() })
     }
 
-    /// Restores at most 32 lines of a backup, with 64 KiB in total. Returns one result for each line.
+    /// Restores at most 32 lines of a backup, with at most 64 KiB in total. Returns one result for each line.
     ///
     /// # Errors
     ///

@@ -93,8 +93,8 @@ impl<P> SequencerLayer<P> {
         self
     }
 
-    /// Calls `fetch` with the ID of an unknown key. It should fetch the cluster's keys for [`Verifier::replace_keys`], but not
-    /// too often, and it must not block.
+    /// Calls `fetch` with the key ID whenever a sequencer names an unknown signing key. `fetch` should get the cluster's keys
+    /// and pass them to [`Verifier::replace_keys`]. It should limit how often it does so, and it must not block.
     #[must_use]
     pub fn on_unknown_key(mut self, fetch: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.on_unknown_key = Arc::new(fetch);
@@ -246,7 +246,8 @@ pub fn http_response<A: From<Vec<u8>>>(error: &FenceError) -> Response<A> {
     response
 }
 
-/// Returns the gRPC response to an error of a fence. If the token was stale, the metadata contains it and the lowest accepted one.
+/// Returns the gRPC response to an error of a fence. If the token was stale, the metadata contains the stale token and the
+/// lowest accepted token.
 pub fn grpc_response<A: Default>(error: &FenceError) -> Response<A> {
     let mut response = Response::new(A::default());
     let headers = response.headers_mut();

@@ -1,6 +1,6 @@
 //! Converts messages to and from JSON. `build.rs` derives most of the code, and this module contains the rest.
 //!
-//! Numbers are JSON numbers, because tokens, sessions and log indexes are below 2^53. Enums are words in lower case, and
+//! Numbers are JSON numbers, because tokens, sessions and log indexes are below 2^53. Enums are lowercase strings, and
 //! `null` stands for an unspecified value. Responses have all their fields.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,7 +12,7 @@ use crate::v1;
 /// An unknown name must be this similar to a known one to be treated as a typing mistake. 1 means equal.
 const SIMILARITY_MIN: f64 = 0.7;
 
-/// Writes an enum field, which `prost` stores as a number, as a word.
+/// Writes an enum field as the name of its value. `prost` stores the field as a number.
 pub(crate) fn write_word<E: TryFrom<i32> + Serialize, S: Serializer>(
     value: &i32,
     to: S,
@@ -27,7 +27,7 @@ pub(crate) fn read_word<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'d
     Ok(Option::<E>::deserialize(from)?.map_or(0, Into::into))
 }
 
-/// Makes the error of a JSON parser easier to understand: for an unknown field or word it suggests the most similar one.
+/// Makes the error of a JSON parser easier to understand: for an unknown field or enum value, it suggests the most similar one.
 pub fn explain(error: &str) -> String {
     // "unknown field `lok`, expected one of `lock`, `slot` at line 1 column 6"
     let names: Vec<&str> = error.split('`').skip(1).step_by(2).collect();

@@ -19,7 +19,7 @@ impl Rejection {
     pub(super) const INVALID_SIGNATURE: Self = Self { http: &[401], grpc: &[Code::Unauthenticated] };
     pub(super) const WRONG_LOCK: Self = Self { http: &[403], grpc: &[Code::PermissionDenied] };
     pub(super) const WRONG_MODE: Self = Self::WRONG_LOCK;
-    /// The service can check the signing key or the cluster first, so both codes are correct.
+    /// Both the signing key and the cluster ID are wrong. The service may check either first, so both codes are correct.
     pub(super) const OTHER_CLUSTER: Self =
         Self { http: &[401, 403], grpc: &[Code::Unauthenticated, Code::PermissionDenied] };
     /// During a race, a write can be stale, conflict with another one, or find the resource busy.

@@ -1,3 +1,5 @@
+//! Tests when a session key (the secret that proves who owns a session) can no longer open a new session.
+
 use crate::command::{BreakLock, Command, OpenSession, RetireKey};
 use crate::ids::{KeyHash, Millis, Principal, SessionId, Slot};
 use crate::reply::{EndReason, Refusal, Reply};
@@ -19,6 +21,7 @@ fn opened(test: &mut TestTable, opening: &OpenSession) -> SessionId {
     }
 }
 
+/// Returns the error for a key whose session has ended for this reason.
 fn over(ended: EndReason) -> Refusal {
     Refusal::SessionEnded { ended, superseded: None }
 }

@@ -1,7 +1,7 @@
 //! Stores the high-water marks (the highest accepted tokens) of a file `data` in `data.marks`: a line with version and
 //! checksum, then JSON.
 //!
-//! If it is damaged, nothing is written until an admin repairs it. A guess could admit a stale holder.
+//! If `data.marks` is damaged, all writes fail until an admin repairs it. Guessing the marks could admit a stale holder.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -218,6 +218,8 @@ impl Driver {
         let mut probe = LeaderProbe::new(self.jitter);
         let mut outbound: Option<mpsc::Sender<v1::ClientFrame>> = None;
         let mut has_handles = true;
+        // Start measuring now. Otherwise a pause before the first tick would go unnoticed.
+        self.pauses.tick(self.host.clock.now(), TICK);
         let timer = sleep(TICK);
         tokio::pin!(timer);
         while !self.has_ended() {

@@ -1,16 +1,17 @@
 //! Runs the commands in `README.md` and below `docs/` against a real cluster, and compares their output with the page.
 //!
 //! `page.rs` finds the commands, `terminal.rs` runs them, and `compare.rs` checks their output. `CONTRIBUTING.md` explains how to
-//! write commands in a page. A new page needs no change here.
+//! write commands in a page. A page that needs more than `palisade dev` has a script with the same path below `setup/`.
+//! `inline.rs` checks the commands that pages mention within a sentence or a table.
 //!
-//! Needs: curl, jq, openssl, python3.
+//! Needs: user namespaces, curl, jq, openssl, python3, strace, PostgreSQL, Redis, etcd, Firefox and Chromium.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-mod cluster;
 mod compare;
 #[allow(dead_code, reason = "this suite builds all examples at once")]
 #[path = "../../live/example.rs"]
 mod example;
+mod inline;
 mod page;
 mod scripts;
 mod terminal;
@@ -24,6 +25,8 @@ use terminal::Terminal;
 
 /// Number of pages that are checked at the same time. Each has its own cluster, which needs enough CPU time.
 const CONCURRENT_PAGES: usize = 4;
+/// The setup of a page that has no script below `setup/`.
+const DEFAULT_SETUP: &str = "start_dev_cluster";
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -57,13 +60,16 @@ fn build_examples() {
 
 /// Runs all commands of a page in one terminal. Returns the first problem.
 fn check(path: &Path) -> Result<(), String> {
-    let name = path.strip_prefix(root()).unwrap().display();
+    let name = path.strip_prefix(root()).unwrap();
+    let setup = root().join("tests/suites/docs/setup").join(name).with_extension("sh");
+    let name = name.display();
     let steps =
         page::steps(&fs::read_to_string(path).unwrap()).map_err(|problem| format!("{name}:{problem}"))?;
     if steps.is_empty() {
         return Ok(());
     }
-    let mut terminal = Terminal::open();
+    let setup = if setup.exists() { format!("source '{}'", setup.display()) } else { DEFAULT_SETUP.to_owned() };
+    let mut terminal = Terminal::open(&setup).map_err(|problem| format!("{name}: the setup {problem}"))?;
     steps
         .iter()
         .try_for_each(|step| terminal.run(step).map_err(|problem| format!("{name}:{}: {problem}", step.line)))
@@ -81,10 +87,27 @@ fn check_from(queue: &Mutex<Vec<PathBuf>>) -> Vec<String> {
 #[test]
 fn commands_print_what_the_pages_show() {
     build_examples();
-    let queue = Mutex::new(pages());
+    let mut pages = pages();
+    if let Ok(text) = std::env::var("PALISADE_DOCS_PAGE") {
+        pages.retain(|page| page.strip_prefix(root()).unwrap().to_string_lossy().contains(&text));
+        assert!(!pages.is_empty(), "no page has {text:?} in its path");
+    }
+    let queue = Mutex::new(pages);
     let problems: Vec<String> = thread::scope(|scope| {
         let checks: Vec<_> = (0..CONCURRENT_PAGES).map(|_| scope.spawn(|| check_from(&queue))).collect();
         checks.into_iter().flat_map(|check| check.join().unwrap()).collect()
     });
     assert!(problems.is_empty(), "{}", problems.join("\n\n"));
+}
+
+/// A block that this suite skips must name a test that exists, and that test must mention the page.
+#[test]
+fn skipped_blocks_name_a_test_of_their_page() {
+    for path in pages() {
+        let name = path.strip_prefix(root()).unwrap().to_str().unwrap();
+        for test in page::other_tests(&fs::read_to_string(&path).unwrap()) {
+            let code = fs::read_to_string(root().join(test)).unwrap_or_default();
+            assert!(code.contains(name), "{name} says that {test} runs its commands, but that file doesn't mention the page");
+        }
+    }
 }

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-/// A comment with this start, on the line before a block, explains why the block isn't run.
-const NOT_RUN: &str = "<!-- not run: ";
+/// A comment with this start, on the line before a block, names the file of another test that runs the block.
+const TESTED_BY: &str = "<!-- tested by ";
 
 /// A command of a `console` block, or a whole `sh` block.
 pub(crate) struct Step {
@@ -41,7 +41,7 @@ pub(crate) fn steps(page: &str) -> Result<Vec<Step>, String> {
             .map(|(line, _)| line.get(indent..).unwrap_or_default())
             .take_while(|line| !line.starts_with("```"))
             .collect();
-        let is_run = !before.trim_start().starts_with(NOT_RUN);
+        let is_run = !before.trim_start().starts_with(TESTED_BY);
         before = "";
         match language {
             "console" if is_run => steps.extend(console(&block, at + 1)?),
@@ -61,6 +61,11 @@ pub(crate) fn steps(page: &str) -> Result<Vec<Step>, String> {
         }
     }
     Ok(steps)
+}
+
+/// Returns the paths of the other tests that run blocks of a page.
+pub(crate) fn other_tests(page: &str) -> impl Iterator<Item = &str> {
+    page.lines().filter_map(|line| line.trim_start().strip_prefix(TESTED_BY)?.split(' ').next())
 }
 
 fn wrong_language(line: usize, language: &str) -> String {
@@ -85,11 +90,11 @@ fn console(block: &[&str], first_line: usize) -> Result<Vec<Step>, String> {
 }
 
 #[test]
-fn every_command_block_is_run_or_has_a_reason() {
+fn every_command_block_is_run_or_names_its_test() {
     let count = |page| steps(page).map(|steps| steps.len());
     assert_eq!(count("```sh\nls\n```\n```json\n{}\n```\n```console\n$ a \\\n  b\nc\n$ d\n```"), Ok(3));
     assert_eq!(count("- a\n  ```console\n  $ b\n  ```\n"), Ok(1));
-    assert_eq!(count("<!-- not run: needs Docker -->\n```sh\nls\n```\n```sh\nls\n```\n"), Ok(1));
+    assert_eq!(count("<!-- tested by tests/other.py -->\n```sh\nls\n```\n```sh\nls\n```\n"), Ok(1));
     for wrong in ["```bash\nls\n```", "```\nls\n```", "```text\n$ ls\n```", "```console\nls\n```"] {
         assert!(count(wrong).is_err(), "{wrong}");
     }

@@ -1,42 +1,37 @@
 //! Tests the example scripts, which hold a lock with three HTTP calls.
 
-use std::process::Output;
+use crate::terminal::Terminal;
+use crate::{DEFAULT_SETUP, page};
 
-use crate::cluster::Cluster;
-
-/// Runs a script with a shell command as its job.
-fn run(program: &str, script: &str, cluster: &Cluster, job: &str) -> Output {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), script).unwrap();
-    let mut command = cluster.command(program);
-    command.arg(file.path()).args(["sh", "-c", job]).output().unwrap()
-}
-
-fn token(output: &Output) -> u64 {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {said}", output.status);
-    String::from_utf8_lossy(&output.stdout).trim().parse().expect("the job prints its token")
-}
+/// The commands and their expected output, in the format of a page.
+///
+/// `short.py` has a lease of 6 s, so a job of 9 s needs renewals. In the last command, an admin breaks the lock while the job runs.
+/// The next renewal notices it.
+const PAGE: &str = r#"
+```console
+$ sed 's/TTL_MS = 30_000/TTL_MS = 6_000/' examples/lock.py > short.py; grep -c 'TTL_MS = 6_000' short.py
+1
+$ first=$(bash examples/lock.sh sh -c 'echo $TOKEN'); echo "exit code $?"
+exit code 0
+$ second=$(python3 short.py sh -c 'sleep 9; echo $TOKEN'); echo "exit code $?"
+exit code 0
+$ test "$second" -gt "$first" && echo the token has risen
+the token has risen
+$ bash examples/lock.sh sh -c 'exit 7'; echo "exit code $?"
+exit code 7
+$ python3 short.py sh -c 'exit 7'; echo "exit code $?"
+exit code 7
+$ python3 short.py sh -c 'palisade admin break nightly --yes --lock-delay 0s > /dev/null; sleep 60'; echo "exit code $?"
+…
+…the lock was lost…
+exit code 1
+```
+"#;
 
 #[test]
 fn scripts_run_a_command_under_a_lock() {
-    const SHELL: &str = include_str!("../../../examples/lock.sh");
-    const PYTHON: &str = include_str!("../../../examples/lock.py");
-    // With a short lease, a job of a few seconds needs renewals.
-    let python = PYTHON.replace("TTL_MS = 30_000", "TTL_MS = 6_000");
-    assert_ne!(python, PYTHON);
-
-    let cluster = Cluster::start();
-    let first = token(&run("bash", SHELL, &cluster, "echo $TOKEN"));
-    let second = token(&run("python3", &python, &cluster, "sleep 9; echo $TOKEN"));
-    assert!(second > first, "{second} after {first}");
-    assert_eq!(run("bash", SHELL, &cluster, "exit 7").status.code(), Some(7));
-    assert_eq!(run("python3", &python, &cluster, "exit 7").status.code(), Some(7));
-
-    // An admin breaks the lock while the job runs. The next renewal notices it.
-    let program = env!("CARGO_BIN_EXE_palisade");
-    let job = format!("{program} admin break nightly --yes --lock-delay 0s >&2; sleep 60");
-    let lost = run("python3", &python, &cluster, &job);
-    let said = String::from_utf8_lossy(&lost.stderr);
-    assert!(lost.status.code() == Some(1) && said.contains("the lock was lost"), "{}: {said}", lost.status);
+    let mut terminal = Terminal::open(DEFAULT_SETUP).unwrap_or_else(|problem| panic!("{problem}"));
+    for step in page::steps(PAGE).unwrap() {
+        terminal.run(&step).unwrap_or_else(|problem| panic!("{problem}"));
+    }
 }

@@ -1,0 +1,6 @@
+# The page starts its own clusters, with the program that `cargo run` has built.
+remove_programs_from_path
+cargo build
+add_three_machines
+run_servers_in_background
+write_script report.sh 'test -n "$PALISADE_TOKEN"'

@@ -1,0 +1,2 @@
+start_dev_cluster
+remove_programs_from_path

@@ -1,0 +1,3 @@
+start_dev_cluster
+start_example_service
+write_drill_job

@@ -1,0 +1,2 @@
+add_three_machines
+run_servers_in_background

@@ -1,0 +1,12 @@
+# Creates a cluster with this release, and restarts it as the next release (see "Upgrades" in CONTRIBUTING.md).
+start_dev_cluster --data-dir data
+kill $!
+wait $!
+rm dev.log
+PALISADE_TEST_NEXT_VERSION=1 start_dev_cluster --data-dir data
+wait_until sh -c 'palisade status | grep "Cluster version 1 becomes 2"'
+
+# The page calls the next release 0.2.0.
+palisade() {
+    command palisade "$@" | sed 's/[0-9.]*+next/0.2.0/'
+}

@@ -1,8 +1,8 @@
 //! Callers, and the replicated state of each principal (docs/access.md).
 //!
-//! The state contains no secret. An access token is a MAC of a principal and a *generation*, which nodes verify with
-//! the cluster key. The generation identifies the log entry that issued the access token. The lock table only says
-//! which generations are valid.
+//! The state contains no secret. An access token contains a principal, a *generation* and a MAC of both, which nodes
+//! verify with the cluster key. The generation identifies the log entry that issued the access token. The lock table
+//! stores which generations are valid, so it can revoke an access token without knowing it.
 
 use std::net::IpAddr;
 
@@ -25,11 +25,13 @@ pub struct Caller {
 /// The credentials, rights and limits of a principal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// `None` if it was revoked.
+    /// The current credential. `None` if an admin has revoked it.
     pub credential: Option<Credential>,
+    /// The previous credential, while it is still valid after a renewal.
     pub overlap: Option<Overlap>,
     pub rights: Rights,
-    /// The limits that an admin has set. `LockTable::limits_of` returns those that apply.
+    /// The limits that an admin has set, or the defaults. `LockTable::limits_of` returns the effective limits, which
+    /// are lower if these exceed half of the cluster's limits.
     pub limits: Usage,
 }
 
@@ -41,11 +43,13 @@ pub struct Credential {
     pub generation: u64,
     /// The cluster key that issued the access token. `None` for client certificates.
     pub key: Option<KeyId>,
-    /// Identifies the issuing request, so that a repeated one gets the same generation. 0 means unknown.
+    /// The ID of the request that issued this credential. If that request is repeated, it gets the same generation
+    /// instead of a new one. 0 means unknown.
     pub request_id: u64,
 }
 
-/// The previous credential, which stays valid for some time after a renewal. The leader proposes its end.
+/// The previous credential, which stays valid for some time after a renewal. When that time has passed, the leader
+/// proposes `AccessChange::EndOverlap`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overlap {
     pub credential: Credential,
@@ -59,6 +63,8 @@ impl Account {
         self.credential.iter().chain(self.overlap.iter().map(|overlap| &overlap.credential))
     }
 
+    /// Returns whether the caller has one of the valid credentials. A caller with an access token must have its
+    /// generation. A caller with a client certificate has no generation, and matches a credential without a key.
     pub(crate) fn accepts(&self, caller: &Caller) -> bool {
         self.credentials().any(|valid| valid.key.is_some().then_some(valid.generation) == caller.generation)
     }
@@ -70,7 +76,7 @@ pub struct Denial {
     pub principal: Principal,
     pub verb: Verb,
     pub target: Target,
-    /// The rights that it has.
+    /// The rights that the principal has.
     pub rights: Rights,
 }
 

@@ -22,12 +22,15 @@ use crate::token::Token;
 /// Acquisitions, sorted by request number.
 #[derive(Clone, Default)]
 pub struct Acquisitions {
-    /// In a separate map. In a common map, each entry would need more memory to show which kind it is.
+    /// The plain holds. They have their own map, because a map with both forms would need extra memory in each entry to
+    /// tell the forms apart.
     plain: BTreeMap<RequestNumber, Box<CompactHold>>,
+    /// All other acquisitions. Invariant: no request number is in both maps.
     full: BTreeMap<RequestNumber, Box<Acquisition>>,
 }
 
-/// A hold of one slot without a task, resources, deadlines, metadata, progress reports or checkpoints.
+/// The compact form of a plain hold: a lock with one slot, held without a task, resources, deadlines, metadata,
+/// progress reports or checkpoints. Fields without a comment are those of `Acquisition` and `HeldPart`.
 #[derive(Clone)]
 struct CompactHold {
     content: RequestHash,
@@ -36,22 +39,23 @@ struct CompactHold {
     token: Token,
     arrived_at: WallTime,
     /// The number of log entries between the request and the grant.
-    waited: u32,
-    /// In milliseconds.
-    delay: u32,
-    /// In milliseconds. 0 if the wait had no timeout.
-    wait: u32,
-    kind: Kind,
+    entries_waited: u32,
+    /// The lock-delay.
+    delay_millis: u32,
+    /// The timeout of the wait, or 0 if it had none.
+    timeout_millis: u32,
+    wait_kind: WaitKind,
+    /// True for `LockDelay::Explicit`, false for `LockDelay::Default`.
     delay_is_explicit: bool,
     mode: Mode,
 }
 
 /// The variant of [`Wait`]. The timeout is stored separately.
 #[derive(Clone, Copy)]
-enum Kind {
+enum WaitKind {
     Try,
-    Bounded,
-    Session,
+    Timeout,
+    Unlimited,
 }
 
 impl Acquisitions {
@@ -183,13 +187,13 @@ impl FromIterator<(RequestNumber, Acquisition)> for Acquisitions {
             in_order &= last < Some(number);
             last = Some(number);
             match CompactHold::of(&acquisition) {
-                Some(one) if in_order => plain.push((number, Box::new(one))),
+                Some(compact) if in_order => plain.push((number, Box::new(compact))),
                 Some(_) | None => {
                     full.insert(number, Box::new(acquisition));
                 }
             }
         }
-        // Building the map in one step fills its nodes completely.
+        // A `BTreeMap` that is built in one step has full nodes, so it needs less memory than after single insertions.
         Self { plain: plain.into_iter().collect(), full }
     }
 }
@@ -212,21 +216,21 @@ impl CompactHold {
         let AcquisitionState::Holding { grant, held, reports } = state else { return None };
         let ([part], [held]) = (&parts[..], &held[..]) else { return None };
         let AcquirePart { lock, mode, capacity, slots, delay, fenced_by } = part;
-        let bare = task.is_none() && fenced_by.is_empty() && *options == HoldOptions::default();
-        let untouched = *metadata_revision == 0 && *reports == ProgressReports::default();
-        let one = *capacity == 1 && *slots == 1;
+        let has_no_options = task.is_none() && fenced_by.is_empty() && *options == HoldOptions::default();
+        let has_no_updates = *metadata_revision == 0 && *reports == ProgressReports::default();
+        let has_one_slot = *capacity == 1 && *slots == 1;
         let HeldPart { lock: name, slot, mode: mode_now, token, delay: delay_now, checkpoint_revision } =
             held;
         let as_requested = name == lock
             && (*slot, *mode_now, *delay_now) == (Slot(0), *mode, delay.millis())
             && *checkpoint_revision == 0;
-        if !(bare && untouched && one && as_requested) {
+        if !(has_no_options && has_no_updates && has_one_slot && as_requested) {
             return None;
         }
-        let (kind, wait) = match wait {
-            Wait::Try => (Kind::Try, 0),
-            Wait::Timeout(bound) => (Kind::Bounded, u32::try_from(bound.0).ok()?),
-            Wait::Unlimited => (Kind::Session, 0),
+        let (wait_kind, timeout_millis) = match wait {
+            Wait::Try => (WaitKind::Try, 0),
+            Wait::Timeout(timeout) => (WaitKind::Timeout, u32::try_from(timeout.0).ok()?),
+            Wait::Unlimited => (WaitKind::Unlimited, 0),
         };
         Some(Self {
             content: *content,
@@ -234,17 +238,17 @@ impl CompactHold {
             grant: *grant,
             token: *token,
             arrived_at: *arrived_at,
-            waited: u32::try_from(grant.0.checked_sub(arrived.0)?).ok()?,
-            delay: u32::try_from(delay.millis().0).ok()?,
-            wait,
-            kind,
+            entries_waited: u32::try_from(grant.0.checked_sub(arrived.0)?).ok()?,
+            delay_millis: u32::try_from(delay.millis().0).ok()?,
+            timeout_millis,
+            wait_kind,
             delay_is_explicit: matches!(delay, LockDelay::Explicit(_)),
             mode: *mode,
         })
     }
 
     fn expand(&self) -> Acquisition {
-        let millis = Millis(self.delay.into());
+        let millis = Millis(self.delay_millis.into());
         let delay =
             if self.delay_is_explicit { LockDelay::Explicit(millis) } else { LockDelay::Default(millis) };
         let part = AcquirePart {
@@ -258,15 +262,15 @@ impl CompactHold {
         Acquisition {
             content: self.content,
             parts: vec![part],
-            wait: match self.kind {
-                Kind::Try => Wait::Try,
-                Kind::Bounded => Wait::Timeout(Millis(self.wait.into())),
-                Kind::Session => Wait::Unlimited,
+            wait: match self.wait_kind {
+                WaitKind::Try => Wait::Try,
+                WaitKind::Timeout => Wait::Timeout(Millis(self.timeout_millis.into())),
+                WaitKind::Unlimited => Wait::Unlimited,
             },
             task: None,
             options: HoldOptions::default(),
             metadata_revision: 0,
-            arrived: LogIndex(self.grant.0 - u64::from(self.waited)),
+            arrived: LogIndex(self.grant.0 - u64::from(self.entries_waited)),
             arrived_at: self.arrived_at,
             state: AcquisitionState::Holding {
                 grant: self.grant,
@@ -276,14 +280,14 @@ impl CompactHold {
         }
     }
 
-    /// Returns the slot that it holds.
+    /// Returns the held slot.
     fn held(&self) -> HeldPart {
         HeldPart {
             lock: self.lock.clone(),
             slot: Slot(0),
             mode: self.mode,
             token: self.token,
-            delay: Millis(self.delay.into()),
+            delay: Millis(self.delay_millis.into()),
             checkpoint_revision: 0,
         }
     }
@@ -314,9 +318,9 @@ impl Serialize for Acquisitions {
 
 impl<'de> Deserialize<'de> for Acquisitions {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct All;
+        struct AcquisitionsVisitor;
 
-        impl<'de> Visitor<'de> for All {
+        impl<'de> Visitor<'de> for AcquisitionsVisitor {
             type Value = Acquisitions;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -336,7 +340,7 @@ impl<'de> Deserialize<'de> for Acquisitions {
             }
         }
 
-        deserializer.deserialize_map(All)
+        deserializer.deserialize_map(AcquisitionsVisitor)
     }
 }
 

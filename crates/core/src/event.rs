@@ -42,9 +42,9 @@ pub enum LockEvent {
         /// The deadlock that its wait completed, if it ended for that reason.
         deadlock: Option<Box<Deadlock>>,
     },
-    /// A slot is in lock-delay.
+    /// A slot entered lock-delay. `began` is the index of this entry.
     DelayStarted { lock: LockName, slot: Slot, began: LogIndex, delay: Millis },
-    /// The lock-delay of a slot ended.
+    /// The lock-delay of a slot ended. `began` is the entry that started it.
     DelayEnded { lock: LockName, slot: Slot, began: LogIndex },
     /// A holder replaced its metadata.
     MetadataSet { acquisition: AcquisitionId, locks: Vec<LockName>, metadata: Payload },
@@ -65,7 +65,8 @@ pub enum SessionEvent {
     Ended { session: SessionId, ended: EndReason },
     /// Another client is waiting for a lock that this acquisition holds.
     Contended { holder: AcquisitionId, lock: LockName },
-    /// An acquire request was refused.
+    /// A new, valid acquire request was refused, and the session remembers the refusal. Invalid and repeated requests
+    /// cause no event.
     Refused { session: SessionId, refusal: Refusal },
     /// A holder reported progress.
     ProgressReported { acquisition: AcquisitionId },
@@ -88,7 +89,7 @@ pub enum ClusterEvent {
     },
     /// The credentials, rights or limits of a principal may have changed.
     AccessChanged,
-    /// A minute passed on the leader.
+    /// The leader counted another minute with a `Tick` command.
     Ticked,
     /// The cluster version changed.
     VersionSet {

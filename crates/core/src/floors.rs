@@ -22,7 +22,8 @@ pub enum FloorState {
     Held(Token),
     /// In a lock-delay that ends early if resources confirm a floor (docs/spec.md, section 5).
     AwaitingResources {
-        /// The index of the entry that started the delay, plus the token base.
+        /// The lowest floor that a resource must confirm: the index of the entry that started the delay, plus the token
+        /// base.
         floor: Token,
         /// Resources that haven't confirmed yet. Never empty.
         resources: Vec<ResourceName>,
@@ -49,7 +50,8 @@ impl FloorState {
             Some(SlotState::Delayed(delay)) => {
                 let missing = delay.resources.iter().filter(|resource| !delay.confirmed.contains(*resource));
                 let resources: Vec<_> = missing.cloned().collect();
-                // The holder named no resources, so the delay can't end early.
+                // The list is empty only if the delay waits for no resources, because the last confirmation ends a
+                // delay. Such a delay can't end early.
                 if resources.is_empty() {
                     return Self::Open;
                 }

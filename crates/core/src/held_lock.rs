@@ -9,8 +9,9 @@ use crate::token::Token;
 
 /// A hold of one slot under a token, as the holder describes it. It may have ended already.
 pub trait HeldLock {
-    /// Returns the cluster that granted the lock, in the form used in sequencers. A resource rejects locks of other
-    /// clusters. `None` skips this comparison. Lock guards return `None`, and so do holds that the cluster has verified.
+    /// Returns the cluster that granted the lock, as in the `iss` claim of a sequencer: `palisade:<cluster ID>`. A
+    /// resource rejects locks of other clusters, but skips this comparison for `None`. Lock guards return `None`, and
+    /// so do holds that the cluster has verified.
     fn issuer(&self) -> Option<&str>;
 
     fn lock(&self) -> &LockName;
@@ -40,8 +41,9 @@ pub trait HeldLock {
     /// Call it before each write. It only avoids useless work: the resource makes the decision.
     fn check(&self) -> Result<(), NotHolding>;
 
-    /// Records that the resource has rejected the token. After that, `check` fails.
-    /// The client's `CurrentHold` is an exception: its `check` always succeeds.
+    /// Records that the resource has rejected the token, because it accepts only tokens from `lowest_accepted` on.
+    /// After that, `check` fails. The exception is the client's `CurrentHold`, a hold that the cluster has verified:
+    /// its `check` always succeeds.
     fn rejected(&self, lowest_accepted: Token);
 }
 
@@ -58,7 +60,7 @@ pub enum NotHolding {
     Lost { lock: LockName, token: Token },
     /// A resource has rejected the token, because it is below the high-water mark or the token floor.
     #[error(
-        "a resource rejected token {token} of {lock}, because it has accepted {lowest_accepted}; stop the work and acquire the lock again"
+        "a resource rejected token {token} of {lock}, because it requires at least {lowest_accepted}; stop the work and acquire the lock again"
     )]
     Rejected { lock: LockName, token: Token, lowest_accepted: Token },
 }

@@ -4,10 +4,11 @@
 //! overdue, or were ended by an admin. These are the end reasons that start a lock-delay. The list `others`
 //! contains the holds that ended normally.
 //!
-//! So no number of releases can push out the lost holds. After an incident, these show where two holders may have
-//! worked at the same time.
+//! The lists are separate, so that frequent releases can't push the lost holds out of the history. An admin needs the
+//! lost holds after an incident, because they show where two holders may have worked at the same time.
 //!
-//! Each list also remembers after which log index it is complete.
+//! A full list forgets its oldest hold. It remembers the log index at which that hold ended, so a reader knows that the
+//! list contains every hold that ended later.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,14 +23,15 @@ use crate::mode::Mode;
 use crate::reply::EndReason;
 use crate::token::Token;
 
-/// The number of holds in one chunk. The history is cloned for each snapshot and each request for old holds. The
-/// first change after a clone copies only the chunk that it changes.
+/// The maximum number of holds in one chunk. The history is cloned for each snapshot and each request for old holds. A
+/// clone shares the chunks with the original, so a later change copies only the chunk that it affects.
 const CHUNK: usize = 256;
 
 /// A hold of one slot that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedHold {
-    /// Sequence number over both lists. A request for the next page of a lock's history names it.
+    /// A sequence number that both lists share. To get the next page of a lock's history, a client sends the number of
+    /// the last hold that it has received.
     pub number: u64,
     pub lock: LockName,
     pub slot: Slot,
@@ -56,6 +58,7 @@ pub struct EndedHold {
 /// The circumstances in which a hold was lost. They are for display only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
+    /// The TTL of the holder's session.
     pub ttl: Millis,
     /// The lock-delay that this hold required.
     pub lock_delay: Millis,
@@ -68,6 +71,7 @@ pub struct Loss {
 pub struct HistorySizes {
     /// The limit for holds that were lost.
     pub expired_max: u32,
+    /// The limit for holds that ended normally.
     pub others_max: u32,
 }
 
@@ -170,14 +174,16 @@ impl History {
     /// Checks the invariants of this type, and returns a description of the first violation.
     pub(crate) fn check(&self, applied: LogIndex) -> Result<(), String> {
         let HistorySizes { expired_max, others_max } = self.sizes;
-        for (ring, max, delays) in [(&self.expired, expired_max, true), (&self.others, others_max, false)] {
+        for (ring, max, has_lost_holds) in
+            [(&self.expired, expired_max, true), (&self.others, others_max, false)]
+        {
             if ring.len > max as usize || ring.iter().count() != ring.len {
                 return Err(format!("a list of at most {max} ended holds has {}", ring.len));
             }
-            let mut before = None;
+            let mut previous_number = None;
             for hold in ring.iter() {
-                if hold.ended.starts_lock_delay() != delays
-                    || before >= Some(hold.number)
+                if hold.ended.starts_lock_delay() != has_lost_holds
+                    || previous_number >= Some(hold.number)
                     || hold.number >= self.next
                 {
                     return Err(format!("the ended hold {hold:?} is in the wrong list or position"));
@@ -186,16 +192,16 @@ impl History {
                 if hold.end < ring.forgotten || hold.end > applied || hold.grant >= hold.end {
                     return Err(format!("the ended hold {hold:?} has an impossible log index"));
                 }
-                before = Some(hold.number);
+                previous_number = Some(hold.number);
             }
         }
         Ok(())
     }
 }
 
-/// The last holds that were added.
+/// A list of ended holds that forgets the oldest ones at its limit.
 ///
-/// They are stored in chunks. A clone copies only pointers, and a change copies only one chunk.
+/// The holds are stored in chunks. A clone copies only pointers, and a change copies only one chunk.
 #[derive(Clone, Default)]
 struct Ring {
     chunks: VecDeque<Arc<VecDeque<EndedHold>>>,

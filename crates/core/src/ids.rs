@@ -40,6 +40,7 @@ number! {
     NodeId
 }
 number! {
+    /// A Raft term.
     Term
 }
 number! {
@@ -91,7 +92,7 @@ pub enum NameError {
     Control { what: &'static str, code: u32 },
 }
 
-fn check(what: &'static str, text: &str, max: usize) -> Result<(), NameError> {
+fn check_name(what: &'static str, text: &str, max: usize) -> Result<(), NameError> {
     if text.len() > max {
         return Err(NameError::TooLong { what, bytes: text.len(), max });
     }
@@ -120,9 +121,9 @@ pub fn is_invisible(character: char) -> bool {
 }
 
 /// Deserializes a name without a temporary `String`. A snapshot can contain millions of names.
-struct Text<T>(fn(&str) -> Result<T, NameError>);
+struct NameVisitor<T>(fn(&str) -> Result<T, NameError>);
 
-impl<T> Visitor<'_> for Text<T> {
+impl<T> Visitor<'_> for NameVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -146,7 +147,7 @@ macro_rules! text {
                 if text.is_empty() && !$empty {
                     return Err(NameError::Empty { what: $what });
                 }
-                check($what, text, $max)?;
+                check_name($what, text, $max)?;
                 Ok(Self(text.into()))
             }
 
@@ -175,7 +176,7 @@ macro_rules! text {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_str(Text(Self::new))
+                deserializer.deserialize_str(NameVisitor(Self::new))
             }
         }
     };
@@ -219,7 +220,8 @@ text! {
 }
 
 impl Principal {
-    /// The admin whose access token follows from the cluster key alone.
+    /// The built-in admin. Its access token is derived from the cluster key alone, so it isn't stored in the lock
+    /// table.
     pub const ROOT: &str = "root";
     /// Every caller of a node that runs with `--insecure`.
     pub const ANONYMOUS: &str = "anonymous";
@@ -266,13 +268,13 @@ macro_rules! id16 {
             type Err = &'static str;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                const SHAPE: &str = "the ID must have 32 hexadecimal digits";
+                const INVALID: &str = "the ID must have 32 hexadecimal digits";
                 if text.len() != 32 || !text.is_ascii() {
-                    return Err(SHAPE);
+                    return Err(INVALID);
                 }
                 let mut bytes = [0; 16];
                 for (at, byte) in bytes.iter_mut().enumerate() {
-                    *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).map_err(|_| SHAPE)?;
+                    *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).map_err(|_| INVALID)?;
                 }
                 Ok(Self(bytes))
             }

@@ -1,4 +1,7 @@
-//! Checks the invariants of the lock table.
+//! Checks the invariants of the lock table, for tests.
+//!
+//! The table stores each hold and each wait twice: in the session, and in the lock's tenure or queue. Most checks here
+//! compare these two sides, or compare a counter with what it counts.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +20,8 @@ impl LockTable {
     pub fn check_invariants(&self) -> Result<(), String> {
         let holds = self.check_sessions()?;
         let holders = self.check_locks()?;
-        // `check_sessions` has found a holder for each hold. So if the numbers are equal, there is also a hold for
-        // each holder.
+        // `check_sessions` has verified that each hold of a session appears as a holder in a tenure. So if the numbers
+        // are equal, no tenure has a holder that the sessions don't know.
         if holds != holders {
             return Err(format!("the tenures have {holders} holders, but the sessions have {holds} holds"));
         }
@@ -233,7 +236,7 @@ impl LockTable {
             }
         }
         if ticks.last.is_some_and(|last| self.header().lease.is_none_or(|lease| last <= lease.epoch)) {
-            return Err(format!("{ticks:?} are older than the current lease epoch"));
+            return Err(format!("the last tick is older than the current lease epoch: {ticks:?}"));
         }
         for (prefix, rule) in self.delay_rules() {
             if rule.least > rule.most || rule.most > LOCK_DELAY_MAX {

@@ -1,8 +1,8 @@
 //! Calculates the local lease: how long a client may rely on its lease.
 //!
-//! The client measures its lease from the moment when it *sent* the last keepalive. The cluster measures it from
-//! the moment when the keepalive arrived, which is later. So the client stops first, even if the two clocks run
-//! at slightly different speeds.
+//! The client measures its lease from the moment when it *sent* the last keepalive that the cluster has confirmed. The
+//! cluster measures it from the moment when the keepalive arrived, which is later. The client also subtracts the clock
+//! drift and a safety margin. So it stops first, even if the two clocks run at slightly different speeds.
 
 use std::time::Duration;
 

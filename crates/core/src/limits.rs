@@ -22,15 +22,17 @@ pub const DELAY_RESOURCES_MAX: usize = 64;
 /// Maximum number of stale holders in one report of a resource. Rejections of further holders are reported as
 /// one sum.
 pub const REPORTED_HOLDERS_MAX: usize = 256;
-/// Maximum number of remembered sums of rejected writes. Each pair of a holder and a resource has one sum.
+/// Maximum number of sums of rejected writes in the statistics (`reports.rs`). Each pair of a holder and a resource has
+/// one sum.
 pub const REJECTED_SUMS_MAX: usize = 1_000;
-/// The same for accepted writes.
+/// Maximum number of sums of accepted writes in the statistics.
 pub const ACCEPTED_SUMS_MAX: usize = 4_096;
 /// Maximum number of rights of a principal. Each request is compared with all of them.
 pub const RIGHTS_MAX: usize = 64;
 /// Maximum time for which the previous credential stays valid after a renewal: 30 days.
 pub const OVERLAP_MAX: Millis = Millis(30 * 24 * 3_600 * 1_000);
-/// Maximum number of removed principals and lock-delay rules that are remembered, so that a restore can't bring them back.
+/// Maximum number of removed principals and lock-delay rules that are remembered. The table remembers a removal so that
+/// restoring an older backup doesn't bring the item back.
 pub const REMOVALS_MAX: usize = 10_000;
 /// Maximum number of slots of a lock.
 pub const CAPACITY_MAX: u32 = 10_000;
@@ -41,7 +43,7 @@ pub const KEEPALIVE_BATCH_MAX: usize = 4_096;
 /// Lowest value that a holder can set as its maximum hold time or progress timeout. With a lower one, network
 /// delays would end too many holds.
 pub const DEADLINE_MIN: Millis = Millis(1_000);
-/// Highest value for the same two settings: 30 days.
+/// Highest value for the maximum hold time and the progress timeout: 30 days.
 pub const DEADLINE_MAX: Millis = Millis(30 * 24 * 3_600 * 1_000);
 /// A session with a longer TTL than this has a *long lease*. Its keepalives go through the log, and its lease is
 /// measured in ticks, which are minutes counted by the leader (docs/spec.md, section 3).
@@ -54,17 +56,19 @@ pub const EXPIRE_BATCH_MAX: usize = 256;
 
 /// Maximum number of tasks in a reported deadlock.
 ///
-/// A search that finds a longer one is aborted. Nobody could read it, and each refusal uses memory.
+/// A search that finds a longer cycle is aborted, and the request waits. Nobody could read such a long report, and it
+/// would use memory, because the session remembers each refusal.
 pub const DEADLOCK_STEPS_MAX: usize = 64;
 
-/// Maximum number of tokens that are remembered for an ended session. Later checks of these tokens need them.
+/// Maximum number of tokens that are remembered for an ended session. With them, a later `Check` call can say how a
+/// hold ended.
 pub const ENDED_SESSION_TOKENS_MAX: usize = 16;
 
 /// Default number of remembered holds that expired, were overdue, or were ended by an admin (docs/spec.md, section 10).
 pub const HISTORY_EXPIRED_DEFAULT: u32 = 65_536;
 /// Default number of other remembered holds (docs/spec.md, section 10).
 pub const HISTORY_OTHERS_DEFAULT: u32 = 16_384;
-/// Maximum of both settings. This many holds use about 250 MB.
+/// Maximum size of each of these two lists of ended holds. This many holds use about 250 MB.
 pub const HISTORY_MAX: u32 = 1 << 20;
 
 /// Minimum TTL (docs/spec.md, section 3).

@@ -1,4 +1,7 @@
 //! The state of one lock: its slots and its queue.
+//!
+//! A `Lock` stores a `SlotState` for each slot that isn't free. The slot is either held, which a `Tenure` with its
+//! `Holder`s describes, or in lock-delay (`ActiveDelay`). The code that changes this state is in `table/`.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +70,8 @@ pub struct Holder {
     pub fenced_by: Vec<ResourceName>,
 }
 
-/// The lock-delay that starts when the last holder of a shared tenure ends.
+/// The lock-delay of a lost holder that hasn't started yet. If a shared holder is lost while others still hold the
+/// slot, its lock-delay starts only when the last of them ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingDelay {
     pub delay: Millis,
@@ -104,7 +108,7 @@ pub struct DelayRule {
     pub fenced_by: Vec<ResourceName>,
 }
 
-/// The last holder of a slot, and how its hold ended.
+/// The last holder of a slot, and how its hold ended. The table remembers it for the next holder and for token checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub slot: Slot,
@@ -126,7 +130,8 @@ impl Lock {
 
     /// Returns the lowest free slot at or above `from`.
     pub(crate) fn free_slot(&self, from: Slot) -> Option<Slot> {
-        // The slots from `from` up to the first gap are taken.
+        // `slots` contains only the slots that aren't free, in order. Count them from `from` on, up to the first
+        // missing number.
         let taken =
             self.slots.range(from..).zip(from.0..).take_while(|((slot, _), at)| slot.0 == *at).count();
         let free = from.0 + u32::try_from(taken).ok()?;

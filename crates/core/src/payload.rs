@@ -15,8 +15,9 @@ pub struct Payload(Option<Arc<[u8]>>);
 
 /// A checkpoint that a holder saved for the next one.
 ///
-/// It stays until a holder replaces it, or the cluster drops it as the oldest one at a limit. So if a holder crashes
-/// before it saves its own checkpoint, the previous one remains.
+/// It stays until a holder replaces or deletes it. So if a holder crashes before it saves its own checkpoint, the
+/// previous one remains. If the cluster reaches its limit for the number or the total size of checkpoints, it drops the
+/// oldest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The token of the holder that saved it.

@@ -17,27 +17,27 @@ use crate::ids::{AcquisitionId, LogIndex};
 )]
 pub struct WaitQueue {
     /// `None` if the queue is empty, which saves memory.
-    places: Option<Box<BTreeMap<LogIndex, AcquisitionId>>>,
+    waiters: Option<Box<BTreeMap<LogIndex, AcquisitionId>>>,
 }
 
 impl WaitQueue {
     /// Adds an acquisition at the end.
     pub fn push(&mut self, arrived: LogIndex, acquisition: AcquisitionId) {
-        self.places.get_or_insert_default().insert(arrived, acquisition);
+        self.waiters.get_or_insert_default().insert(arrived, acquisition);
     }
 
-    /// Removes an acquisition. Returns whether it was in the queue.
+    /// Removes the acquisition whose request arrived in this entry. Returns whether it was in the queue.
     pub fn remove(&mut self, arrived: LogIndex) -> bool {
-        let Some(places) = &mut self.places else { return false };
-        let had = places.remove(&arrived).is_some();
-        if places.is_empty() {
-            self.places = None;
+        let Some(waiters) = &mut self.waiters else { return false };
+        let was_queued = waiters.remove(&arrived).is_some();
+        if waiters.is_empty() {
+            self.waiters = None;
         }
-        had
+        was_queued
     }
 
     pub fn head(&self) -> Option<(LogIndex, AcquisitionId)> {
-        self.places.as_ref()?.first_key_value().map(|(at, id)| (*at, *id))
+        self.waiters.as_ref()?.first_key_value().map(|(at, id)| (*at, *id))
     }
 
     /// Returns the queue position: 1 for the next waiter.
@@ -45,30 +45,30 @@ impl WaitQueue {
         u32::try_from(self.ahead_of(arrived).count() + 1).unwrap_or(u32::MAX)
     }
 
-    /// Returns the waiters ahead of this one, the nearest first.
+    /// Returns the waiters that arrived before this entry, the nearest first.
     pub(crate) fn ahead_of(&self, arrived: LogIndex) -> impl Iterator<Item = (LogIndex, AcquisitionId)> {
-        self.places.iter().flat_map(move |places| places.range(..arrived).rev()).map(|(at, id)| (*at, *id))
+        self.waiters.iter().flat_map(move |waiters| waiters.range(..arrived).rev()).map(|(at, id)| (*at, *id))
     }
 
     /// Returns the waiters in order of arrival.
     pub fn iter(&self) -> impl Iterator<Item = (LogIndex, AcquisitionId)> {
-        self.places.iter().flat_map(|places| places.iter()).map(|(at, id)| (*at, *id))
+        self.waiters.iter().flat_map(|waiters| waiters.iter()).map(|(at, id)| (*at, *id))
     }
 
     pub fn len(&self) -> u32 {
-        u32::try_from(self.places.as_ref().map_or(0, |places| places.len())).unwrap_or(u32::MAX)
+        u32::try_from(self.waiters.as_ref().map_or(0, |waiters| waiters.len())).unwrap_or(u32::MAX)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.places.is_none()
+        self.waiters.is_none()
     }
 }
 
 /// Serializes the queue as a plain map, without the `Option`.
 impl Serialize for WaitQueue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.places {
-            Some(places) => places.serialize(serializer),
+        match &self.waiters {
+            Some(waiters) => waiters.serialize(serializer),
             None => BTreeMap::<LogIndex, AcquisitionId>::new().serialize(serializer),
         }
     }
@@ -76,7 +76,7 @@ impl Serialize for WaitQueue {
 
 impl<'de> Deserialize<'de> for WaitQueue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let places = BTreeMap::deserialize(deserializer)?;
-        Ok(Self { places: (!places.is_empty()).then(|| Box::new(places)) })
+        let waiters = BTreeMap::deserialize(deserializer)?;
+        Ok(Self { waiters: (!waiters.is_empty()).then(|| Box::new(waiters)) })
     }
 }

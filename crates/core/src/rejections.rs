@@ -1,7 +1,7 @@
 //! Statistics about tokens that a resource rejected or accepted (docs/spec.md, section 8).
 //!
-//! The resource's library collects them, and a client reports them to the cluster. They are only used for
-//! metrics and messages.
+//! The fence at a resource collects them in `Rejections`, and a client reports them to the cluster. They are only used
+//! for metrics and messages. `reports.rs` describes how the cluster stores them.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub struct Refused {
     pub count: u64,
     /// The lowest token that the resource accepted at the time of the last rejection.
     pub lowest_accepted: Token,
-    /// Whether that limit was the high-water mark or the token floor.
+    /// Whether `lowest_accepted` was the high-water mark or the token floor.
     pub above: RejectedBy,
 }
 
@@ -66,7 +66,7 @@ impl Writes {
         Self { count: 1, first_at: at, last_at: at }
     }
 
-    /// Returns the sum. Its count stays within the range of JSON numbers.
+    /// Returns the sum. Its count is capped at 2^53 - 1 (`TOKEN_MAX`), so that a JSON number can store it exactly.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -89,7 +89,7 @@ pub enum Reason {
     Forged,
     /// The signing key is unknown.
     UnknownKey,
-    /// The token was signed for another purpose, for example as a token floor.
+    /// The text was signed for another purpose: for example, it is a signed token floor instead of a sequencer.
     WrongPurpose,
     WrongCluster,
     /// The lock doesn't protect this resource.
@@ -143,11 +143,12 @@ impl Reason {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejections {
     pub stale: BTreeMap<StaleHolder, Refused>,
-    /// Rejections of stale holders beyond the limit.
+    /// The number of rejections of those stale holders that didn't fit into `stale`.
     pub unnamed: u64,
     /// Rejections for other reasons.
     pub others: BTreeMap<Reason, u64>,
-    /// The writes that the resource accepted meanwhile. Those of holders beyond the limit are left out.
+    /// The writes that the resource accepted in the same time. The same limit applies, and the writes of further
+    /// holders aren't counted.
     pub accepted: BTreeMap<Writer, Writes>,
 }
 

@@ -1,4 +1,7 @@
-//! The sums of the rejected and accepted writes that resources have reported (docs/spec.md, section 16).
+//! Statistics of the writes that resources have rejected and accepted (docs/spec.md, section 16).
+//!
+//! Resources send reports with their counts (`rejections.rs`). A *sum* adds up all reported writes of one holder at one
+//! resource.
 //!
 //! The leader adds each report to its own copy of [`Reports`]. From time to time, it copies the changed sums to the lock table
 //! through the log. So the number of log entries doesn't depend on the number of reports. No decision depends on these sums.
@@ -12,7 +15,8 @@ use crate::limits::{ACCEPTED_SUMS_MAX, REJECTED_SUMS_MAX};
 use crate::rejections::{Refused, RejectedBy, StaleHolder, Writer, Writes};
 use crate::token::Token;
 
-/// Maximum size of the changes of one list in a command. Those of both lists must fit into a log entry.
+/// Maximum size of the changed sums that one command contains for each of the two lists, `rejected` and `accepted`.
+/// Twice this size must fit into a log entry.
 const CHANGES_BYTES_MAX: usize = 40 << 10;
 /// Maximum size of a stored sum without its names.
 const SUM_BYTES: usize = 128;
@@ -24,7 +28,7 @@ pub struct Reports {
     pub accepted: Sums<Writer, ()>,
 }
 
-/// The sums that one copy of [`Reports`] lacks.
+/// The changed sums that the leader's copy of [`Reports`] has, and the lock table doesn't have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportChanges(Reports);
 
@@ -32,11 +36,13 @@ pub struct ReportChanges(Reports);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sums<H: Ord, D> {
     by_lock: BTreeMap<LockName, BTreeMap<(H, ResourceName), Sum<D>>>,
-    /// The number of the latest change.
+    /// Counts the changes of all sums. The leader compares it with that of the lock table to find the sums that it
+    /// still has to copy.
     revision: u64,
     /// The number of sums that were removed because of the limit.
     pub forgotten: u64,
-    /// The time of the latest write in these sums. 0 if none was removed.
+    /// The time of the latest write in the removed sums, so the statistics are complete after this time. 0 if no sum
+    /// was removed.
     pub known_since: WallTime,
 }
 
@@ -45,15 +51,17 @@ pub struct Sums<H: Ord, D> {
 pub struct Sum<D> {
     pub writes: Writes,
     pub details: D,
-    /// The number of this sum's latest change. The lowest one is forgotten first, whatever the clocks say.
+    /// The value of `Sums::revision` at this sum's latest change. At the limit, the sum with the lowest revision is
+    /// removed first. The times of the writes aren't used for this, because clocks can be wrong.
     pub revision: u64,
 }
 
 /// How far a stale holder was behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staleness {
-    /// From the latest report, like `above`.
+    /// The lowest token that the resource accepted, according to its latest report.
     pub lowest_accepted: Token,
+    /// Whether `lowest_accepted` was the high-water mark or the token floor.
     pub above: RejectedBy,
     /// The largest difference between the lowest accepted token and the holder's token.
     pub gap_max: u64,
@@ -80,7 +88,7 @@ impl Reports {
         self.accepted.add(key.0.lock.clone(), key, writes, ());
     }
 
-    /// Enforces the limits. Call it after each report.
+    /// Removes the least recently changed sums beyond the limits. Call it after each report.
     pub fn forget_oldest(&mut self) {
         self.rejected.forget_oldest(REJECTED_SUMS_MAX);
         self.accepted.forget_oldest(ACCEPTED_SUMS_MAX);
@@ -126,9 +134,9 @@ impl<H: Clone + Ord, D: Copy> Sums<H, D> {
 
     fn forget_oldest(&mut self, max: usize) {
         let count: usize = self.by_lock.values().map(BTreeMap::len).sum();
-        let Some(last) = count.checked_sub(max + 1) else { return };
+        let Some(last_to_forget) = count.checked_sub(max + 1) else { return };
         let mut revisions: Vec<u64> = self.iter().map(|(_, sum)| sum.revision).collect();
-        let newest_forgotten = *revisions.select_nth_unstable(last).1;
+        let newest_forgotten = *revisions.select_nth_unstable(last_to_forget).1;
         self.by_lock.retain(|_, sums| {
             sums.retain(|_, sum| {
                 let is_kept = sum.revision > newest_forgotten;
@@ -171,7 +179,8 @@ impl<H: Clone + Ord, D: Copy> Sums<H, D> {
             self.by_lock.entry(lock.clone()).or_default().extend(sums.clone());
         }
         self.forget_oldest(max);
-        // The leader has also counted the sums that it forgot before they were recorded.
+        // Take the leader's count of forgotten sums. It also includes the sums that the leader removed before it had
+        // copied them to the lock table.
         (self.revision, self.forgotten) = (changes.revision, changes.forgotten);
         self.known_since = self.known_since.max(changes.known_since);
     }

@@ -18,8 +18,8 @@ pub enum Verb {
     Observe,
     /// Acquire locks. Includes `Observe`.
     Acquire,
-    /// Read and confirm token floors, and report rejections. A confirmation ends a lock-delay early, so `Acquire`
-    /// must not include this.
+    /// Read and confirm token floors, and report rejections. `Acquire` must not include this: a confirmation ends a
+    /// lock-delay early, so a waiter could use it to skip the delay.
     Fence,
     /// Take locks away from their holders, and set capacities.
     Break,
@@ -104,8 +104,8 @@ impl Rights {
     pub fn for_lock(&self, verb: Verb, lock: &str) -> Option<&Right> {
         self.with_verb(verb).find(|right| match &right.pattern {
             Pattern::All => true,
-            Pattern::Prefix(own) => lock.starts_with(own.as_str()),
-            Pattern::Lock(own) => lock == own.as_str(),
+            Pattern::Prefix(allowed) => lock.starts_with(allowed.as_str()),
+            Pattern::Lock(allowed) => lock == allowed.as_str(),
         })
     }
 
@@ -113,7 +113,7 @@ impl Rights {
     pub fn for_all(&self, verb: Verb, prefix: &str) -> Option<&Right> {
         self.with_verb(verb).find(|right| match &right.pattern {
             Pattern::All => true,
-            Pattern::Prefix(own) => prefix.starts_with(own.as_str()),
+            Pattern::Prefix(allowed) => prefix.starts_with(allowed.as_str()),
             Pattern::Lock(_) => false,
         })
     }
@@ -122,8 +122,10 @@ impl Rights {
     pub fn for_any(&self, verb: Verb, prefix: &str) -> Option<&Right> {
         self.with_verb(verb).find(|right| match &right.pattern {
             Pattern::All => true,
-            Pattern::Prefix(own) => prefix.starts_with(own.as_str()) || own.as_str().starts_with(prefix),
-            Pattern::Lock(own) => own.as_str().starts_with(prefix),
+            Pattern::Prefix(allowed) => {
+                prefix.starts_with(allowed.as_str()) || allowed.as_str().starts_with(prefix)
+            }
+            Pattern::Lock(allowed) => allowed.as_str().starts_with(prefix),
         })
     }
 

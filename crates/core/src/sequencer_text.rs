@@ -37,7 +37,7 @@ pub enum TextError {
     Signature(usize),
 }
 
-/// The parts of a text. They haven't been verified yet.
+/// The decoded parts of a JWS in compact form. They haven't been verified yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compact<'a> {
     pub header: SequencerHeader,
@@ -52,23 +52,23 @@ pub struct Compact<'a> {
 impl Compact<'_> {
     /// Parses the claims of a sequencer. Each claim must occur exactly once, and others aren't allowed.
     pub fn sequencer_claims(&self) -> Result<SequencerClaims, TextError> {
-        read("claims", &self.claims)
+        parse_json("claims", &self.claims)
     }
 
     /// Parses the claims of a token floor. Each claim must occur exactly once, and others aren't allowed.
     pub fn floor_claims(&self) -> Result<FloorClaims, TextError> {
-        read("claims", &self.claims)
+        parse_json("claims", &self.claims)
     }
 }
 
 /// Returns the text of a sequencer that has to be signed.
 pub fn unsigned(header: &SequencerHeader, claims: &SequencerClaims) -> String {
-    format!("{}.{}", part(header), part(claims))
+    format!("{}.{}", encode_part(header), encode_part(claims))
 }
 
 /// Returns the text of a token floor that has to be signed.
 pub fn unsigned_floor(header: &SequencerHeader, claims: &FloorClaims) -> String {
-    format!("{}.{}", part(header), part(claims))
+    format!("{}.{}", encode_part(header), encode_part(claims))
 }
 
 /// Returns the complete text, made of the signed part and its signature.
@@ -89,7 +89,7 @@ pub fn parse(text: &str) -> Result<Compact<'_>, TextError> {
     let signature = decode("signature", signature)?;
     let bytes = signature.len();
     Ok(Compact {
-        header: read("header", &decode("header", header)?)?,
+        header: parse_json("header", &decode("header", header)?)?,
         claims: decode("claims", claims)?,
         signing_input,
         signature: signature.try_into().map_err(|_| TextError::Signature(bytes))?,
@@ -132,7 +132,8 @@ fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("strings and numbers can always be written as JSON")
 }
 
-fn part(value: &impl Serialize) -> String {
+/// Encodes a header or claims as one of the three parts of a text.
+fn encode_part(value: &impl Serialize) -> String {
     URL_SAFE_NO_PAD.encode(json(value))
 }
 
@@ -140,7 +141,7 @@ fn decode(what: &'static str, text: &str) -> Result<Vec<u8>, TextError> {
     URL_SAFE_NO_PAD.decode(text).map_err(|_| TextError::Base64(what))
 }
 
-fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, TextError> {
+fn parse_json<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, TextError> {
     serde_json::from_slice(bytes).map_err(|error| TextError::Json { what, why: error.to_string() })
 }
 
@@ -175,7 +176,7 @@ mod tests {
     }
 
     fn with_claims(json: &str) -> String {
-        attach(&format!("{}.{}", part(&header("k")), URL_SAFE_NO_PAD.encode(json)), &[9; 64])
+        attach(&format!("{}.{}", encode_part(&header("k")), URL_SAFE_NO_PAD.encode(json)), &[9; 64])
     }
 
     #[test]

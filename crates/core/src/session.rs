@@ -22,8 +22,9 @@ use crate::token::Token;
 pub struct Session {
     /// Hash of the secret that the client opened the session with.
     pub key: KeyHash,
-    /// True if the key can't open another session, because this session has held a lock or the client has retired the
-    /// key. Otherwise a delayed request could open a session and acquire the lock again.
+    /// True if the session key can't open another session after this one has ended. It is set when the session first
+    /// holds a lock, or by the command `RetireKey`. Otherwise a delayed copy of an old request could open a new
+    /// session, and acquire the lock for a client that has finished.
     pub key_is_retired: bool,
     pub principal: Principal,
     /// Shown to people.
@@ -33,8 +34,9 @@ pub struct Session {
     pub opened: LogIndex,
     /// The wall clock time of that entry.
     pub opened_at: WallTime,
-    /// The entry of the session's last command. A command that expires the session names this entry.
-    /// It has no effect if there was a later command of the session.
+    /// The entry of the session's last command. When the leader proposes to expire the session, it names the value that
+    /// it knows. If another command of the session is applied first and renews the lease, the values differ, and the
+    /// expiry has no effect.
     pub last_command: LogIndex,
     /// The client won't repeat requests with lower numbers, so their results are forgotten.
     pub first_incomplete: RequestNumber,
@@ -44,15 +46,17 @@ pub struct Session {
     pub acquisitions: Acquisitions,
     /// Results of ended requests, from `first_incomplete` on.
     pub outcomes: BTreeMap<RequestNumber, RequestOutcome>,
-    /// The value of `Ticks::count` at the session's last command or recorded keepalive. From the ticks since then, a
-    /// new leader knows how much of a long lease has passed.
+    /// The value of `Ticks::count`, the number of minutes that leaders have counted, at the session's last command or
+    /// recorded keepalive. If the TTL is longer than a minute, a new leader uses the difference to find out how much of
+    /// the lease has passed.
     pub ticks: u64,
 }
 
 /// An acquisition that waits or holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquisition {
-    /// Hash of the request. It shows if the client uses the number again for another request.
+    /// Hash of the request. If a request with the same number arrives, the hash shows whether it is a repetition or a
+    /// different request.
     pub content: RequestHash,
     pub parts: Vec<AcquirePart>,
     pub wait: Wait,
@@ -87,7 +91,7 @@ pub struct ProgressReports {
     pub first: Option<LogIndex>,
     /// The entry of the last report.
     pub last: Option<LogIndex>,
-    /// The number that the holder gave to the last report.
+    /// The number that the holder gave to the last report. 0 before the first one.
     pub number: u64,
 }
 
@@ -100,7 +104,7 @@ pub struct HeldPart {
     pub token: Token,
     /// The lock-delay that starts if this hold is lost.
     pub delay: Millis,
-    /// The revision of the last checkpoint that the holder saved.
+    /// The revision of the last checkpoint that the holder saved. 0 if it has saved none.
     pub checkpoint_revision: u64,
 }
 
@@ -146,7 +150,7 @@ impl RequestHash {
     /// The hash is replicated, so it must be the same in every version: it is 64-bit FNV-1a over a fixed
     /// order of fields.
     pub fn of(request: &Acquire) -> Self {
-        let mut hasher = Fnv(0xcbf2_9ce4_8422_2325);
+        let mut hasher = Fnv(FNV_OFFSET_BASIS);
         for part in &request.parts {
             hasher.bytes(part.lock.as_str().as_bytes());
             hasher.number(match part.mode {
@@ -169,9 +173,9 @@ impl RequestHash {
         }
         match request.wait {
             Wait::Try => hasher.number(1),
-            Wait::Timeout(bound) => {
+            Wait::Timeout(timeout) => {
                 hasher.number(2);
-                hasher.number(bound.0);
+                hasher.number(timeout.0);
             }
             Wait::Unlimited => hasher.number(3),
         }
@@ -190,9 +194,12 @@ impl RequestHash {
 /// The FNV-1a hash function.
 struct Fnv(u64);
 
+/// The initial value of a hash.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// `ZEROS[n]` is the factor by which `n` zero bytes multiply a hash.
+/// `ZEROS[n]` is `FNV_PRIME` to the power of `n`. Hashing a zero byte only multiplies the hash by `FNV_PRIME`, so one
+/// multiplication by `ZEROS[n]` hashes `n` zero bytes.
 const ZEROS: [u64; 9] = {
     let mut powers = [1_u64; 9];
     let mut at = 1;
@@ -254,7 +261,7 @@ impl Hasher for Fnv {
 /// Returns the shard of a `Sharded` map that contains a key. The shards determine the order of the entries, so the
 /// result must be the same on every replica and in every version.
 pub(crate) fn shard_of(key: &impl Hash, shards: usize) -> usize {
-    let mut hasher = Fnv(0xcbf2_9ce4_8422_2325);
+    let mut hasher = Fnv(FNV_OFFSET_BASIS);
     key.hash(&mut hasher);
     (hasher.finish() % shards as u64) as usize
 }

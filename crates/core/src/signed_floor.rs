@@ -1,7 +1,7 @@
 //! Token floors signed by the cluster. They raise the high-water mark of a resource without a request from a
 //! holder (docs/spec.md, section 8).
 //!
-//! The purpose is signed as well, so a floor can't be used as a sequencer, or the other way round.
+//! The `typ` header of the JWT is signed as well, so a floor can't be used as a sequencer, or the other way round.
 //! [`sequencer_text`](crate::sequencer_text) converts floors to text.
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use crate::ids::{ClusterId, Incarnation, LockName, Slot};
 use crate::sequencer::{ClaimError, issuer};
 use crate::token::Token;
 
-/// The statement that no lower token of this slot is valid, now or later.
+/// The statement that no token below `floor` is valid for this slot, now or later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FloorStatement {
     pub cluster: ClusterId,

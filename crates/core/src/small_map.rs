@@ -103,13 +103,14 @@ impl<K: Ord, V> SmallMap<K, V> {
             }
             Kind::More(mut map) => {
                 let old = map.remove(key);
-                self.0 = if map.len() > 1 { Kind::More(map) } else { Self::of(*map) };
+                self.0 = if map.len() > 1 { Kind::More(map) } else { Self::kind_of(*map) };
                 old
             }
         }
     }
 
-    fn of(mut map: BTreeMap<K, V>) -> Kind<K, V> {
+    /// Converts a map to the variant that fits its number of entries.
+    fn kind_of(mut map: BTreeMap<K, V>) -> Kind<K, V> {
         match map.len() {
             0 | 1 => map.pop_first().map_or(Kind::None, |one| Kind::One(Box::new(one))),
             _ => Kind::More(Box::new(map)),
@@ -202,11 +203,11 @@ impl<'a, K: Ord, V> IntoIterator for &'a SmallMap<K, V> {
 
 impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        let mut few = Self::default();
+        let mut small_map = Self::default();
         for (key, value) in entries {
-            few.insert(key, value);
+            small_map.insert(key, value);
         }
-        few
+        small_map
     }
 }
 
@@ -248,7 +249,7 @@ impl<K: Ord + Serialize, V: Serialize> Serialize for SmallMap<K, V> {
 impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = BTreeMap::<K, V>::deserialize(deserializer)?;
-        Ok(Self(Self::of(map)))
+        Ok(Self(Self::kind_of(map)))
     }
 }
 
@@ -258,25 +259,25 @@ mod tests {
 
     #[test]
     fn small_map_behaves_like_a_btree_map() {
-        let (mut few, mut map) = (SmallMap::default(), BTreeMap::new());
+        let (mut small_map, mut map) = (SmallMap::default(), BTreeMap::new());
         // `true` inserts a value for the key, and `false` removes the key.
         let steps =
             [(3, true), (3, true), (1, true), (2, true), (3, false), (1, false), (9, false), (2, false)];
-        for (value, (key, puts)) in steps.into_iter().enumerate() {
-            match puts {
-                true => assert_eq!(few.insert(key, value), map.insert(key, value)),
-                false => assert_eq!(few.remove(&key), map.remove(&key)),
+        for (value, (key, inserts)) in steps.into_iter().enumerate() {
+            match inserts {
+                true => assert_eq!(small_map.insert(key, value), map.insert(key, value)),
+                false => assert_eq!(small_map.remove(&key), map.remove(&key)),
             }
-            assert!(few.iter().eq(map.iter()), "{few:?}");
-            assert!(few.range(2..).eq(map.range(2..)), "{few:?}");
-            assert_eq!((few.len(), few.is_empty()), (map.len(), map.is_empty()));
+            assert!(small_map.iter().eq(map.iter()), "{small_map:?}");
+            assert!(small_map.range(2..).eq(map.range(2..)), "{small_map:?}");
+            assert_eq!((small_map.len(), small_map.is_empty()), (map.len(), map.is_empty()));
             assert_eq!(
-                (few.first_key_value(), few.last_key_value()),
+                (small_map.first_key_value(), small_map.last_key_value()),
                 (map.first_key_value(), map.last_key_value())
             );
-            assert_eq!(few.get(&2), map.get(&2));
-            assert_eq!(few.get_mut(&3), map.get_mut(&3));
-            assert_eq!(few, map.iter().map(|(key, value)| (*key, *value)).collect());
+            assert_eq!(small_map.get(&2), map.get(&2));
+            assert_eq!(small_map.get_mut(&3), map.get_mut(&3));
+            assert_eq!(small_map, map.iter().map(|(key, value)| (*key, *value)).collect());
         }
     }
 }

@@ -1,7 +1,8 @@
 use super::*;
 use crate::ids::{ResourceName, TaskName};
 
-fn held() -> Acquisition {
+/// Returns an acquisition that can be stored in the compact form.
+fn plain_hold() -> Acquisition {
     let token = Token::new(7).unwrap();
     let lock = LockName::new("l").unwrap();
     let part = AcquirePart {
@@ -42,30 +43,34 @@ fn held_part(acquisition: &mut Acquisition) -> &mut HeldPart {
 fn plain_hold_is_restored_from_its_compact_form() {
     for wait in [Wait::Try, Wait::Timeout(Millis(9)), Wait::Unlimited] {
         for delay in [LockDelay::Explicit(Millis(5)), LockDelay::Default(Millis(5))] {
-            let mut one = Acquisition { wait, ..held() };
-            one.parts[0].delay = delay;
+            let mut acquisition = Acquisition { wait, ..plain_hold() };
+            acquisition.parts[0].delay = delay;
             let mut all = Acquisitions::default();
-            all.insert(RequestNumber(1), one.clone());
+            all.insert(RequestNumber(1), acquisition.clone());
             assert!(all.get_full(RequestNumber(1)).is_none(), "a plain hold is stored in the compact form");
-            assert_eq!(all.get(RequestNumber(1)).as_deref(), Some(&one));
-            assert_eq!(all.compact_part(RequestNumber(1)).as_ref(), Some(&*held_part(&mut one.clone())));
-            assert_eq!(all.get_mut(RequestNumber(1)), Some(&mut one.clone()));
+            assert_eq!(all.get(RequestNumber(1)).as_deref(), Some(&acquisition));
+            assert_eq!(
+                all.compact_part(RequestNumber(1)).as_ref(),
+                Some(&*held_part(&mut acquisition.clone()))
+            );
+            assert_eq!(all.get_mut(RequestNumber(1)), Some(&mut acquisition.clone()));
             assert_eq!(
                 all.get_full(RequestNumber(1)),
-                Some(&one),
+                Some(&acquisition),
                 "an acquisition that may be changed is stored in full"
             );
             assert_eq!(
                 (all.compact_part(RequestNumber(1)), all.remove_compact(RequestNumber(1))),
                 (None, None)
             );
-            assert_eq!(all.remove(RequestNumber(1)), Some(one));
+            assert_eq!(all.remove(RequestNumber(1)), Some(acquisition));
         }
     }
 }
 
 #[test]
 fn acquisition_with_options_is_stored_in_full() {
+    // Each of these changes alone turns a plain hold into an acquisition that the compact form can't express.
     let changes: [fn(&mut Acquisition); 14] = [
         |a| a.task = TaskName::new("task").ok(),
         |a| a.options.hold_max = Some(Millis(1)),
@@ -88,32 +93,32 @@ fn acquisition_with_options_is_stored_in_full() {
         },
     ];
     for change in changes {
-        let mut one = held();
-        change(&mut one);
-        let mut all: Acquisitions = [(RequestNumber(1), one.clone())].into_iter().collect();
-        assert_eq!(all.get_full(RequestNumber(1)), Some(&one));
-        all.insert(RequestNumber(1), one.clone());
-        assert_eq!(all.get_full(RequestNumber(1)), Some(&one));
+        let mut acquisition = plain_hold();
+        change(&mut acquisition);
+        let mut all: Acquisitions = [(RequestNumber(1), acquisition.clone())].into_iter().collect();
+        assert_eq!(all.get_full(RequestNumber(1)), Some(&acquisition));
+        all.insert(RequestNumber(1), acquisition.clone());
+        assert_eq!(all.get_full(RequestNumber(1)), Some(&acquisition));
     }
 }
 
 #[test]
 fn acquisitions_are_sorted_by_request_number() {
-    let mut all: Acquisitions = (1..=6).map(|number| (RequestNumber(number), held())).collect();
+    let mut all: Acquisitions = (1..=6).map(|number| (RequestNumber(number), plain_hold())).collect();
     for number in [2, 5] {
         all.get_mut(RequestNumber(number)).unwrap().metadata_revision = 1;
     }
     // True for each acquisition that is stored in full.
-    let whole: Vec<bool> = all.iter_full().map(|(_, whole)| whole.is_some()).collect();
-    assert_eq!(whole, [false, true, false, false, true, false]);
+    let is_full: Vec<bool> = all.iter_full().map(|(_, full)| full.is_some()).collect();
+    assert_eq!(is_full, [false, true, false, false, true, false]);
     assert!(all.iter().map(|(number, _)| number.0).eq(1..=6));
     assert_eq!((all.len(), all.count_from(RequestNumber(3))), (6, 4));
     assert_eq!(all, all.clone().into_iter().collect());
     // An insertion can change how an acquisition is stored: number 2 is a plain hold again, and number 1 no longer is.
-    all.insert(RequestNumber(2), held());
-    all.insert(RequestNumber(1), Acquisition { metadata_revision: 1, ..held() });
-    let whole: Vec<bool> = all.iter_full().map(|(_, whole)| whole.is_some()).collect();
-    assert_eq!(whole, [true, false, false, false, true, false]);
+    all.insert(RequestNumber(2), plain_hold());
+    all.insert(RequestNumber(1), Acquisition { metadata_revision: 1, ..plain_hold() });
+    let is_full: Vec<bool> = all.iter_full().map(|(_, full)| full.is_some()).collect();
+    assert_eq!(is_full, [true, false, false, false, true, false]);
 }
 
 #[test]

@@ -19,19 +19,22 @@ pub enum AccessChange {
     Add { credential: NewCredential, rights: Vec<Right> },
     /// Replaces the credential. The previous one stays valid during the overlap.
     Renew { credential: NewCredential, overlap: Millis },
-    /// Makes the previous credential invalid, if it has this generation. The leader proposes this.
+    /// Makes the previous credential invalid, if it has this generation. The leader proposes this when the overlap has
+    /// passed.
     EndOverlap { generation: u64 },
     /// Adds and removes rights, and sets limits.
     Update { allow: Vec<Right>, disallow: Vec<Right>, limits: NewLimits },
-    /// Makes all credentials invalid. The rights stay, for a later renewal.
+    /// Makes all credentials invalid and ends the principal's waits. Its sessions end only if `end_sessions` is true.
+    /// The rights stay, for a later renewal.
     Revoke { end_sessions: bool },
     /// Deletes the principal and ends its sessions.
     Remove,
-    /// Ends all its sessions, as `EndSession` does.
+    /// Ends all sessions of the principal, as `EndSession` does.
     EndSessions { lock_delay: Option<Millis> },
 }
 
-/// A [`Credential`](crate::access::Credential) that has no generation yet.
+/// A [`Credential`](crate::access::Credential) that has no generation yet. The generation follows from the index of the
+/// log entry, so the lock table adds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCredential {
     pub key: Option<KeyId>,

@@ -19,21 +19,24 @@ pub struct BreakLock {
     /// The lock-delay that follows. `None` means the holder's TTL plus its lock-delay, because the holder may
     /// keep working until its lease ends.
     pub lock_delay: Option<Millis>,
+    /// The admin who sent the command.
     pub by: Principal,
 }
 
+/// Ends a session on behalf of an admin. Its slots enter lock-delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndSession {
     pub session: SessionId,
     /// The lock-delay of all its slots. `None` means the session's TTL plus the lock-delay of each slot.
     pub lock_delay: Option<Millis>,
+    /// The admin who sent the command.
     pub by: Principal,
 }
 
 /// Sets the capacity of a lock that is in use.
 ///
-/// While the lock stays in use, this capacity overrides every requested one above 1. It doesn't override 1, because
-/// such a client expects to be the only holder.
+/// While the lock stays in use, a request can name any capacity above 1, and this capacity applies instead. A request
+/// with a capacity of 1 is refused if this capacity is higher, because its client expects to be the only holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetCapacity {
     pub lock: LockName,
@@ -64,7 +67,8 @@ pub struct ConfirmFloor {
     pub resource: ResourceName,
     pub lock: LockName,
     pub slot: Slot,
-    /// Must be at least the token base plus the index of the entry that started the lock-delay.
+    /// The resource rejects all tokens below this one. It must be at least the token base plus the index of the entry
+    /// that started the lock-delay, which is higher than the token of the lost holder.
     pub floor: Token,
     pub by: Principal,
 }

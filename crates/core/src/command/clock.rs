@@ -1,7 +1,12 @@
 //! Commands for leases and deadlines, which the leader proposes.
 //!
-//! All except `RecordKeepalives` name the lease epoch and the entry that they are based on. If either is outdated, the
-//! command has no effect. The lease epoch identifies the leader that measured the time.
+//! The lock table reads no clock. The leader measures the time, and proposes one of these commands when a time has
+//! passed. The command can be outdated when it is applied: another leader may have taken over, or the client may have
+//! sent a request in the meantime.
+//!
+//! So all commands except `RecordKeepalives` name the lease epoch (`epoch`), which identifies the leader that measured
+//! the time. They also name the log entry that the leader's decision was based on. If either is outdated, the command
+//! has no effect.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +16,8 @@ use crate::ids::{AcquisitionId, LogIndex, Millis, RequestNumber, SessionId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     pub session: SessionId,
-    /// The session's last command that the leader had applied. After a later command, the session doesn't expire.
+    /// The entry of the session's last command, as the leader knew it when the lease ended. If a later command of the
+    /// session is applied before the expiry, it renews the lease, and the session doesn't expire.
     pub last_command: LogIndex,
     /// The time since the session's last renewal, for the history. `None` if this leader has received none.
     pub silence: Option<Millis>,
@@ -24,8 +30,8 @@ impl Expiry {
     }
 }
 
-/// Expires a session like `ExpireSessions`, but its locks that were granted without the client's knowledge are free
-/// immediately. Nobody can have used them, so they need no lock-delay.
+/// Expires a session like `ExpireSessions`, but frees some of its locks without a lock-delay: those whose grant was
+/// never sent to the client. The client doesn't know that it holds them, so it can't have used them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireUnnotified {
     pub epoch: LogIndex,
@@ -49,8 +55,8 @@ pub struct EndOverdue {
 pub enum MissedDeadline {
     /// The maximum hold time.
     HoldMax,
-    /// The time for the next progress report, which is the progress timeout. The first report must also arrive within
-    /// the maximum hold time.
+    /// The deadline for the next progress report, which is the progress timeout. The maximum hold time starts only with
+    /// the first report. So it also limits the time for that report, or a holder that never reports could hold forever.
     Progress {
         /// The last progress report that the leader had applied, or `None` if there was none. If a later
         /// report exists, the hold continues.
@@ -58,9 +64,11 @@ pub enum MissedDeadline {
     },
 }
 
-/// Records keepalives of sessions whose TTL is longer than a minute.
+/// Records keepalives of sessions whose TTL is longer than a minute. Other keepalives don't go through the log.
 ///
-/// A new leader then knows how much of these long leases has passed.
+/// A new leader starts short leases again in full. For a lease of 24 h, that would keep a dead holder's locks for too
+/// long. So the table stores the number of `Tick` commands at the last keepalive. From the ticks since then, a new
+/// leader knows how many minutes of the lease have passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordKeepalives {
     pub sessions: Vec<SessionId>,
@@ -70,7 +78,7 @@ pub struct RecordKeepalives {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick {
     pub epoch: LogIndex,
-    /// The previous tick of this leader, or `None` for its first one. So a repeated command
-    /// doesn't count twice.
+    /// The entry of this leader's previous tick, or `None` for its first one. The command has no effect unless that is
+    /// the last tick in the table, so a repeated command doesn't count twice.
     pub previous: Option<LogIndex>,
 }

@@ -1,8 +1,9 @@
 //! Commands that lock holders send.
 //!
-//! Only an acquire request has a request number. The others name an acquisition and, except for `Cancel`, a
-//! token. So a late or repeated copy has no effect (docs/spec.md, section 6). Commands that replace a value
-//! also have a revision, which must increase.
+//! Clients repeat requests, and copies can arrive late. So each command must be safe to apply twice (docs/spec.md,
+//! section 6). An acquire request has a request number, under which the session remembers its result. The other
+//! commands name their acquisition and, except for `Cancel`, a token, so they can't affect a later hold. Commands that
+//! replace a value also have a revision, which must increase, so an old copy can't overwrite a newer value.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,13 +44,14 @@ impl LockDelay {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Acquire {
     pub session: SessionId,
-    /// `None` means the session's next number, which the response contains.
+    /// The request number, which the client chooses. With `None`, the table takes the session's next number and returns
+    /// it in the reply.
     pub number: Option<RequestNumber>,
     /// The client won't repeat requests with lower numbers, except those that still wait or hold.
     pub first_incomplete: RequestNumber,
     pub parts: Vec<AcquirePart>,
     pub wait: Wait,
-    /// The task that waits, for deadlock detection. `None` leaves the request out of it.
+    /// The task that waits, for deadlock detection. Deadlock detection ignores requests without a task.
     pub task: Option<TaskName>,
     pub options: HoldOptions,
 }
@@ -77,13 +79,16 @@ pub struct Release {
     /// The lock and the slot to release. Without a slot, all slots of the lock are released. `None` releases
     /// everything that the acquisition holds.
     pub part: Option<(LockName, Option<Slot>)>,
+    /// The token of the hold. If `part` is `None`, the token of any of the acquisition's locks is enough.
     pub token: Token,
 }
 
 impl Release {
     /// Returns whether the request includes this slot of this lock.
     pub fn includes(&self, lock: &LockName, slot: Slot) -> bool {
-        self.part.as_ref().is_none_or(|(named, of)| named == lock && of.is_none_or(|of| of == slot))
+        self.part.as_ref().is_none_or(|(named_lock, named_slot)| {
+            named_lock == lock && named_slot.is_none_or(|named| named == slot)
+        })
     }
 }
 

@@ -65,7 +65,7 @@ pub enum Command {
     OpenSession(OpenSession),
     /// Ends a session and releases its locks, without a lock-delay.
     CloseSession(CloseSession),
-    /// Closes the session of a key, and makes sure that the key never opens another one.
+    /// Closes the session that has this session key, and prevents the key from opening another one.
     RetireKey(RetireKey),
     /// Ends sessions whose leases have expired. Proposed by the lease clock.
     ExpireSessions(ExpireSessions),
@@ -103,11 +103,12 @@ pub enum Command {
     SetDelayRule(SetDelayRule),
     /// Replaces all limits. An admin command.
     SetLimits(SetLimits),
-    /// Expires a session whose client was never notified of some grants.
+    /// Expires a session, without a lock-delay for the grants that were never sent to its client. Proposed by the lease
+    /// clock.
     ExpireUnnotified(ExpireUnnotified),
     /// Restores items of a backup. An admin command.
     Restore(Restore),
-    /// Records the writes that resources have reported. Proposed by the leader.
+    /// Stores the statistics of accepted and rejected writes that resources have reported. Proposed by the leader.
     RecordReports(RecordReports),
 }
 
@@ -170,11 +171,13 @@ pub struct OpenSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseSession {
     pub session: SessionId,
-    /// If true, the session stays open if it waits for a lock, or has ever held one.
+    /// If true, the command closes only an unused session. It has no effect if the session waits for a lock, or has
+    /// ever held one.
     pub if_unused: bool,
 }
 
-/// Closes the session of a key, and makes sure that the key never opens another one.
+/// Closes the session that has this session key, and prevents the key from opening another one. Otherwise a delayed copy
+/// of an old request could open a new session, and acquire a lock for a client that has finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetireKey {
     pub key: KeyHash,
@@ -208,7 +211,8 @@ pub struct EndWait {
     pub acquisition: AcquisitionId,
 }
 
-/// Copies the leader's latest sums of reported writes to the lock table.
+/// Copies statistics to the lock table: the writes that resources have accepted and rejected, as the leader has added
+/// them up (`reports.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordReports {
     /// The lease epoch of the leader that added up the reports, as in `ExpireSessions`.

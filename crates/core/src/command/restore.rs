@@ -18,13 +18,14 @@ pub struct Restore {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupItem {
-    /// The token base plus the index of the entry that last changed the item. Like a token, it rises over all
-    /// incarnations. 0 for settings that nobody has changed.
+    /// The version of the item: the token base plus the index of the entry that last changed it. Like a token, it keeps
+    /// rising when the cluster is bootstrapped again. 0 for settings that nobody has changed.
     pub changed: u64,
     pub value: ItemValue,
 }
 
-/// `None` means that the item was removed. A backup lists removals, so that an older backup can't undo them.
+/// The name and the value of an item. A value of `None` means that the item was removed. A backup lists removals, so
+/// that restoring an older backup afterwards doesn't bring the item back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemValue {
     Settings(SetLimits),

@@ -11,10 +11,12 @@ fn token(number: u64) -> Token {
     Token::new(number).expect("a valid token")
 }
 
+/// Returns the change that says: slot 0 of this lock is held under this token.
 fn held(name: &str, number: u64) -> SlotFloor {
     SlotFloor { lock: lock(name), slot: Slot(0), state: FloorState::Held(token(number)) }
 }
 
+/// Returns the change that says: slot 0 of this lock isn't held.
 fn open(name: &str) -> SlotFloor {
     SlotFloor { lock: lock(name), slot: Slot(0), state: FloorState::Open }
 }
@@ -93,6 +95,7 @@ impl RandomRun {
         Self { test, random, sessions, tenures, pending: VecDeque::new(), floors, last_floors }
     }
 
+    /// Performs one random operation, and checks the floors. Half of the operations are acquire requests.
     fn step(&mut self) {
         match self.random.below(10) {
             0 | 9 => {
@@ -233,7 +236,7 @@ fn lock_delay_lists_unconfirmed_resources() {
         assert_eq!((floor.get(), &resources[..]), (test.index, &[resource][..]));
         assert!(
             *floor < floor_of(&test.table, &lock("a"), Slot(0)),
-            "the floor of the slot is higher than the floor to confirm"
+            "the floor of the slot must be higher than the floor to confirm"
         );
     } else {
         panic!("{slot_floor:?}");

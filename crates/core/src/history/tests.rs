@@ -115,6 +115,9 @@ fn ended_hold(end: u64, ended: EndReason) -> EndedHold {
 
 #[test]
 fn clone_of_history_copies_only_changed_chunks() {
+    // The list has room for 3 chunks and gets 4, so it forgets the first. After the clone, one more hold is added,
+    // which removes a hold from the oldest chunk and starts a new chunk. The other 2 chunks must stay shared with the
+    // clone.
     let mut history = History::default();
     let chunk = u32::try_from(CHUNK).expect("CHUNK fits into a u32");
     history.resize(HistorySizes { expired_max: 1, others_max: 3 * chunk });
@@ -130,7 +133,7 @@ fn clone_of_history_copies_only_changed_chunks() {
     assert_eq!(ends(&before), (Some(u64::from(chunk) + 1), Some(4 * u64::from(chunk)), 3 * CHUNK));
     assert_eq!(ends(&history), (Some(u64::from(chunk) + 2), Some(5_000), 3 * CHUNK));
     let shared = |at: usize| Arc::ptr_eq(&before.others.chunks[at], &history.others.chunks[at]);
-    assert!(!shared(0) && shared(1) && shared(2), "only the first and last chunk are copied");
+    assert!(!shared(0) && shared(1) && shared(2), "only the oldest chunk is copied");
     assert_eq!(history.check(LogIndex(5_000)), Ok(()));
     assert!(history.check(LogIndex(4_999)).is_err(), "a hold ended after the last applied entry");
     // The hold that was added last has a chunk of its own, so the remaining holds are in two chunks.

@@ -73,7 +73,7 @@ pub enum Reply {
     Issued {
         generation: u64,
     },
-    /// This number of sessions of a principal has ended.
+    /// An admin command ended this number of sessions of a principal.
     SessionsEnded {
         sessions: u64,
     },
@@ -81,12 +81,13 @@ pub enum Reply {
     Restored(Vec<RestoreResult>),
 }
 
+/// What a restore did with one item of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreResult {
     Restored,
     /// The table already has this version of the item.
     Unchanged,
-    /// The item was changed or removed later, and stays so.
+    /// The table has a newer version of the item, or has removed it since the backup. The restore leaves it as it is.
     NewerKept,
     Refused(Refusal),
 }
@@ -114,7 +115,7 @@ pub struct GrantedPart {
     pub token: Token,
     /// The lock-delay that starts if this hold is lost.
     pub delay: Millis,
-    /// The previous holder, if it is remembered.
+    /// The previous holder of the slot and its checkpoint. `None` if the table remembers no previous holder.
     pub inherited: Option<Arc<PreviousHolder>>,
 }
 

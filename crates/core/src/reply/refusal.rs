@@ -16,6 +16,7 @@ use crate::token::Token;
 pub enum Refusal {
     /// No session with this ID or key is known.
     SessionUnknown,
+    /// The session has ended.
     SessionEnded {
         ended: EndReason,
         /// For a release or checkpoint that names a lock, the client that holds this lock now. `None` if
@@ -38,12 +39,14 @@ pub enum Refusal {
     /// Another acquisition holds the lock, possibly of the same session, and the request doesn't wait.
     Held {
         holder: Box<HolderView>,
+        /// The number of waiters in the lock's queue.
         waiting: u32,
     },
     /// Others are waiting for the lock, and the request doesn't wait.
     ///
     /// The lock itself can be free, if its first waiter is still waiting for other locks.
     Queue {
+        /// The number of waiters in the lock's queue.
         waiting: u32,
     },
     /// The lock is in lock-delay, and the request doesn't wait.
@@ -119,7 +122,8 @@ pub struct DeadlockStep {
 }
 
 impl Deadlock {
-    /// Replaces the names in the steps whose lock these rights don't allow to observe.
+    /// Hides the lock, task and client names of each step whose lock the caller may not observe. `rights` are the
+    /// caller's rights.
     pub fn redact(&mut self, rights: &Rights) {
         const HIDDEN: &str = "(hidden)";
         for step in self.steps.iter_mut().filter(|step| !rights.may_observe(step.lock.as_str())) {
@@ -131,8 +135,9 @@ impl Deadlock {
 }
 
 impl Refusal {
-    /// Returns whether the session itself was refused. Then the command doesn't renew its lease
-    /// (docs/spec.md, section 3).
+    /// Returns whether the refusal says that the session isn't live, or that the caller may not use it. Such a command
+    /// renews no lease. With any other refusal, the command still renews the lease of its session (docs/spec.md,
+    /// section 3).
     pub fn is_for_session(&self) -> bool {
         match self {
             Self::SessionUnknown
@@ -166,32 +171,33 @@ impl Refusal {
 pub enum BadArgument {
     /// The request number was used for a request with other content.
     NumberReused,
+    /// The request number is 0.
     NumberZero,
-    /// No lock, or more than `PARTS_MAX`.
+    /// The request names no lock, or more than `PARTS_MAX` locks.
     Parts,
     /// The request names a lock twice.
     LockTwice,
-    /// 0, or more than `CAPACITY_MAX`.
+    /// The capacity is 0, or more than `CAPACITY_MAX`.
     Capacity,
-    /// 0 slots, or more than the capacity.
+    /// The number of requested slots is 0, or more than the capacity.
     Slots,
-    /// More than `LOCK_DELAY_MAX`.
+    /// The lock-delay is longer than `LOCK_DELAY_MAX`.
     LockDelay,
-    /// Not between `TTL_MIN` and `TTL_MAX`.
+    /// The TTL isn't between `TTL_MIN` and `TTL_MAX`.
     Ttl,
-    /// 0, or more than `WAIT_MAX`.
+    /// The timeout of the wait is 0, or longer than `WAIT_MAX`.
     Wait,
-    /// More than `RESOURCES_MAX` resources.
+    /// `fenced_by` names more than `RESOURCES_MAX` resources.
     Resources,
     /// `root` and `anonymous` can't be added or changed.
     BuiltInPrincipal,
-    /// More than `HISTORY_MAX`.
+    /// A size of the history is more than `HISTORY_MAX`.
     HistorySize,
     /// Shared mode for a lock with a capacity above 1.
     Mode,
     /// A maximum hold time or progress timeout that isn't between `DEADLINE_MIN` and `DEADLINE_MAX`.
     Deadline,
-    /// The minimum is higher than the maximum, or a value is higher than `LOCK_DELAY_MAX`.
+    /// The minimum of a lock-delay rule is higher than its maximum, or a value is higher than `LOCK_DELAY_MAX`.
     DelayRule,
     /// A limit that is 0 or outside its range.
     Limits,
@@ -199,15 +205,16 @@ pub enum BadArgument {
     AdminLockDelay,
     /// A token floor that is too low to end the delay, or higher than `TOKEN_MAX`.
     Floor,
-    /// More than `KEEPALIVE_BATCH_MAX` sessions.
+    /// A `RecordKeepalives` command names more than `KEEPALIVE_BATCH_MAX` sessions.
     Sessions,
-    /// More than `OVERLAP_MAX`.
+    /// The overlap of a renewed credential is longer than `OVERLAP_MAX`.
     Overlap,
     /// A limit of a principal is more than half of the cluster's limit.
     PrincipalLimits,
-    /// A cluster with `--insecure` can't get principals.
+    /// Principals can't be added or restored while the cluster runs with `--insecure`.
     Insecure,
-    /// Restored settings have no room for the checkpoints of the running cluster.
+    /// The limits in a backup are so low that restoring them would drop checkpoints that holders have saved in this
+    /// incarnation.
     DropsCheckpoints,
 }
 

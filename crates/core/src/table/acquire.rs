@@ -1,3 +1,9 @@
+//! Applies the `Acquire` command.
+//!
+//! A request whose number the session already knows is a repetition, and gets the result of the first one. For a new
+//! request, `admission.rs` decides whether it is granted, queued or refused. `grant.rs` assigns the slots, either now
+//! or when the waiter's turn has come.
+
 use super::admission::{Admission, validate};
 use super::{ApplyContext, LockTable};
 use crate::command::Acquire;
@@ -49,7 +55,8 @@ impl LockTable {
             Ok(Admission::Grant) => self.grant_new(ctx, &input, id),
             Ok(Admission::Queue) => self.enqueue(ctx, &input, id),
             Err(refusal) => {
-                // Remember the refusal. Otherwise a delayed copy of the request could acquire the lock later.
+                // Remember the refusal. Otherwise a delayed copy of the request could acquire the lock later, and the
+                // client, which has seen the refusal, would never release it.
                 if let Some(session) = self.sessions.get_mut(&id.session) {
                     session.highest = session.highest.max(number);
                     let how = OutcomeKind::Refused(Box::new(refusal.clone()));
@@ -119,7 +126,8 @@ impl LockTable {
         let mut queue_position = 1;
         for part in &input.request.parts {
             let lock = self.locks.get_or_insert_with(&part.lock, || Lock::new(part.capacity));
-            // If others were waiting before, the holders already know.
+            // Only the first waiter causes `Contended` events. If the queue isn't empty, the holders have got one
+            // already.
             if lock.queue.is_empty() {
                 for holder in lock.slots.values().filter_map(SlotState::tenure).flat_map(|t| t.holders.keys())
                 {
@@ -158,14 +166,16 @@ impl LockTable {
     fn insert_new(&mut self, id: AcquisitionId, acquisition: Acquisition) {
         if let Some(session) = self.sessions.get_mut(&id.session) {
             session.highest = session.highest.max(id.number);
-            // The key of a session that has held a lock can't open another session. `open_session` says why.
+            // Once a session has held a lock, its key must not open another session. Otherwise a delayed copy of an old
+            // request could acquire the lock again for a client that has finished.
             session.key_is_retired |= matches!(acquisition.state, AcquisitionState::Holding { .. });
             self.usages.add(&session.principal, acquisition.usage());
             session.acquisitions.insert(id.number, acquisition);
         }
     }
 
-    /// Returns the highest position in all queues of a waiter, because it gets its locks only together.
+    /// Returns the queue position of a waiter. If it waits for several locks, this is the highest of its positions,
+    /// because it gets all locks at once.
     fn queue_position(&self, acquisition: &Acquisition) -> u32 {
         let locks = acquisition.parts.iter().filter_map(|part| self.locks.get(&part.lock));
         locks.map(|lock| lock.queue.queue_position(acquisition.arrived)).max().unwrap_or(1)
@@ -193,7 +203,8 @@ impl Session {
         known.0.checked_add(1).map(RequestNumber)
     }
 
-    /// Returns the number of remembered results, plus one for each open acquisition that will leave a result.
+    /// Returns the number of remembered results, plus those that are still to come. An acquisition that waits or holds
+    /// leaves a result when it ends, unless its number is below `first_incomplete`.
     pub(crate) fn remembered(&self) -> usize {
         self.outcomes.len() + self.acquisitions.count_from(self.first_incomplete)
     }

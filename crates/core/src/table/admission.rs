@@ -21,9 +21,10 @@ impl LockTable {
     /// Refuses new requests if the session has reached its limit of remembered results.
     pub(super) fn check_outcome_limit(&self, session: &Session) -> Result<(), Refusal> {
         let max = self.header.limits.outcomes_per_session_max;
-        // Counting the remembered results takes time, so it is done only if the total could exceed the limit.
-        let all = session.outcomes.len() + session.acquisitions.len();
-        if all >= max as usize && session.remembered() >= max as usize {
+        // `remembered` has to iterate over the acquisitions. So first compare an upper bound, which is cheap to
+        // compute.
+        let upper_bound = session.outcomes.len() + session.acquisitions.len();
+        if upper_bound >= max as usize && session.remembered() >= max as usize {
             return Err(Refusal::LimitReached { limit: LimitName::OutcomesPerSession, max: max.into() });
         }
         Ok(())
@@ -47,6 +48,8 @@ impl LockTable {
         }
         self.check_usage(&session.principal, acquisition_usage(&request.parts, &request.options.metadata))?;
         self.check_lock_delays(&request.parts)?;
+        // `new_locks` counts the locks that the request would create, and `full` says whether any of its queues is
+        // full. `unavailable` is the first lock that it can't get now.
         let (mut new_locks, mut full) = (0, false);
         let mut unavailable = None;
         for part in &request.parts {
@@ -113,8 +116,8 @@ pub(super) fn validate(request: &Acquire, number: RequestNumber) -> Result<(), R
     if request.parts.is_empty() || request.parts.len() > PARTS_MAX {
         return bad(BadArgument::Parts);
     }
-    if let Wait::Timeout(bound) = request.wait
-        && (bound.0 == 0 || bound > WAIT_MAX)
+    if let Wait::Timeout(timeout) = request.wait
+        && (timeout.0 == 0 || timeout > WAIT_MAX)
     {
         return bad(BadArgument::Wait);
     }

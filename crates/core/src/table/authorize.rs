@@ -1,7 +1,8 @@
 //! Decides whether the caller of a command may send it.
 //!
-//! The API refuses most requests earlier. But only this decision has an exact place in the log: after a revocation, no
-//! entry of the revoked caller has an effect.
+//! The API checks the rights as well, and refuses most forbidden requests before they reach the log. But a request can
+//! pass that check just before a revocation, and reach the log after it. This check runs in log order, so no entry
+//! after the revocation has an effect for the revoked caller.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -24,6 +25,7 @@ impl LockTable {
 
     /// Returns the rights of a caller, or `None` if its credential is invalid.
     pub fn rights_of(&self, caller: &Caller) -> Option<&Rights> {
+        // The built-in principals have no account. The access token of `root` always has generation 0.
         match (caller.principal.as_str(), caller.generation) {
             (Principal::ROOT, Some(0)) | (Principal::ANONYMOUS, None) => Some(&ADMIN),
             _ => {
@@ -42,24 +44,29 @@ impl LockTable {
             Target::NewSession => rights.for_any(verb, ""),
             Target::Session(id) => match self.sessions.get(id) {
                 Some(session) => session.covered_by(rights, verb),
-                // The caller only learns that the session has ended.
+                // The session isn't live, so it has no locks to check. A right for any lock is enough, because the
+                // caller only learns that the session has ended or is unknown.
                 None => rights.for_any(verb, ""),
             },
         }
     }
 
+    /// Refuses a command if the caller's credential is invalid, if the session belongs to another principal, or if the
+    /// caller lacks a right.
     pub(super) fn authorize(&self, caller: &Caller, command: &Command) -> Result<(), Refusal> {
         let rights = self.rights_of(caller).ok_or(Refusal::Unauthenticated)?;
         let session = command.session().and_then(|id| self.sessions.get(&id));
         if let Some(id) = command.session() {
             match session {
                 Some(session) if session.principal != caller.principal => return Err(Refusal::KeyInUse),
-                // The session isn't live. A `Denied` refusal would make the client believe that its lease was renewed.
+                // The session isn't live, so say that before checking the rights. A client takes a `Denied` refusal as
+                // a sign that its session is live and its lease was renewed (`Refusal::is_for_session`).
                 None if matches!(command, Command::Acquire(_)) => return Err(self.session_error(id)),
                 Some(_) | None => {}
             }
         }
-        // A repeated request must get its grant. Otherwise the client would hold a lock without knowing it.
+        // A repeated acquire request needs no right. If the caller has lost the right since the first copy was granted,
+        // it must still get the grant. Otherwise it would hold a lock without knowing it.
         if let (Command::Acquire(acquire), Some(session)) = (command, session)
             && acquire.number.is_some_and(|number| session.acquisitions.contains(number))
         {
@@ -71,8 +78,11 @@ impl LockTable {
         Err(Refusal::Denied(Box::new(denial)))
     }
 
-    /// Removes from a refusal what it says about locks that the caller may not observe. `named` is the lock in the
-    /// request. Without one, another holder appears only if the caller may observe all locks of that acquisition.
+    /// Removes the details about locks that the caller may not observe from a refusal: the names in a deadlock, and the
+    /// client that holds the lock now (`superseded`).
+    ///
+    /// `named` is the lock that the request names. If it is `None`, the current holder is shown only if the caller may
+    /// observe all locks of that holder's acquisition.
     pub fn redact(&self, caller: &Caller, named: Option<&LockName>, refusal: &mut Refusal) {
         let rights = self.rights_of(caller).cloned().unwrap_or_default();
         if let Refusal::WouldDeadlock(deadlock) = refusal {
@@ -94,8 +104,8 @@ impl LockTable {
 }
 
 impl Session {
-    /// Returns one of the rights that together allow a verb for all locks of this session. A session without locks
-    /// needs the pattern `*`.
+    /// Checks that the rights allow a verb for every lock that this session holds or waits for. Returns one of the
+    /// matching rights, or `None` if a lock isn't covered. A session without locks needs a right with the pattern `*`.
     pub fn covered_by<'a>(&self, rights: &'a Rights, verb: Verb) -> Option<&'a Right> {
         rights.for_all(verb, "").or_else(|| {
             let mut last = None;
@@ -110,7 +120,7 @@ impl Session {
 }
 
 impl Command {
-    /// Returns everything that the rights of the caller must allow.
+    /// Returns the verbs and targets for which the caller needs a right.
     pub fn needs(&self) -> impl Iterator<Item = (Verb, Target)> {
         let lock = |verb, lock: &LockName| (verb, Target::Lock(lock.clone()));
         let parts = if let Self::Acquire(acquire) = self { acquire.parts.as_slice() } else { &[] };
@@ -148,7 +158,8 @@ impl Command {
         parts.iter().map(move |part| lock(Verb::Acquire, &part.lock)).chain(other)
     }
 
-    /// Returns the lock that the caller claims to hold. It needs no right for this, so it can name any lock.
+    /// Returns the lock that a `Release` or `SetCheckpoint` command names. These commands need no right, so the caller
+    /// can name any lock, and `LockTable::redact` must hide its holder unless the caller may observe it.
     pub fn own_lock(&self) -> Option<&LockName> {
         match self {
             Self::Release(release) => release.part.as_ref().map(|(lock, _)| lock),

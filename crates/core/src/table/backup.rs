@@ -1,7 +1,7 @@
 //! Lists the items of a backup, and remembers when each of them was last changed.
 //!
-//! The time of a change is its log index plus the token base. A restore compares these numbers, so that it never
-//! replaces a newer item or brings back a removed one.
+//! The version of an item is the log index of its last change plus the token base. A restore compares these numbers, so
+//! that it never replaces a newer item or brings back a removed one (`restore.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,24 +15,29 @@ use crate::limits::REMOVALS_MAX;
 /// The last change of an item. A newer one compares as greater, and the default means that there was none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Change {
-    /// [`BackupItem::changed`] in backups of this cluster. It is at most the token base if the item was restored.
+    /// The version of the item, which backups of this cluster contain as [`BackupItem::changed`]. A restore caps it at
+    /// the token base, so that every change in this incarnation is newer than a restored item.
     pub number: u64,
-    /// The number that a restored item had in its backup, or 0. It orders the backups of a cluster with higher tokens.
+    /// The version that a restored item had in its backup, or 0 if the item wasn't restored. Backups of another cluster
+    /// can have versions above this cluster's token base. These all get the same `number`, so this field decides which
+    /// is newer.
     pub original: u64,
 }
 
-/// The last changes of the settings, rules and principals. `SlotMemory` has that of a checkpoint.
+/// The last changes of the settings, lock-delay rules and principals. The last change of a checkpoint is stored in its
+/// `SlotMemory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Changes {
     by_name: BTreeMap<ItemName, Change>,
     /// The items of `by_name` that were removed, the oldest first. At most [`REMOVALS_MAX`].
     removals: BTreeSet<(Change, ItemName)>,
-    /// The newest removal that was forgotten. 0 if there is none.
+    /// The `Change::number` of the newest removal that was dropped because of that limit. 0 if none was dropped.
     pub(super) forgotten: u64,
 }
 
 impl LockTable {
-    /// Returns the first `limit` items after a name, in the order of their names. This reads all remembered slots.
+    /// Returns the first `limit` items after a name, in the order of their names. This is slow, because it reads every
+    /// slot whose last holder or checkpoint is remembered.
     pub fn backup_items(&self, after: Option<&ItemName>, limit: usize) -> Vec<BackupItem> {
         let slots =
             self.slot_memories.iter().filter(|(_, _, (_, memory))| memory.checkpoint_changed.number > 0);
@@ -79,7 +84,7 @@ impl LockTable {
         self.changes.by_name.get(name).copied().unwrap_or_default()
     }
 
-    /// Returns a change by the entry that is being applied.
+    /// Returns the version for an item that the current entry changes.
     pub(super) fn this_change(&self) -> Change {
         Change { number: self.header.token_base.at(self.header.applied), original: 0 }
     }

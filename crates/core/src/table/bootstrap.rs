@@ -1,3 +1,5 @@
+//! Applies the `Bootstrap` command, which gives a new cluster its identity, limits and token base.
+
 use super::{ApplyContext, ClusterIdentity, LockTable};
 use crate::command::Bootstrap;
 use crate::event::{ClusterEvent, Event};

@@ -1,3 +1,5 @@
+//! Applies the `BreakLock` command, with which an admin takes a lock away from its holders.
+
 use super::{ApplyContext, LockTable};
 use crate::command::BreakLock;
 use crate::event::{Event, LockEvent};
@@ -10,9 +12,9 @@ use crate::session::{AcquisitionState, HeldPart};
 impl LockTable {
     /// Takes a slot away from all holders that have this token. They keep their other locks.
     ///
-    /// A holder may keep working until its lease ends. So the default lock-delay is its TTL plus its normal
-    /// lock-delay (docs/spec.md, section 4). It can still end early if all resources confirm that they reject
-    /// the old token.
+    /// A holder may not learn of the break, and keep working until its lease ends. So the default lock-delay is its TTL
+    /// plus its normal lock-delay (docs/spec.md, section 4). The delay can still end early if all resources confirm
+    /// that they reject the old token.
     pub(super) fn break_lock(&mut self, ctx: &mut ApplyContext, request: &BreakLock) -> Reply {
         let BreakLock { lock, slot, token, lock_delay, by } = request;
         if let Err(refusal) = check_admin_delay(*lock_delay) {
@@ -67,8 +69,9 @@ impl LockTable {
         }
     }
 
-    /// Sets the pending lock-delay of holders that were lost earlier to 0, because the admin's value replaces it.
-    /// The resources that must confirm stay the same.
+    /// Sets the pending lock-delay of a tenure to 0. It comes from shared holders that were lost earlier. The longest
+    /// delay of all holders applies, so it could otherwise override a shorter one that the admin has chosen. The
+    /// resources that must confirm stay the same.
     fn drop_pending_delay(&mut self, lock: &LockName, slot: Slot) {
         if let Some(SlotState::Held(tenure)) = self.locks.get_mut(lock).and_then(|l| l.slots.get_mut(&slot)) {
             tenure.pending_delay.iter_mut().for_each(|pending| pending.delay = Millis(0));

@@ -1,3 +1,5 @@
+//! Applies the `Cancel` command, with which a client withdraws an acquire request.
+
 use super::{ApplyContext, LockTable};
 use crate::ids::{AcquisitionId, RequestNumber};
 use crate::reply::{BadArgument, EndReason, Refusal, Reply, StateBeforeCancel};
@@ -11,12 +13,12 @@ impl LockTable {
             return Reply::Refused(self.session_error(id.session));
         };
         if let Some(acquisition) = session.acquisitions.get(id.number) {
-            let met = match acquisition.state {
+            let state_before = match acquisition.state {
                 AcquisitionState::Waiting => StateBeforeCancel::Waiting,
                 AcquisitionState::Holding { .. } => StateBeforeCancel::Holding,
             };
             self.end_acquisition(ctx, id, EndReason::Cancelled);
-            return Reply::Cancelled(met);
+            return Reply::Cancelled(state_before);
         }
         if let Some(outcome) = session.outcomes.get(&id.number) {
             return Reply::Cancelled(StateBeforeCancel::Ended(match &outcome.how {

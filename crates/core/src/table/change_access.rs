@@ -24,10 +24,10 @@ impl LockTable {
         let reply = match change {
             AccessChange::Add { credential, rights } => {
                 self.add_account(principal, credential, rights)?;
-                self.issue(ctx, principal, credential, Millis(0))?
+                self.issue_credential(ctx, principal, credential, Millis(0))?
             }
             AccessChange::Renew { credential, overlap } => {
-                self.issue(ctx, principal, credential, *overlap)?
+                self.issue_credential(ctx, principal, credential, *overlap)?
             }
             AccessChange::EndOverlap { generation } => {
                 self.account_mut(principal)?
@@ -48,6 +48,7 @@ impl LockTable {
                 Reply::SessionsEnded { sessions }
             }
             AccessChange::Remove => {
+                // This call only checks that the principal exists and isn't built in.
                 self.account_mut(principal)?;
                 Arc::make_mut(&mut self.accounts).remove(principal);
                 Reply::SessionsEnded { sessions: self.end_sessions_of(ctx, principal, None) }
@@ -60,8 +61,8 @@ impl LockTable {
                 Reply::SessionsEnded { sessions: self.end_sessions_of(ctx, principal, *lock_delay) }
             }
         };
-        // A restore never replaces a principal that was changed in this incarnation. `EndOverlap` and `EndSessions`
-        // don't count as changes, because they leave the admin's settings as they are.
+        // Record the change, so that a restore doesn't replace the principal with its state in an older backup.
+        // `EndOverlap` and `EndSessions` don't count as changes, because they leave the admin's settings as they are.
         if !matches!(change, AccessChange::EndOverlap { .. } | AccessChange::EndSessions { .. }) {
             self.record_change(ItemName::Principal(principal.clone()), self.this_change());
         }
@@ -108,26 +109,32 @@ impl LockTable {
         Ok(())
     }
 
-    fn issue(
+    /// Gives a principal a new credential, and replies with its generation. The previous credential stays valid for
+    /// `overlap_length`.
+    fn issue_credential(
         &mut self,
         ctx: &ApplyContext,
         principal: &Principal,
         new: &NewCredential,
-        length: Millis,
+        overlap_length: Millis,
     ) -> Result<Reply, Refusal> {
-        if length > OVERLAP_MAX {
+        if overlap_length > OVERLAP_MAX {
             return Err(Refusal::BadArgument(BadArgument::Overlap));
         }
-        let next = self.header.token_base.at(ctx.at.index);
+        let new_generation = self.header.token_base.at(ctx.at.index);
         let account = self.account_mut(principal)?;
         let generation = match account.credential.take() {
-            // A second renewal would end the overlap of the access token that the clients still use.
+            // The request is a repetition, so keep the generation. Only one previous credential stays valid, so a
+            // second renewal would invalidate the access token that the clients still use.
             Some(current) if new.repeats(&current) => current.generation,
             previous => {
-                let previous = previous.filter(|_| length.0 > 0);
-                account.overlap =
-                    previous.map(|credential| Overlap { credential, began_at: ctx.at.wall, length });
-                next
+                let previous = previous.filter(|_| overlap_length.0 > 0);
+                account.overlap = previous.map(|credential| Overlap {
+                    credential,
+                    began_at: ctx.at.wall,
+                    length: overlap_length,
+                });
+                new_generation
             }
         };
         account.credential =
@@ -203,6 +210,7 @@ impl LockTable {
 }
 
 impl NewCredential {
+    /// Returns whether the current credential was issued by an earlier copy of the same request.
     fn repeats(&self, current: &Credential) -> bool {
         self.request_id != 0 && self.request_id == current.request_id
     }

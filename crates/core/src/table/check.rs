@@ -1,4 +1,9 @@
-//! Checks whether an acquisition still holds a slot in a certain mode, under a certain token. The API call `Check` uses this.
+//! Checks whether an acquisition still holds a slot in a certain mode, under a certain token. The API call `Check` uses
+//! this.
+//!
+//! If the hold isn't current, the result says how it ended. The table can know that from three places: the result that
+//! the session remembers for the request, the list of ended sessions, and the last holder that is remembered for the
+//! slot. All three are limited, so the end reason can be `Forgotten`.
 
 use super::LockTable;
 use crate::ids::{AcquisitionId, LockName, Slot};
@@ -21,7 +26,7 @@ pub struct ClaimedHold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckResult {
     Current,
-    /// It doesn't hold the slot, and never will again.
+    /// The acquisition doesn't hold the slot, and never will again.
     Ended {
         ended: EndReason,
         /// The token of a newer holder that has the slot now, or `None` if there isn't one.
@@ -35,8 +40,9 @@ pub enum CheckResult {
 impl LockTable {
     /// Checks a claimed hold against this state.
     ///
-    /// Results other than `Current` stay true forever if this state includes the grant. So a node can return
-    /// them without asking the leader.
+    /// If this state includes the entry that granted the hold, a hold that isn't current here never becomes current
+    /// again. So a node can return such a result without asking the leader. Only the details, such as `superseded_by`,
+    /// can be outdated.
     pub fn check(&self, presented: &ClaimedHold) -> CheckResult {
         let state = self.locks.get(&presented.lock).and_then(|lock| lock.slots.get(&presented.slot));
         if let Some(SlotState::Held(tenure)) = state
@@ -66,48 +72,55 @@ impl LockTable {
             return None;
         }
         let Some(session) = self.sessions.get(&id.session) else {
-            // `held` contains only some of the tokens that the session held at its end. For other tokens, only the
-            // slot may still remember how the hold ended.
-            let with_session = self
+            // The session has ended. It remembers only some of the tokens that it held at its end
+            // (`EndedSession::held`). For other tokens, only the slot may still remember how the hold ended.
+            let ended_session = self
                 .ended
                 .get(id.session)
                 .filter(|session| session.held.contains(&(id.number, presented.token)));
-            let remembered = self.end_of(presented).or(with_session.map(|session| session.ended));
+            let remembered =
+                self.end_remembered_by_slot(presented).or(ended_session.map(|session| session.ended));
             return Some(remembered.unwrap_or(EndReason::Forgotten));
         };
         if session.acquisitions.contains(id.number) {
-            // The acquisition exists, but doesn't hold this. It may have lost one of several slots.
+            // The acquisition still waits or holds, but doesn't have the claimed hold. It may have released or lost one
+            // of several slots.
             return self.partial_end(id, &presented.lock, presented.slot, presented.token);
         }
         match session.outcomes.get(&id.number) {
             Some(outcome) => match &outcome.how {
                 OutcomeKind::Ended { ended, held } => {
-                    let was = (&presented.lock, presented.slot, presented.token);
-                    let last = held.iter().any(|(lock, slot, token)| (lock, *slot, *token) == was);
-                    if last { Some(*ended) } else { self.end_before(held, presented) }
+                    let claimed = (&presented.lock, presented.slot, presented.token);
+                    let held_until_end =
+                        held.iter().any(|(lock, slot, token)| (lock, *slot, *token) == claimed);
+                    if held_until_end { Some(*ended) } else { self.earlier_end(held, presented) }
                 }
                 OutcomeKind::Refused(_) => None,
             },
             None if id.number < session.first_incomplete => {
-                Some(self.end_of(presented).unwrap_or(EndReason::Forgotten))
+                Some(self.end_remembered_by_slot(presented).unwrap_or(EndReason::Forgotten))
             }
             None => None,
         }
     }
 
-    /// Returns how a hold ended if it isn't among the last ones of its acquisition.
+    /// Returns how a hold ended that its acquisition no longer had when the acquisition itself ended.
     ///
-    /// Only its slot may remember that. Otherwise the reason is `Forgotten`, if the acquisition held anything
-    /// at all.
-    fn end_before(&self, last: &[(LockName, Slot, Token)], presented: &ClaimedHold) -> Option<EndReason> {
-        self.end_of(presented).or((!last.is_empty()).then_some(EndReason::Forgotten))
+    /// Only the slot may remember that. If it doesn't, the reason is `Forgotten`. The result is `None` if the
+    /// acquisition held nothing at its end, because then it was never granted.
+    fn earlier_end(
+        &self,
+        held_at_end: &[(LockName, Slot, Token)],
+        presented: &ClaimedHold,
+    ) -> Option<EndReason> {
+        self.end_remembered_by_slot(presented).or((!held_at_end.is_empty()).then_some(EndReason::Forgotten))
     }
 
-    fn end_of(&self, presented: &ClaimedHold) -> Option<EndReason> {
+    fn end_remembered_by_slot(&self, presented: &ClaimedHold) -> Option<EndReason> {
         self.remembered_end(presented.acquisition, &presented.lock, presented.slot, presented.token)
     }
 
-    /// Returns how a hold ended, if it was the last one of its slot.
+    /// Returns how a hold ended, if the slot remembers it as its last ended hold.
     pub(super) fn remembered_end(
         &self,
         id: AcquisitionId,
@@ -119,7 +132,7 @@ impl LockTable {
         (last.acquisition == id && last.token == token).then_some(last.ended)
     }
 
-    /// Returns how an acquisition lost one of its slots while it still holds others.
+    /// Returns how the hold of one slot ended, for an acquisition that still holds other slots.
     ///
     /// The result is `Forgotten` if the acquisition must have lost a slot of this lock and no details are
     /// remembered. It is `None` if nothing shows that it held the slot.
@@ -142,7 +155,7 @@ impl LockTable {
         }
         // The acquisition got as many slots as it requested. If it has fewer now, it has lost one. Its tokens are never
         // higher than its grant index, and lower only if it joined a shared tenure.
-        let ended = (remaining.count() as u64) < u64::from(requested.slots);
-        (ended && token <= self.header.token_base.token(*grant)).then_some(EndReason::Forgotten)
+        let has_fewer_slots = (remaining.count() as u64) < u64::from(requested.slots);
+        (has_fewer_slots && token <= self.header.token_base.token(*grant)).then_some(EndReason::Forgotten)
     }
 }

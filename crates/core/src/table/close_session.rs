@@ -1,3 +1,5 @@
+//! Applies the `CloseSession` command, with which a client ends its own session.
+
 use super::{ApplyContext, LockTable};
 use crate::command::CloseSession;
 use crate::reply::{EndReason, Refusal, Reply};
@@ -7,7 +9,8 @@ impl LockTable {
     pub(super) fn close_session(&mut self, ctx: &mut ApplyContext, close: &CloseSession) -> Reply {
         let session = close.session;
         if let Some(live) = self.sessions.get(&session) {
-            // The first grant retires the key.
+            // The first grant of a session sets `key_is_retired`. So the flag shows whether the session has ever held a
+            // lock.
             if close.if_unused && (live.key_is_retired || !live.acquisitions.is_empty()) {
                 return Reply::Done;
             }

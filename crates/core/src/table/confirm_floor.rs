@@ -1,3 +1,5 @@
+//! Applies the `ConfirmFloor` command, which can end a lock-delay early.
+
 use super::{ApplyContext, LockTable};
 use crate::command::ConfirmFloor;
 use crate::event::{Event, LockEvent};
@@ -12,9 +14,9 @@ impl LockTable {
     /// The holder or an admin has named the resources that the lock protects. When all of them have
     /// confirmed, the previous holder can't cause any damage, and the lock-delay ends early.
     ///
-    /// This also skips the TTL that an admin's break adds to the delay: the resource rejects the holder, even
-    /// if its local lease has not ended. A confirmation that is late, repeated, or from a resource that the
-    /// delay doesn't name has no effect.
+    /// After an admin has broken a lock, the delay includes the holder's TTL. That part ends early as well, because the
+    /// resources reject the holder even if it is still working. A confirmation that is late, repeated, or from a
+    /// resource that the delay doesn't name has no effect.
     pub(super) fn confirm_floor(&mut self, ctx: &mut ApplyContext, confirm: &ConfirmFloor) -> Reply {
         let base = self.header.token_base;
         let lock = self.locks.get_mut(&confirm.lock);
@@ -31,10 +33,10 @@ impl LockTable {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Floor));
         }
         delay.confirmed.insert(confirm.resource.clone());
-        let over = delay.is_confirmed();
+        let all_confirmed = delay.is_confirmed();
         let (lock, slot, resource) = (confirm.lock.clone(), confirm.slot, confirm.resource.clone());
         ctx.events.push(Event::Lock(LockEvent::FloorConfirmed { lock, slot, resource }));
-        if over {
+        if all_confirmed {
             self.end_delay(ctx, &confirm.lock, confirm.slot);
         }
         Reply::Done

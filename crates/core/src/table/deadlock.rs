@@ -3,14 +3,21 @@
 //! A task is identified by its session and its name. So if two processes both have a task `main`, these are
 //! different tasks. Deadlocks that involve other systems, or one task with two sessions, aren't found.
 //!
-//! A waiting task is *blocked* by a set of tasks in two cases: one of them waits ahead of it for the same lock, or they hold all
-//! slots of that lock. Shared holders and waiters don't block a shared request. A slot that is free, in lock-delay, or held
-//! without a task name doesn't block. The search finds the largest set of tasks that block each other (Holt 1972, for resources
-//! with several units). In this set, it finds the shortest cycle through the task that has a new wait or hold.
+//! A set of tasks *blocks* a waiting task in two cases:
 //!
-//! All searches of one log entry together visit at most `Limits::deadlock_search_max` acquisitions. A search
-//! starts only if another task can be waiting for the requesting one. So a long queue of tasks that hold
-//! nothing costs nothing.
+//! - One task of the set is further ahead in the queue of the same lock.
+//! - The tasks of the set hold all slots of that lock. So they don't block if a slot is free, in lock-delay, or held
+//!   without a task name.
+//!
+//! Shared holders and shared waiters don't block a shared request.
+//!
+//! The search (`wait_graph.rs`) finds the largest set in which every task is blocked by the set (Holt 1972, for
+//! resources with several units). In this set, it finds the shortest cycle through the task that has a new wait or
+//! hold.
+//!
+//! All searches of one log entry together visit at most `Limits::deadlock_search_max` acquisitions. This is their
+//! *budget*. A search starts only if another task can be waiting for the requesting one. So a task that holds nothing
+//! can join a long queue without a search.
 
 use super::wait_graph::{Graph, Node, Wait};
 use super::{ApplyContext, LockTable};
@@ -41,11 +48,12 @@ impl LockTable {
         finish_search(ctx, id, &graph, found)
     }
 
-    /// Ends the youngest waiter of each deadlock that involves the task of this acquisition.
+    /// Breaks each deadlock that involves the task of this acquisition, by ending the wait in the cycle that arrived
+    /// last.
     ///
-    /// Runs after a grant from the queue, or after the capacity of a lock was reduced. A grant from the queue
-    /// adds no new waits. So this finds deadlocks that an earlier search missed because of its limit, and
-    /// those caused by the smaller capacity.
+    /// Runs after a grant from the queue, and after the capacity of a lock was reduced. A smaller capacity can cause a
+    /// deadlock. A grant adds no new waits, so a search after it finds only deadlocks that an earlier search missed
+    /// because of its budget.
     pub(super) fn break_deadlocks(&mut self, ctx: &mut ApplyContext, id: AcquisitionId) {
         while ctx.search_budget > 0
             && let Some(acquisition) = self.full_acquisition(id)
@@ -63,14 +71,14 @@ impl LockTable {
         }
     }
 
-    /// Returns an error if there is a deadlock.
+    /// Returns an error if there is a deadlock. Tests use this.
     ///
     /// There can be one only if a search was aborted. The check runs one search for each waiter with a task
     /// name.
     pub fn check_no_deadlocks(&self) -> Result<(), String> {
-        for (session, of) in self.sessions() {
-            for task in of.acquisitions.iter_full().filter_map(|(_, full)| full?.task.as_ref()) {
-                let found = Graph::new(self, u32::MAX, None).cycle_through((session, task));
+        for (session_id, session) in self.sessions() {
+            for task in session.acquisitions.iter_full().filter_map(|(_, full)| full?.task.as_ref()) {
+                let found = Graph::new(self, u32::MAX, None).cycle_through((session_id, task));
                 if let Ok(Some(cycle)) = found {
                     return Err(format!("there is a deadlock: {cycle:?}"));
                 }
@@ -81,8 +89,8 @@ impl LockTable {
 
     /// Returns whether other tasks can be waiting for this one.
     ///
-    /// That is the case if the task is already waiting, or if a lock that it holds has waiters. The new request
-    /// counts as a waiter, too.
+    /// That is the case if the task is already in a queue, where others can be behind it, or if a lock that it holds
+    /// has waiters. The new request counts as a waiter, too, because a task can wait for its own lock.
     fn is_waited_for(
         &self,
         graph: &mut Graph<'_>,

@@ -1,3 +1,5 @@
+//! Applies the `EndLockDelay` command, which the leader proposes when the time of a lock-delay has passed.
+
 use super::principal_limits::slot_usage;
 use super::{ApplyContext, LockTable};
 use crate::command::EndLockDelay;
@@ -9,7 +11,8 @@ use crate::reply::Reply;
 impl LockTable {
     /// Ends the lock-delay of a slot.
     ///
-    /// Does nothing in a later lease epoch, or if this delay has already ended.
+    /// Does nothing if another leader has taken over since the command was proposed, or if this delay has already
+    /// ended.
     pub(super) fn end_lock_delay(&mut self, ctx: &mut ApplyContext, end: &EndLockDelay) -> Reply {
         if !self.is_current_epoch(end.epoch) {
             return Reply::Done;
@@ -20,7 +23,8 @@ impl LockTable {
         Reply::Done
     }
 
-    /// Makes a slot in lock-delay available again.
+    /// Frees a slot that is in lock-delay. `grant_waiters` grants it at the end of the entry, because the lock is added
+    /// to `ctx.touched`.
     pub(super) fn end_delay(&mut self, ctx: &mut ApplyContext, name: &LockName, slot: Slot) {
         let Some(began) = self.delay(name, slot).map(|delay| delay.began) else { return };
         let Some(lock) = self.locks.get_mut(name) else { return };

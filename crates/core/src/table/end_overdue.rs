@@ -1,3 +1,6 @@
+//! Applies the `EndOverdue` command, which the leader proposes when a holder has exceeded its maximum hold time or its
+//! progress timeout.
+
 use super::{ApplyContext, LockTable};
 use crate::command::{EndOverdue, MissedDeadline};
 use crate::reply::{EndReason, Reply};
@@ -7,8 +10,8 @@ impl LockTable {
     /// Ends a hold whose holder missed a deadline that it had set itself. A lock-delay follows, and the session
     /// continues (docs/spec.md, section 4).
     ///
-    /// Does nothing in a later lease epoch, or if the hold has already ended. For a missed progress timeout, it also
-    /// does nothing if a progress report has arrived since the leader checked.
+    /// Does nothing if another leader has taken over since the command was proposed, or if the hold has already ended.
+    /// For a missed progress timeout, it also does nothing if a progress report has arrived since the leader checked.
     pub(super) fn end_overdue(&mut self, ctx: &mut ApplyContext, end: &EndOverdue) -> Reply {
         if !self.is_current_epoch(end.epoch) {
             return Reply::Done;
@@ -16,14 +19,15 @@ impl LockTable {
         let id = end.acquisition;
         // `get_full` skips only holds in the compact form (`acquisitions.rs`), and these have no deadlines.
         let acquisition = self.sessions.get(&id.session).and_then(|s| s.acquisitions.get_full(id.number));
-        let due = acquisition.is_some_and(|acquisition| match &acquisition.state {
+        let is_overdue = acquisition.is_some_and(|acquisition| match &acquisition.state {
             AcquisitionState::Waiting => false,
             AcquisitionState::Holding { grant, reports, .. } => {
                 *grant == end.grant
                     && match end.missed {
                         MissedDeadline::HoldMax => acquisition.options.hold_max.is_some(),
-                        // Each report must arrive within the progress timeout, if there is one. The first report must
-                        // also arrive within the maximum hold time.
+                        // Each report must arrive within the progress timeout, if there is one. The maximum hold time
+                        // starts only with the first report, so it also limits the time for that report (`first`).
+                        // `report` is the last report that the leader knew.
                         MissedDeadline::Progress { report } => {
                             let options = &acquisition.options;
                             let first = report.is_none() && options.hold_max.is_some();
@@ -32,7 +36,7 @@ impl LockTable {
                     }
             }
         });
-        if due {
+        if is_overdue {
             self.end_acquisition(ctx, id, EndReason::Overdue);
         }
         Reply::Done

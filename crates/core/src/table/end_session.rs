@@ -1,3 +1,6 @@
+//! Applies the `EndSession` command, with which an admin ends a client's session. The code that ends any session, for
+//! whatever reason, is in `ending.rs`.
+
 use super::break_lock::check_admin_delay;
 use super::{ApplyContext, LockTable};
 use crate::ids::{AcquisitionId, Millis, SessionId};
@@ -5,7 +8,7 @@ use crate::reply::{EndReason, Reply};
 use crate::session::AcquisitionState;
 
 impl LockTable {
-    /// Ends a session for an admin, with a lock-delay for each of its slots.
+    /// Ends a session on behalf of an admin, with a lock-delay for each of its slots.
     ///
     /// The client may keep working until its lease ends. So the default delay is the TTL plus the normal
     /// lock-delay (docs/spec.md, section 4).

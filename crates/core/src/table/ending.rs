@@ -1,6 +1,8 @@
 //! Ends holds, acquisitions and sessions.
 //!
-//! Every way to lose a lock uses this code: release, cancel, expiry, missed deadlines and admin commands.
+//! Every way in which a hold can end uses this code: release, cancel, expiry, missed deadlines and admin commands. They
+//! all reach `end_hold`, which frees the slot or starts its lock-delay, and adds the hold to the history. Nothing is
+//! granted here: `end_hold` adds the lock to `ApplyContext::touched`, and `grant.rs` grants it at the end of the entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +23,8 @@ use crate::session::{
 use crate::token::Token;
 use crate::usage::Usages;
 
-/// The names and the TTL of a session. Its holds need them when they end, after the session has left the table.
+/// The details of a session that are needed to end its holds. They are copied, because `end_session` removes the
+/// session from the table before it ends the holds.
 struct Owner {
     client: ClientName,
     principal: Principal,
@@ -84,7 +87,7 @@ impl LockTable {
         let owner = session.owner();
         let Some(acquisition) = session.acquisitions.get_mut(id.number) else { return };
         let AcquisitionState::Holding { held, .. } = &mut acquisition.state else { return };
-        // Both lists can have thousands of slots.
+        // Use a set, because both `parts` and `held` can have thousands of slots of a semaphore.
         let ending: BTreeSet<_> = parts.iter().map(|part| (&part.lock, part.slot)).collect();
         let ends = |part: &HeldPart| ending.contains(&(&part.lock, part.slot));
         if held.iter().all(ends) {
@@ -241,10 +244,11 @@ impl Session {
         }
     }
 
-    /// Returns the tokens that the session holds, at most `ENDED_SESSION_TOKENS_MAX`. Later checks need them.
+    /// Returns the tokens that the session holds, at most `ENDED_SESSION_TOKENS_MAX`. The table keeps them after the
+    /// session has ended, so that a `Check` call can say how these holds ended.
     fn held_tokens(&self) -> Vec<(RequestNumber, Token)> {
-        // Skip acquisitions that have already lost one of their slots. All slots can have the same token, so it
-        // doesn't show which slots were still held.
+        // Skip acquisitions that have already released or lost one of their slots. All slots of an acquisition can have
+        // the same token, so a check would report the session's end reason for the slot that ended earlier, too.
         let complete = self.acquisitions.iter().filter(|(_, acquisition)| acquisition.holds_all());
         let held = complete.flat_map(|(number, acquisition)| {
             let tokens: Vec<_> = acquisition.held().iter().map(|part| part.token).collect();
@@ -264,6 +268,7 @@ impl Acquisition {
 }
 
 impl Tenure {
+    /// Adds the lock-delay of a lost holder to the delay that starts when the tenure ends.
     fn add_pending_delay(&mut self, usages: &mut Usages, lock: &LockName, delay: PendingDelay) {
         let delay = match self.take_pending_delay(usages, lock) {
             None => delay,

@@ -1,3 +1,5 @@
+//! Applies the `ExpireSessions` and `ExpireUnnotified` commands, which the leader proposes when leases have ended.
+
 use super::{ApplyContext, LockTable};
 use crate::command::{ExpireSessions, ExpireUnnotified, Expiry};
 use crate::ids::AcquisitionId;
@@ -6,9 +8,12 @@ use crate::reply::{EndReason, Reply};
 impl LockTable {
     /// Ends expired sessions with all their holds and waits.
     ///
-    /// Does nothing in a later lease epoch, or if the session has sent a command since the leader checked it.
-    /// All sessions end before any lock is granted. Otherwise a lock could be granted to a session that this
-    /// entry ends, or twice under one token (docs/spec.md, section 2).
+    /// Does nothing if another leader has taken over since the command was proposed. Skips each session that has sent a
+    /// command since the leader checked it, because that command has renewed its lease.
+    ///
+    /// All sessions end before any lock is granted. Otherwise a lock could go from one expired session to a second one
+    /// that this entry also ends, and then to a third session. Both grants would have the same token, because the token
+    /// follows from the index of the entry (docs/spec.md, section 2).
     pub(super) fn expire_sessions(&mut self, ctx: &mut ApplyContext, expire: &ExpireSessions) -> Reply {
         if !self.is_current_epoch(expire.epoch) {
             return Reply::Done;

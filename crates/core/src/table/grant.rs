@@ -21,16 +21,18 @@ use crate::token::Token;
 impl LockTable {
     /// Grants every waiter that can hold its locks now, in order of arrival.
     ///
-    /// This must be the last step of an entry: if grants and releases alternated, one entry could grant a
-    /// slot twice, and both holders would get the same token.
+    /// This must be the last step of an entry. If grants and releases alternated, one entry could grant a slot twice.
+    /// Both holders would get the same token, because the token follows from the index of the entry.
     ///
     /// A granted waiter leaves all its queues, so these get new heads, which are checked as well. Afterwards
     /// no queue head is left that could be granted.
     pub(super) fn grant_waiters(&mut self, ctx: &mut ApplyContext) {
-        let mut seen = Vec::new();
+        let mut checked_locks = Vec::new();
+        // The first waiters of the queues that may have changed, by the entry in which they arrived.
         let mut heads: BTreeMap<LogIndex, AcquisitionId> = BTreeMap::new();
         loop {
-            // `break_deadlocks` below can end waits, which adds to `touched`. So it is drained on every turn.
+            // `touched` lists the locks whose slots or queue have changed. `break_deadlocks` below can end waits, which
+            // adds to the list. So it is drained in every iteration.
             for name in ctx.touched.drain(..) {
                 match self.locks.get(&name) {
                     Some(lock) if lock.is_idle() => {
@@ -38,7 +40,7 @@ impl LockTable {
                     }
                     Some(lock) => {
                         heads.extend(lock.queue.head());
-                        seen.push(name);
+                        checked_locks.push(name);
                     }
                     None => {}
                 }
@@ -49,19 +51,20 @@ impl LockTable {
             if !self.can_grant(id) {
                 continue;
             }
-            let before = ctx.contended.len();
+            let contended_before = ctx.contended.len();
             let Some(grant) = self.grant_waiter(ctx, id) else { continue };
             for part in &grant.parts {
                 heads.extend(self.locks.get(&part.lock).and_then(|lock| lock.queue.head()));
             }
             ctx.events.push(Event::Lock(LockEvent::Granted { grant, waited: true }));
-            // If nobody waits for the granted locks, this grant can't be part of a deadlock.
-            if ctx.contended.len() > before {
+            // `contended` has grown if others wait for one of the granted locks. If nobody does, this grant can't be
+            // part of a deadlock.
+            if ctx.contended.len() > contended_before {
                 self.break_deadlocks(ctx, id);
             }
         }
         self.push_contended_events(ctx);
-        self.remove_idle_locks(seen);
+        self.remove_idle_locks(checked_locks);
     }
 
     /// Returns whether a waiting acquisition is at the head of all its queues and all its locks have enough
@@ -161,6 +164,9 @@ impl LockTable {
     /// one.
     fn inherited(&self, lock: &LockName, slot: Slot) -> Option<Arc<PreviousHolder>> {
         let memory = self.slot_memories.get(lock, slot)?;
+        // A backup contains checkpoints, but not the last holders of slots. For a restored checkpoint, the holder that
+        // saved it stands in as the previous holder. Only a restore gives a checkpoint a version of at most the token
+        // base.
         let is_restored = memory.checkpoint_changed.number <= self.header.token_base.get();
         let (token, client, ended) = match (&memory.last, &memory.checkpoint) {
             (Some(last), _) => (last.token, last.client.clone(), last.ended),
@@ -182,8 +188,8 @@ impl LockTable {
         }))
     }
 
-    fn remove_idle_locks(&mut self, touched: Vec<LockName>) {
-        for name in touched {
+    fn remove_idle_locks(&mut self, names: Vec<LockName>) {
+        for name in names {
             if self.locks.get(&name).is_some_and(Lock::is_idle) {
                 self.locks.remove(&name);
             }

@@ -1,3 +1,5 @@
+//! Applies the `LeaderReady` command, the first command of each new leader.
+
 use super::{ApplyContext, LeaseEpoch, LockTable};
 use crate::command::LeaderReady;
 use crate::event::{ClusterEvent, Event};
@@ -19,7 +21,7 @@ impl LockTable {
         let lease =
             LeaseEpoch { epoch: ctx.at.index, term: ready.term, node: ready.node, nonce: ready.nonce };
         self.header.lease = Some(lease);
-        // The first tick of a leader names no previous one.
+        // Each `Tick` command must name the previous tick of the same leader, and the new leader has none yet.
         self.ticks.last = None;
         ctx.events.push(Event::Cluster(ClusterEvent::LeaderReady {
             node: ready.node,

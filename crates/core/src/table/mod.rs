@@ -4,9 +4,9 @@
 //! entries have the same table and return the same results. Clocks, node settings and builds make no
 //! difference.
 //!
-//! Each command has its own file here, for example `acquire.rs`. Commands that end holds or waits use
-//! `ending.rs` and `waits.rs`, and `grant.rs` then grants the freed locks. Time is left out on purpose: the
-//! leader measures it, and proposes a command when a lease or a timeout ends.
+//! Most commands have their own file here, for example `acquire.rs`. Commands that end holds or waits use `ending.rs`
+//! and `waits.rs`, and `grant.rs` then grants the freed locks. The table measures no time: the leader does, and
+//! proposes a command when a lease or a timeout ends.
 
 mod acquire;
 mod admission;
@@ -89,10 +89,12 @@ use crate::usage::Usages;
 pub struct LockTable {
     header: Header,
     sessions: Sharded<SessionId, Session>,
-    /// The live session of each key.
+    /// The live session of each session key.
     session_keys: Sharded<KeyHash, SessionId>,
     locks: Sharded<LockName, Lock>,
+    /// The most recently ended sessions, so that late requests learn how their session ended.
     ended: Arc<EndedSessions>,
+    /// The last holder and the checkpoint of recently used slots, even if their lock is no longer in `locks`.
     slot_memories: SlotMemories,
     accounts: Arc<BTreeMap<Principal, Account>>,
     /// What each principal uses, without its checkpoints. `slot_memories` counts those.
@@ -102,12 +104,14 @@ pub struct LockTable {
     /// Allowed lock-delays, by prefix.
     delay_rules: BTreeMap<LockPrefix, DelayRule>,
     ticks: Ticks,
+    /// When the settings, rules and principals were last changed. A restore needs this to keep the newer version.
     changes: Arc<Changes>,
+    /// Statistics of the writes that resources have accepted and rejected.
     reports: Arc<Reports>,
 }
 
-/// Minutes counted by the leaders. A new leader uses them to find out how much of a long lease has passed
-/// (docs/spec.md, section 3).
+/// A count of minutes: the leader writes a `Tick` command once a minute. A new leader uses the count to find out how
+/// much of a lease with a TTL above 1 min has passed (docs/spec.md, section 3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticks {
     pub count: u64,
@@ -129,6 +133,7 @@ pub struct Header {
     pub wall_max: WallTime,
     /// `None` until the first leader is ready.
     pub lease: Option<LeaseEpoch>,
+    /// The index of the last applied entry.
     pub applied: LogIndex,
 }
 
@@ -139,6 +144,7 @@ pub struct ClusterIdentity {
     pub cluster: ClusterId,
     pub name: ClusterName,
     pub incarnation: Incarnation,
+    /// The initial members. Later changes of the membership don't appear here.
     pub members: Vec<Member>,
 }
 
@@ -166,9 +172,11 @@ pub struct Counts {
 
 /// The state of `apply` while it works on one entry.
 pub(crate) struct ApplyContext {
+    /// The entry that is being applied.
     at: EntryMeta,
     events: Vec<Event>,
-    /// Locks that may have a new queue head or may have become idle. Can contain duplicates.
+    /// The locks whose slots or queue this entry has changed. At the end of the entry, `grant_waiters` grants their
+    /// waiters if it can, and removes the locks that are idle. Can contain duplicates.
     touched: Vec<LockName>,
     /// Holders that were granted a lock while others were still waiting for it.
     contended: Vec<(AcquisitionId, LockName)>,
@@ -238,6 +246,7 @@ impl LockTable {
         let reply = self.run(&mut ctx, envelope);
         // Grant locks only after the entry has ended everything that it ends (docs/spec.md, section 2).
         self.grant_waiters(&mut ctx);
+        // A command of a session renews its lease even if it is refused, unless the session itself was the reason.
         let renewed = match &reply {
             Reply::Refused(refusal) if refusal.is_for_session() => None,
             Reply::SessionClosed => None,

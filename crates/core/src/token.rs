@@ -5,7 +5,8 @@
 //! token, because an entry starts at most one tenure of each slot.
 //!
 //! The token base is the time at which the cluster was bootstrapped. So if a cluster loses all its data and is bootstrapped
-//! again, its tokens are still higher than before. After the bootstrap, only the log determines the order of tokens.
+//! again, its tokens are still higher than before, provided that the clock was right both times. After the bootstrap,
+//! only the log determines the order of tokens.
 
 use std::fmt;
 
@@ -23,7 +24,7 @@ const BASE_STEP_US: u64 = 100_000;
 pub struct TokenBase(u64);
 
 impl TokenBase {
-    /// Returns `None` if the base is above 2^53 - 2^50.
+    /// Returns `None` if the base is above 2^53 - 2^50. Tokens must stay below 2^53, so this leaves room for 2^50 log entries.
     pub fn new(base: u64) -> Option<Self> {
         (base <= TOKEN_BASE_MAX).then_some(Self(base))
     }
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_between_1_and_2_to_the_53() {
+    fn token_is_at_least_1_and_below_2_to_the_53() {
         assert!(Token::new(0).is_none());
         assert_eq!(Token::new(1).map(Token::get), Some(1));
         for edge in [1 << 31, 1 << 32, (1 << 53) - 1] {

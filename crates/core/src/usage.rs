@@ -11,9 +11,9 @@ use crate::ids::Principal;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub sessions: u64,
-    /// One for each lock of each acquisition, and one for each slot that it left in lock-delay.
+    /// One for each lock of each acquisition, and one for each lock-delay that the principal's lost holds have caused.
     pub locks: u64,
-    /// The estimated memory of its sessions, acquisitions, remembered results, lock-delays and checkpoints.
+    /// The estimated memory of the principal's sessions, acquisitions, remembered results, lock-delays and checkpoints.
     pub bytes: u64,
 }
 

@@ -1,3 +1,5 @@
+//! Applies the command `OpenSession`, which creates the session of a client.
+
 use std::collections::BTreeMap;
 
 use super::principal_limits::SESSION;
@@ -11,10 +13,13 @@ use crate::reply::{BadArgument, LimitName, Refusal, Reply};
 use crate::session::Session;
 
 impl LockTable {
-    /// Opens a session. If a live session has the same key, it is returned, so the client can repeat its request.
+    /// Opens a session. If a live session has the same session key, that session is returned, so the client can repeat
+    /// its request.
     ///
-    /// A key can't open another session if it was retired, or if its session has held a lock. Otherwise a delayed
-    /// copy of an old `Lock` call could open a new session and acquire the lock for a client that has finished.
+    /// The key of an ended session can open a new one, unless the key is *retired*. A key is retired when its session
+    /// gets a lock, or by the command `RetireKey`. This protects the API call `Lock`, which opens a session and
+    /// acquires a lock in one step. A delayed copy of that call could otherwise acquire the lock again for a client
+    /// that has already finished.
     pub(super) fn open_session(&mut self, ctx: &mut ApplyContext, open: &OpenSession) -> Reply {
         if let Some(id) = self.session_of_key(&open.key)
             && let Some(session) = self.sessions.get(&id)

@@ -1,6 +1,10 @@
 //! Measures what sessions, acquisitions and lock-delays use, and enforces the limits of each principal.
 //!
-//! Sizes are estimates of the memory. They decide about refusals, so they are constants that don't depend on the build.
+//! A `Usage` has three numbers: sessions, locks and bytes. Commands call the `check_*` functions before they store
+//! anything, and update the counters in `LockTable::usages` afterwards.
+//!
+//! The bytes are estimates of the memory that is needed. They are constants instead of `size_of`, because all replicas
+//! must refuse the same requests, even if they run different builds.
 
 use super::LockTable;
 use crate::command::AcquirePart;
@@ -15,29 +19,33 @@ use crate::usage::{Usage, Usages};
 pub(super) const SESSION: Usage = Usage { sessions: 1, locks: 0, bytes: 768 };
 /// The bytes of a slot that is held, waited for or in lock-delay, without its names.
 const SLOT_BYTES: usize = 288;
-/// The bytes of a remembered result, without its names.
+/// The bytes of the result of an ended request, without its names. A session keeps such results to answer repeated
+/// requests.
 const OUTCOME_BYTES: usize = 160;
 /// The bytes that a name in a list needs besides its text.
 const LISTED_BYTES: usize = 48;
 
 impl LockTable {
+    /// Returns what a principal uses, including its checkpoints.
     pub fn usage_of(&self, principal: &Principal) -> Usage {
         self.usages.of(principal) + self.slot_memories.usage_of(principal)
     }
 
-    /// Returns the limits of a principal. `None` for the built-in ones, which have only the limits of the cluster.
+    /// Returns the limits of a principal. `None` if it has no account, like the built-in principals `root` and
+    /// `anonymous`. Only the limits of the cluster apply to these.
     pub fn limits_of(&self, principal: &Principal) -> Option<Usage> {
         let (own, max) = (self.accounts.get(principal)?.limits, self.principal_limits_max());
         Some(Usage { sessions: own.sessions.min(max.sessions), locks: own.locks.min(max.locks), ..own })
     }
 
-    /// Returns half of the cluster's limits, so that one principal always leaves room for others.
+    /// Returns the highest limits that a principal can have: half of the cluster's sessions and locks. So one principal
+    /// always leaves room for others.
     pub(super) fn principal_limits_max(&self) -> Usage {
         let limits = &self.header.limits;
         Usage { sessions: limits.sessions_max / 2, locks: limits.locks_max / 2, bytes: u64::MAX }
     }
 
-    /// Refuses a request that would take a principal beyond a limit.
+    /// Refuses a request that needs `more`, if that would take a principal beyond a limit.
     pub(super) fn check_usage(&self, principal: &Principal, more: Usage) -> Result<(), Refusal> {
         let Some(max) = self.limits_of(principal) else { return Ok(()) };
         let total = self.usage_of(principal) + more;
@@ -57,8 +65,12 @@ impl LockTable {
         self.check_usage(principal, Usage::bytes(OUTCOME_BYTES as u64))
     }
 
-    /// Like `check_outcome_usage`, but allows an eighth more. A client at its limit must be able to cancel its refused
-    /// requests, because only then can it let the cluster forget their results.
+    /// Refuses a cancel request if the principal exceeds its byte limit by more than an eighth.
+    ///
+    /// At the limit, an acquire request is refused without remembering the result, so a delayed copy of it could still
+    /// be granted later. The client prevents that by cancelling the request, which needs room for one more result. Only
+    /// then can it raise its `first_incomplete`, so that the cluster forgets old results. Without the extra eighth, the
+    /// client would stay at its limit.
     pub(super) fn check_cancel_usage(&self, principal: &Principal) -> Result<(), Refusal> {
         let used = self.usage_of(principal).bytes;
         let exceeded = self.limits_of(principal).filter(|max| used.saturating_sub(max.bytes / 8) > max.bytes);
@@ -67,7 +79,8 @@ impl LockTable {
         })
     }
 
-    /// Refuses a checkpoint that exceeds the limit of its owner, or half of the space for all checkpoints.
+    /// Refuses a checkpoint if its owner would exceed its byte limit, or would use more than half of the cluster's
+    /// space for checkpoints.
     pub(super) fn check_checkpoint_usage(
         &self,
         owner: &Principal,
@@ -111,12 +124,14 @@ impl LockTable {
     }
 }
 
+/// Returns the usage of one slot that is held, waited for or in lock-delay. `resources` are those that can end its
+/// lock-delay early.
 pub(super) fn slot_usage(lock: &LockName, resources: &[ResourceName]) -> Usage {
     let resources: usize = resources.iter().map(|name| LISTED_BYTES + name.as_str().len()).sum();
     Usage { sessions: 0, locks: 1, bytes: (SLOT_BYTES + lock.as_str().len() + resources) as u64 }
 }
 
-/// Returns the usage of an acquisition. It is the same while it waits and holds, so a grant never exceeds a limit.
+/// Returns the usage of an acquisition. A waiter uses as much as a holder, so a grant never exceeds a limit.
 pub(super) fn acquisition_usage(parts: &[AcquirePart], metadata: &Payload) -> Usage {
     let slots =
         parts.iter().map(|part| slot_usage(&part.lock, &part.fenced_by).bytes * u64::from(part.slots));

@@ -62,7 +62,8 @@ impl LockTable {
             return Err(self.session_error(id.session));
         };
         let outcome = session.outcomes.get(&id.number).map(|outcome| &outcome.how);
-        // `get_full` finds every waiter. So any other acquisition of the session holds a lock.
+        // `get_full` skips acquisitions that are stored in the compact form (`acquisitions.rs`). Those are always
+        // holders, so the first arm finds every waiter.
         match (session.acquisitions.get_full(id.number), outcome) {
             (Some(waiting), _) if matches!(waiting.state, AcquisitionState::Waiting) => {
                 Err(Refusal::NotHeld { superseded: None })
@@ -97,6 +98,7 @@ impl LockTable {
         &self.delay_rules
     }
 
+    /// Returns the minutes that the leaders have counted (`tick.rs`).
     pub fn ticks(&self) -> Ticks {
         self.ticks
     }

@@ -1,3 +1,5 @@
+//! Applies the command `RecordKeepalives`, which writes the renewal of long leases to the log.
+
 use super::{ApplyContext, LockTable};
 use crate::command::RecordKeepalives;
 use crate::event::{Event, SessionEvent};
@@ -11,9 +13,10 @@ impl LockTable {
     /// The leader answers these keepalives only after this entry is applied. The record has two purposes (docs/spec.md,
     /// section 3):
     ///
-    /// - It changes `last_command`. An expiry names the last command that its leader knew, so an older expiry
-    ///   now has no effect.
-    /// - It sets `ticks` to the current minute. From this, the next leader knows how old the lease is.
+    /// - It changes the session's `last_command`. A command that expires a session contains the `last_command` that the
+    ///   leader knew when it proposed the expiry. If the two differ, the expiry has no effect.
+    /// - It sets the session's `ticks` to the number of minutes that the leaders have counted so far (`tick.rs`). From
+    ///   this, the next leader knows how many minutes of the lease have passed.
     pub(super) fn record_keepalives(&mut self, ctx: &mut ApplyContext, record: &RecordKeepalives) -> Reply {
         if record.sessions.len() > KEEPALIVE_BATCH_MAX {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Sessions));

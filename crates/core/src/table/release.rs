@@ -1,3 +1,8 @@
+//! Applies the command `Release`, with which a holder gives up one slot, one lock, or all locks of an acquisition.
+//!
+//! Most of the code chooses the reply if there is nothing to release. The request may be a repeated one, or the holder
+//! may have lost the lock without knowing it.
+
 use super::{ApplyContext, LockTable};
 use crate::command::Release;
 use crate::ids::{LockName, Slot};
@@ -18,8 +23,9 @@ impl LockTable {
             let how = outcome.how.clone();
             return self.repeated_release(release, &how);
         }
-        let plain = session.acquisitions.compact_part(id.number);
-        let held = match (&plain, session.acquisitions.get_full(id.number)) {
+        // An acquisition is stored either in a compact form or in full (`acquisitions.rs`).
+        let compact = session.acquisitions.compact_part(id.number);
+        let held = match (&compact, session.acquisitions.get_full(id.number)) {
             (Some(part), _) => std::slice::from_ref(part),
             (None, Some(acquisition)) => acquisition.held(),
             (None, None) if id.number <= session.highest && id.number < session.first_incomplete => {
@@ -29,23 +35,24 @@ impl LockTable {
             (None, None) => &[],
         };
         let freed = held.iter().filter(|part| release.includes(&part.lock, part.slot));
-        let none = freed.clone().next().is_none();
-        // The acquisition holds other slots. It may have lost or released the requested one before.
-        if none && !held.is_empty() {
+        let frees_nothing = freed.clone().next().is_none();
+        // If the acquisition holds only other slots, it may have lost or released the requested one earlier.
+        if frees_nothing && !held.is_empty() {
             for (lock, slot) in self.named_slots(release) {
                 if let Some(ended) = self.partial_end(id, lock, slot, release.token) {
                     return self.earlier_result(ended, lock, slot);
                 }
             }
         }
-        // An acquisition of several shared locks can have joined one of them, whose token is older. So the token of
-        // any lock is enough to release all of them.
+        // The locks of one acquisition can have different tokens: if it joined the holders of a shared lock, it got
+        // their older token for that lock. A request has only one token. So if it names no lock, the token of any lock
+        // is enough to release all of them.
         let is_held = |part: &HeldPart| part.token == release.token;
         let is_current = match release.part {
             None => freed.clone().any(is_held),
             Some(_) => freed.clone().all(is_held),
         };
-        if none || !is_current {
+        if frees_nothing || !is_current {
             return Reply::Refused(Refusal::NotHeld { superseded: self.successor_of(release) });
         }
         if freed.clone().count() == held.len() {
@@ -66,7 +73,8 @@ impl LockTable {
         if let Some((lock, slot, _)) = was_held {
             return self.earlier_result(*ended, lock, *slot);
         }
-        // The slot may have been released before the last ones of the acquisition.
+        // `held` lists only what the acquisition held at its end. It may have released or lost the requested slot
+        // earlier. Then the slot may still remember it as its last holder.
         let ended = self.named_slots(release).into_iter().find_map(|(lock, slot)| {
             let ended = self.remembered_end(release.acquisition, lock, slot, release.token)?;
             Some(self.earlier_result(ended, lock, slot))
@@ -74,8 +82,8 @@ impl LockTable {
         ended.unwrap_or_else(stale)
     }
 
-    /// Returns the slots that the request names. For a whole lock, these are the slots with a remembered
-    /// holder.
+    /// Returns the slots that the request names. If it names a lock but no slot, these are all slots of that lock about
+    /// which something is remembered. The result is empty if it names no lock.
     fn named_slots<'a>(&self, release: &'a Release) -> Vec<(&'a LockName, Slot)> {
         match &release.part {
             None => Vec::new(),
@@ -84,7 +92,7 @@ impl LockTable {
         }
     }
 
-    /// Returns the reply for a slot that had ended before this request. It is an error if the holder lost the slot
+    /// Returns the reply for a hold that had ended before this request. It is an error if the holder lost the slot
     /// instead of giving it up.
     fn earlier_result(&self, ended: EndReason, lock: &LockName, slot: Slot) -> Reply {
         match ended {
@@ -106,7 +114,7 @@ impl LockTable {
         })
     }
 
-    /// Returns why a release has no effect if its session isn't live.
+    /// Returns the error for a release whose session has ended or is unknown.
     pub fn late_release(&self, release: &Release) -> Refusal {
         match self.session_error(release.acquisition.session) {
             Refusal::SessionEnded { ended, .. } => {

@@ -1,6 +1,10 @@
 //! Remembers ended sessions, and the last holder and checkpoint of each slot.
 //!
-//! The number of remembered items is limited. The oldest are dropped first.
+//! With `EndedSessions`, the table can tell a late client how its session ended, and refuse session keys that may not
+//! be used again. With a `SlotMemory`, it tells the next holder about the previous one. `slot_memories.rs` has the
+//! collection of these.
+//!
+//! The number of remembered items is limited, so old ones are dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +19,8 @@ use crate::reply::EndReason;
 use crate::token::Token;
 use crate::usage::{Usage, Usages};
 
-/// A session that ended, or a key that was retired without a session.
+/// A session that ended. This also represents a session key that was *retired* (barred from opening a session) although
+/// it never had a session. See `retire_key.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedSession {
     /// How the session ended.
@@ -25,7 +30,7 @@ pub struct EndedSession {
     /// The wall clock time of that entry.
     pub ended_at: WallTime,
     /// The tokens that the session held at the end, at most `ENDED_SESSION_TOKENS_MAX`, with the request numbers of
-    /// their acquisitions. Later checks need them.
+    /// their acquisitions. If a resource asks about one of these tokens later, the table can say how the hold ended.
     pub held: Vec<(RequestNumber, Token)>,
     pub client: ClientName,
     pub key: KeyHash,
@@ -34,10 +39,10 @@ pub struct EndedSession {
     pub principal: Principal,
 }
 
-/// The last ended sessions.
+/// The most recently ended sessions.
 ///
-/// If there are too many, the principal with the most sessions loses its oldest one. So a client that opens many
-/// sessions can't make the cluster forget the keys of others.
+/// If there are too many, the principal with the most ended sessions loses its oldest one. So a client that opens and
+/// closes many sessions can't make the cluster forget the retired keys of other principals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EndedSessions {
     sessions: BTreeMap<SessionId, EndedSession>,
@@ -86,7 +91,7 @@ impl EndedSessions {
             if self.by_principal.get(&session.principal).is_some_and(VecDeque::is_empty) {
                 self.by_principal.remove(&session.principal);
             }
-            // The key can belong to a newer session by now. Then it must stay.
+            // If a newer session has used the same key, `by_key` points to that session and must keep its entry.
             if self.by_key.get(&session.key) == Some(&oldest) {
                 self.by_key.remove(&session.key);
             }
@@ -115,6 +120,7 @@ impl EndedSessions {
 /// The last holder and the checkpoint of a slot. They are remembered even if nobody uses the lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotMemory {
+    /// The holder whose hold ended last. `None` if only a checkpoint is known.
     pub last: Option<Predecessor>,
     /// The checkpoint saved for the next holder.
     pub checkpoint: Option<Checkpoint>,

@@ -1,3 +1,5 @@
+//! Applies the command `ReportProgress`, with which a holder says that its work is moving.
+
 use super::token_claim::{TokenClaim, next_revision};
 use super::{ApplyContext, LockTable};
 use crate::command::ReportProgress;
@@ -8,11 +10,12 @@ use crate::session::AcquisitionState;
 impl LockTable {
     /// Accepts a progress report, which postpones the holder's progress timeout (docs/spec.md, section 4).
     ///
-    /// The first report also starts the maximum hold time. A copy of an earlier report has no effect.
+    /// The first report also starts the maximum hold time. Reports are numbered, and a report has no effect unless its
+    /// number is higher than that of the last one. So a repeated or delayed report can't postpone the timeout.
     pub(super) fn report_progress(&mut self, ctx: &mut ApplyContext, report: &ReportProgress) -> Reply {
         let id = report.acquisition;
-        let under = TokenClaim { acquisition: id, token: report.token, slot: None };
-        if let Err(refusal) = self.check_token(&under) {
+        let claim = TokenClaim { acquisition: id, token: report.token, slot: None };
+        if let Err(refusal) = self.check_token(&claim) {
             return Reply::Refused(refusal);
         }
         let Some(acquisition) = self.acquisition_mut(id) else {

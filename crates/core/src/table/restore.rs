@@ -1,6 +1,11 @@
-//! Restores the items of a backup (docs/backup.md).
+//! Restores the items of a backup: settings, lock-delay rules, checkpoints and principals (docs/backup.md).
 //!
-//! An admin can put anything into a backup. So each item must keep the same limits as the command that normally sets it.
+//! Each item has a *change number*: the token base plus the index of the log entry that last changed it (`backup.rs`).
+//! An item is restored only if it is newer than what the table has. Each item gets its own result, so a refused item
+//! doesn't stop the others.
+//!
+//! A backup is a text file that an admin can edit. So each item is checked against the same limits as the command that
+//! normally sets it.
 
 use std::sync::Arc;
 
@@ -27,20 +32,24 @@ impl LockTable {
         item: &BackupItem,
         by: &Principal,
     ) -> Result<RestoreResult, Refusal> {
-        // Every change in this incarnation is above the token base. So it wins, whatever number the item claims.
+        // Changes made since this cluster was bootstrapped have numbers above the token base. The number of a restored
+        // item is capped at the token base. So a backup never overwrites such a change, even if the file has a higher
+        // number.
         let base = self.header.token_base.get();
         let (name, changed) =
             (item.name(), Change { number: item.changed.min(base), original: item.changed });
-        let present = self.last_change(&name);
-        if present == changed || present.number == item.changed {
+        let stored = self.last_change(&name);
+        if stored == changed || stored.number == item.changed {
             return Ok(RestoreResult::Unchanged);
         }
-        if present > changed {
+        if stored > changed {
             return Ok(RestoreResult::NewerKept);
         }
-        // An admin may have removed this item, and the table has forgotten that.
+        // The table remembers only the last `REMOVALS_MAX` removals. If it has forgotten one that an admin made in this
+        // cluster, any unknown item could be the removed one. Restoring it could bring back a removed principal or
+        // rule.
         let is_unknown =
-            present.number == 0 && matches!(name, ItemName::DelayRule(_) | ItemName::Principal(_));
+            stored.number == 0 && matches!(name, ItemName::DelayRule(_) | ItemName::Principal(_));
         if is_unknown && self.changes.forgotten > base {
             return Err(Refusal::LimitReached { limit: LimitName::Removals, max: REMOVALS_MAX as u64 });
         }
@@ -48,12 +57,13 @@ impl LockTable {
             ItemValue::Settings(set) if self.would_drop_new_checkpoints(&set.limits) => {
                 return Err(Refusal::BadArgument(BadArgument::DropsCheckpoints));
             }
-            ItemValue::Settings(set) => accepted(self.set_limits(set, changed))?,
-            ItemValue::DelayRule(set) => accepted(self.set_delay_rule(set, changed))?,
+            ItemValue::Settings(set) => into_result(self.set_limits(set, changed))?,
+            ItemValue::DelayRule(set) => into_result(self.set_delay_rule(set, changed))?,
             ItemValue::Checkpoint(lock, slot, checkpoint) => {
                 self.restore_checkpoint(lock, *slot, checkpoint.clone(), changed)?;
             }
-            // With `--insecure`, anybody could add an admin that still works after the cluster was secured.
+            // With `--insecure`, every caller is `anonymous`. Anybody could then restore an admin whose access token
+            // still works after the cluster was secured.
             ItemValue::Principal(..) if by.as_str() == Principal::ANONYMOUS => {
                 return Err(Refusal::BadArgument(BadArgument::Insecure));
             }
@@ -65,18 +75,19 @@ impl LockTable {
         Ok(RestoreResult::Restored)
     }
 
-    /// Returns whether these limits would drop a slot whose checkpoint a holder has changed in this incarnation.
+    /// Returns whether these limits would make the table forget a checkpoint that a holder has saved or deleted since
+    /// this cluster was bootstrapped.
     fn would_drop_new_checkpoints(&self, limits: &Limits) -> bool {
         let base = self.header.token_base.get();
         let count = |slots: &SlotMemories| {
             slots.iter().filter(|(_, _, (_, memory))| memory.checkpoint_changed.number > base).count()
         };
-        let mut left = self.slot_memories.clone();
-        left.shrink(SlotMemoryLimits {
+        let mut remaining = self.slot_memories.clone();
+        remaining.shrink(SlotMemoryLimits {
             slots_max: limits.slot_memories_max,
             checkpoint_bytes_max: limits.checkpoint_bytes_max,
         });
-        left.len() < self.slot_memories.len() && count(&left) < count(&self.slot_memories)
+        remaining.len() < self.slot_memories.len() && count(&remaining) < count(&self.slot_memories)
     }
 
     fn restore_checkpoint(
@@ -92,7 +103,9 @@ impl LockTable {
         checkpoint.take_if(|checkpoint| checkpoint.data.is_empty());
         if let Some(Checkpoint { token, data, owner }) = &mut checkpoint {
             self.check_checkpoint_usage(owner, lock, slot, data)?;
-            // A backup of another cluster can have higher tokens than the next holder gets.
+            // A checkpoint contains the token of the holder that saved it. In a backup of another cluster, that token
+            // can be higher than the token of the next holder here. Cap it, so that the checkpoint doesn't seem to come
+            // from a later holder.
             *token = self.header.token_base.token(self.header.applied).min(*token);
         }
         let limits = self.slot_memory_limits();
@@ -110,7 +123,8 @@ impl LockTable {
         if principal.is_built_in() {
             return Err(Refusal::BadArgument(BadArgument::BuiltInPrincipal));
         }
-        // The principal can have sessions if an older backup was restored first. Check the counter, because a search is slow.
+        // If an older backup was restored first, the principal may have opened sessions since then. The usage counter
+        // shows that quickly. Finding the sessions is slow, so it is done only if there are any.
         let has_sessions = self.usages.of(principal).sessions > 0;
         if let Some(account) = account {
             if !self.accounts.contains_key(principal) {
@@ -133,7 +147,10 @@ impl LockTable {
         Ok(())
     }
 
-    /// Checks an account, and keeps only access tokens of earlier incarnations. Otherwise a generation could be issued twice.
+    /// Checks the limits of an account, and removes access tokens that no earlier incarnation can have issued.
+    ///
+    /// The generation of an access token is the token base plus the index of the entry that issued it. This cluster can
+    /// issue generations above its token base itself, so restoring one could make the same generation occur twice.
     fn restorable_account(&self, mut account: Account) -> Result<Account, Refusal> {
         if account.rights.iter().len() > RIGHTS_MAX {
             return Err(Refusal::LimitReached { limit: LimitName::Rights, max: RIGHTS_MAX as u64 });
@@ -142,17 +159,19 @@ impl LockTable {
             return Err(Refusal::BadArgument(BadArgument::Overlap));
         }
         let base = self.header.token_base.get();
-        let is_late = |credential: &Credential| credential.key.is_some() && credential.generation > base;
-        account.credential.take_if(|credential| is_late(credential));
-        account.overlap.take_if(|overlap| account.credential.is_none() || is_late(&overlap.credential));
+        let is_too_new = |credential: &Credential| credential.key.is_some() && credential.generation > base;
+        account.credential.take_if(|credential| is_too_new(credential));
+        account.overlap.take_if(|overlap| account.credential.is_none() || is_too_new(&overlap.credential));
         if let Some(credential) = &mut account.credential {
-            // A renewal with the same request ID would return the access token of this generation.
+            // A renewal with the stored request ID counts as a repeated request, and returns the access token of the
+            // stored generation. With an edited backup, an admin could get the access token of any generation that way.
+            // 0 matches no request.
             credential.request_id = 0;
         }
         Ok(account)
     }
 }
 
-fn accepted(reply: Reply) -> Result<(), Refusal> {
+fn into_result(reply: Reply) -> Result<(), Refusal> {
     if let Reply::Refused(refusal) = reply { Err(refusal) } else { Ok(()) }
 }

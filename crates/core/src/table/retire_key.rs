@@ -1,3 +1,8 @@
+//! Applies the command `RetireKey`, which ends a session and bars its session key from opening another one.
+//!
+//! The API call `Lock` opens a session and acquires a lock in one step, and `Unlock` uses this command to undo both. If
+//! the key stayed usable, a delayed copy of the `Lock` call could acquire the lock again after the client has finished.
+
 use std::sync::Arc;
 
 use super::{ApplyContext, EndedSession, LockTable};
@@ -7,17 +12,17 @@ use crate::reply::{EndReason, Refusal, Reply};
 use crate::session::{OutcomeKind, Session};
 
 impl LockTable {
-    /// Releases the locks of a key's session, closes it, and remembers that the key can't open another one. The key is the
-    /// secret that the client chose for its session. This also works for a key without a session.
+    /// Releases the locks of a key's session, closes it, and remembers that the key can't open another one. This also
+    /// works for a key without a session, because `Unlock` can arrive before a delayed `Lock`.
     ///
-    /// The API call `Unlock` uses this. A repeated command succeeds as well. If the session or its last lock was lost,
-    /// the reply is an error that says how. So the caller learns that it may have worked without the lock.
+    /// A repeated command gets the same reply. If the session or its last lock was lost, the reply is an error that
+    /// says how. So the caller learns that it may have worked without the lock.
     pub(super) fn retire_key(&mut self, ctx: &mut ApplyContext, retire: &RetireKey) -> Reply {
         let RetireKey { key, principal } = retire;
         let live = self.session_of_key(key);
         // The owner of the key and the end reason, if the key ever had a session.
         let known = match live.and_then(|id| self.sessions.get(&id)) {
-            Some(session) => Some((&session.principal, session.loss().unwrap_or(EndReason::Closed))),
+            Some(session) => Some((&session.principal, session.loss_reason().unwrap_or(EndReason::Closed))),
             None => self.ended_key(key).map(|session| (&session.principal, session.ended)),
         };
         if known.is_some_and(|(owner, _)| owner != principal) {
@@ -37,8 +42,9 @@ impl LockTable {
             }
             (None, true) => Arc::make_mut(&mut self.ended).retire(key),
             (None, false) => {
-                // A session ID is the log index of the entry that opened the session, plus the token base. This entry
-                // opens none, so its ID is free.
+                // The key has no session, so remember it as an ended session, which needs an ID. A session ID is the
+                // token base plus the index of the entry that opened the session. This entry opens none, so the ID for
+                // its index is unused.
                 let id = SessionId(self.header.token_base.at(ctx.at.index));
                 let session = EndedSession {
                     ended,
@@ -74,7 +80,7 @@ impl LockTable {
 impl Session {
     /// Returns how the session lost its last lock. `None` if the lock was released, or if the session still holds
     /// or waits for a lock.
-    fn loss(&self) -> Option<EndReason> {
+    fn loss_reason(&self) -> Option<EndReason> {
         let last = self.outcomes.values().rev().find_map(|outcome| match &outcome.how {
             OutcomeKind::Ended { ended, .. } => Some(*ended),
             OutcomeKind::Refused(_) => None,

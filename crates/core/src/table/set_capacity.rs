@@ -1,3 +1,5 @@
+//! Applies the command `SetCapacity`, with which an admin changes the number of slots of a lock.
+
 use super::{ApplyContext, LockTable};
 use crate::command::SetCapacity;
 use crate::event::{Event, LockEvent};
@@ -13,7 +15,7 @@ impl LockTable {
     /// Slots beyond a smaller capacity aren't granted again once their holds and delays have ended.
     ///
     /// Some waiters no longer fit and get an error: those that need more slots than the lock now has, and those that
-    /// requested a capacity of 1 if it is now higher. These expect to be the only holder.
+    /// requested a capacity of 1 if it is now higher. The latter rely on the lock not being a semaphore.
     pub(super) fn set_capacity(&mut self, ctx: &mut ApplyContext, set: &SetCapacity) -> Reply {
         if set.capacity == 0 || set.capacity > CAPACITY_MAX {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Capacity));
@@ -30,7 +32,8 @@ impl LockTable {
             let how = OutcomeKind::Refused(Box::new(refusal));
             self.end_waiting(ctx, id, EndReason::Refused, how, None);
         }
-        // With fewer slots, tasks can now block each other.
+        // A smaller capacity can cause a deadlock. A waiter may have depended on a slot that is no longer granted,
+        // while the holders of all remaining slots wait for that waiter's task.
         if set.capacity < before {
             let waiters: Vec<_> = self.waiters(set).collect();
             waiters.into_iter().for_each(|id| self.break_deadlocks(ctx, id));
@@ -43,6 +46,7 @@ impl LockTable {
         self.locks.get(&set.lock).into_iter().flat_map(|lock| lock.queue.iter()).map(|(_, id)| id)
     }
 
+    /// Returns the waiters that don't fit the new capacity, each with its error.
     fn refused_waiters(&self, set: &SetCapacity) -> Vec<(AcquisitionId, Refusal)> {
         let Some(lock) = self.locks.get(&set.lock) else { return Vec::new() };
         let refused = self.waiters(set).filter_map(|id| {

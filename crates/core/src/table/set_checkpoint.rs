@@ -1,3 +1,5 @@
+//! Applies the command `SetCheckpoint`, with which a holder saves data for the next holder of its slot.
+
 use super::LockTable;
 use super::token_claim::{TokenClaim, next_revision};
 use crate::command::SetCheckpoint;
@@ -10,8 +12,8 @@ impl LockTable {
     /// section 4).
     pub(super) fn set_checkpoint(&mut self, set: &SetCheckpoint) -> Reply {
         let slot = Some((&set.lock, set.slot));
-        let under = TokenClaim { acquisition: set.acquisition, token: set.token, slot };
-        if let Err(refusal) = self.check_token(&under) {
+        let claim = TokenClaim { acquisition: set.acquisition, token: set.token, slot };
+        if let Err(refusal) = self.check_token(&claim) {
             return Reply::Refused(refusal);
         }
         let Some(owner) =
@@ -25,6 +27,7 @@ impl LockTable {
         let Some(part) = self.held_part_mut(set) else {
             return Reply::Refused(Refusal::NotHeld { superseded: None });
         };
+        // A repeated or delayed request has an old revision. It succeeds, but must not overwrite a newer checkpoint.
         let Some(revision) = next_revision(part.checkpoint_revision, set.revision) else {
             return Reply::Written { revision: part.checkpoint_revision };
         };

@@ -1,3 +1,8 @@
+//! Applies the command `SetDelayRule`, and applies the rules to acquire requests.
+//!
+//! A *lock-delay rule* belongs to a prefix of lock names. It sets the shortest and longest lock-delay that a client may
+//! choose. It can also list the resources that must confirm a token floor to end the delay early.
+
 use super::{Change, LockTable};
 use crate::command::{AcquirePart, ItemName, LockDelay, SetDelayRule};
 use crate::ids::{LockName, LockPrefix};
@@ -9,7 +14,8 @@ impl LockTable {
     /// Sets the allowed lock-delays for all locks with a prefix, and the resources that check their tokens
     /// (docs/spec.md, section 5).
     ///
-    /// Existing waiters and holders aren't affected.
+    /// A command without a rule removes the rule of the prefix. Existing waiters and holders aren't affected. `changed`
+    /// is the version of the rule in backups (`backup.rs`).
     pub(super) fn set_delay_rule(&mut self, set: &SetDelayRule, changed: Change) -> Reply {
         let Some(rule) = &set.rule else {
             self.delay_rules.remove(&set.prefix);
@@ -36,21 +42,23 @@ impl LockTable {
         if self.delay_rules.is_empty() {
             return None;
         }
-        let mut within = lock.as_str();
+        let mut candidate = lock.as_str();
         loop {
-            let last = LockPrefix::new(within).ok()?;
+            let last = LockPrefix::new(candidate).ok()?;
             let (prefix, rule) = self.delay_rules.range(..=last).next_back()?;
-            if within.starts_with(prefix.as_str()) {
+            if candidate.starts_with(prefix.as_str()) {
                 return Some((prefix, rule));
             }
-            // A matching prefix that is longer than their common part would sort between `prefix` and
-            // `within`. But the map has nothing there, so continue with the common part.
-            within = common_prefix(within, prefix.as_str());
+            // `prefix` is the last rule that sorts at or before `candidate`, but it doesn't match. No matching prefix
+            // is longer than the common part of the two, because it would sort between them. So search again with the
+            // common part. Example: with rules for `a` and `a/b`, the search for `a/c` finds `a/b`, continues with
+            // `a/`, and finds `a`.
+            candidate = common_prefix(candidate, prefix.as_str());
         }
     }
 
-    /// Refuses a lock-delay that is outside the range for its prefix. It isn't adjusted, because the client
-    /// chose it on purpose.
+    /// Refuses an explicitly requested lock-delay that is outside the range of the lock's rule. Unlike a default, it
+    /// isn't moved into the range, because the client chose it on purpose.
     pub(super) fn check_lock_delays(&self, parts: &[AcquirePart]) -> Result<(), Refusal> {
         for part in parts {
             let (LockDelay::Explicit(delay), Some((prefix, rule))) =

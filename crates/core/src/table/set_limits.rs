@@ -1,3 +1,5 @@
+//! Applies the command `SetLimits`, with which an admin changes the limits of the cluster and the size of its history.
+
 use std::sync::Arc;
 
 use super::{Change, LockTable};
@@ -8,8 +10,9 @@ use crate::reply::{BadArgument, Refusal, Reply};
 impl LockTable {
     /// Replaces the limits that `apply` enforces. `changed` is their version in backups (`BackupItem::changed`).
     ///
-    /// A lower limit ends no session and no hold, but new requests are refused until the number is below it.
-    /// What is remembered about ended sessions and holds is deleted immediately, starting with the oldest.
+    /// A lower limit ends no session and no hold, but new requests are refused until the usage is below it. Ended
+    /// sessions, ended holds and checkpoints that exceed the new limits are forgotten immediately, starting with the
+    /// oldest.
     pub(super) fn set_limits(&mut self, set: &SetLimits, changed: Change) -> Reply {
         if !are_valid(&set.limits) {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Limits));

@@ -1,3 +1,5 @@
+//! Applies the command `SetVersion`, which raises the cluster version after an upgrade of all nodes.
+
 use super::{ApplyContext, LockTable};
 use crate::command::{ClusterVersion, SetVersion};
 use crate::event::{ClusterEvent, Event};
@@ -6,9 +8,10 @@ use crate::reply::{Refusal, Reply};
 impl LockTable {
     /// Raises the cluster version for all entries from here on (docs/spec.md, section 11).
     ///
-    /// It can't be lowered, because an earlier version couldn't read what a later one wrote. The codec has
-    /// already stopped nodes that don't support the version, so it isn't compared with
-    /// [`ClusterVersion::CURRENT`] here.
+    /// It can't be lowered, because an earlier version couldn't read what a later one wrote.
+    ///
+    /// This doesn't check whether the node supports the new version ([`ClusterVersion::CURRENT`]). The log entry is
+    /// encoded with the new version, so a node that is too old stops when it tries to decode the entry.
     pub(super) fn set_version(&mut self, ctx: &mut ApplyContext, set: &SetVersion) -> Reply {
         let present = self.header.version;
         if set.version < present {

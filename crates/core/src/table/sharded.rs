@@ -93,9 +93,10 @@ fn might_change<K: Ord, V>(shard: &Arc<BTreeMap<K, V>>, key: &K) -> bool {
 }
 
 impl<K: Ord + Hash + Clone, V: Clone> Sharded<K, V> {
-    /// Adds all entries of one shard when a table is read. Building the map in one step fills its nodes
-    /// completely.
-    fn put<E: serde::de::Error>(&mut self, shard: usize, entries: &mut Vec<(K, V)>) -> Result<(), E> {
+    /// Moves `entries` into their shard during deserialization. Fails if a key occurs twice.
+    ///
+    /// A `BTreeMap` that is built in one step has full nodes, so it needs less memory than after single inserts.
+    fn load_shard<E: serde::de::Error>(&mut self, shard: usize, entries: &mut Vec<(K, V)>) -> Result<(), E> {
         let (before, count) = (self.len, entries.len());
         // The shard can only have entries already if the serialized form wasn't sorted by shard.
         if self.shards[shard].is_empty() {
@@ -153,17 +154,17 @@ where
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
                 let mut map = Sharded::new();
-                // `run` collects consecutive entries of the shard `at`.
-                let (mut at, mut run) = (0, Vec::new());
+                // `batch` collects consecutive entries that belong to `batch_shard`.
+                let (mut batch_shard, mut batch) = (0, Vec::new());
                 while let Some((key, value)) = seq.next_element::<(K, V)>()? {
                     let shard = shard_of(&key, SHARDS);
-                    if shard != at {
-                        map.put(at, &mut run)?;
-                        at = shard;
+                    if shard != batch_shard {
+                        map.load_shard(batch_shard, &mut batch)?;
+                        batch_shard = shard;
                     }
-                    run.push((key, value));
+                    batch.push((key, value));
                 }
-                map.put(at, &mut run)?;
+                map.load_shard(batch_shard, &mut batch)?;
                 Ok(map)
             }
         }
@@ -182,12 +183,12 @@ mod tests {
         for key in 0_u64..10_000 {
             map.insert(key, key);
         }
-        let view = map.clone();
+        let snapshot = map.clone();
         map.insert(1, 100);
         map.remove(&2);
-        assert_eq!((view.get(&1), view.get(&2), view.len()), (Some(&1), Some(&2), 10_000));
+        assert_eq!((snapshot.get(&1), snapshot.get(&2), snapshot.len()), (Some(&1), Some(&2), 10_000));
         assert_eq!((map.get(&1), map.get(&2), map.len()), (Some(&100), None, 9_999));
-        let shared = map.shards.iter().zip(&view.shards).filter(|(a, b)| Arc::ptr_eq(a, b)).count();
+        let shared = map.shards.iter().zip(&snapshot.shards).filter(|(a, b)| Arc::ptr_eq(a, b)).count();
         // Only the shards of the keys 1 and 2 were copied.
         assert_eq!(shared, SHARDS - 2);
     }

@@ -1,6 +1,8 @@
-//! Remembers the last holder and the checkpoint of each slot.
+//! Remembers the last holder and the checkpoint of each slot, even while nobody uses the lock.
 //!
-//! If there are too many, the least recently changed ones are dropped.
+//! This information about one slot is its *slot memory* (`SlotMemory`). The next holder gets it with its grant.
+//! `SlotMemories` limits the number of slots and the total size of the checkpoints. Beyond a limit, it forgets the
+//! least recently changed slots, which `Order` keeps track of.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use crate::reply::{LimitName, Refusal};
 use crate::small_map::SmallMap;
 use crate::usage::Usage;
 
-/// [`Order`] removes its empty entries when it has this many more of them than slots.
+/// [`Order`] removes its empty entries when they outnumber the filled ones by more than this.
 const EMPTY_MAX: usize = 1_024;
 
 /// The last holder and the checkpoint of each slot, by lock and slot.
@@ -26,6 +28,7 @@ const EMPTY_MAX: usize = 1_024;
 /// entry can end many holds.
 #[derive(Clone, Debug)]
 pub(super) struct SlotMemories {
+    /// The sequence number and the memory of each slot.
     by_lock: Sharded<LockName, SmallMap<Slot, (u64, SlotMemory)>>,
     in_order: Arc<Order>,
     /// The sequence number of the next change.
@@ -59,6 +62,7 @@ impl SlotMemories {
         slots.map(|(slot, (_, memory))| (*slot, memory))
     }
 
+    /// Remembers a holder whose hold has just ended as the last holder of its slot. The checkpoint stays.
     pub(super) fn remember(&mut self, lock: &LockName, predecessor: Predecessor, limits: SlotMemoryLimits) {
         let slot = predecessor.slot;
         self.change(lock, slot, limits, |memory| memory.last = Some(predecessor));
@@ -78,7 +82,9 @@ impl SlotMemories {
         });
     }
 
-    /// Fails if saving this checkpoint would drop another one, or forget that one was deleted.
+    /// Fails if saving this checkpoint would push another slot's checkpoint out, or the record that one was deleted.
+    ///
+    /// Only a restore checks this. If a holder saves a checkpoint, the oldest slots are forgotten to make room.
     pub(super) fn check_room(
         &self,
         lock: &LockName,
@@ -104,7 +110,7 @@ impl SlotMemories {
         Ok(())
     }
 
-    /// Forgets the least recently changed slots until the limits are kept.
+    /// Forgets the least recently changed slots until the rest is within the limits.
     pub(super) fn shrink(&mut self, limits: SlotMemoryLimits) {
         while self.len() > limits.slots_max as usize || self.sizes.total > limits.checkpoint_bytes_max {
             let Some((lock, slot)) = Arc::make_mut(&mut self.in_order).pop_oldest() else { return };
@@ -144,7 +150,7 @@ impl SlotMemories {
         self.shrink(limits);
     }
 
-    /// Removes a memory whose entry in the order has already been removed.
+    /// Removes a slot from `by_lock`. The caller has already removed it from `in_order`.
     fn forget(&mut self, lock: &LockName, slot: Slot) {
         let Some(slots) = self.by_lock.get_mut(lock) else { return };
         if let Some((_, memory)) = slots.remove(&slot) {
@@ -155,7 +161,7 @@ impl SlotMemories {
         }
     }
 
-    /// Adds a memory at the end of the order.
+    /// Adds a deserialized slot. Its sequence number must be higher than all others.
     fn put(&mut self, lock: LockName, slot: Slot, (number, memory): (u64, SlotMemory)) {
         self.sizes.add(&memory);
         self.by_lock.get_or_insert_with(&lock, SmallMap::default).insert(slot, (number, memory));
@@ -204,11 +210,13 @@ impl SlotMemories {
     }
 }
 
-/// Slots in the order of their sequence numbers. When a slot gets a new number, its old entry stays as an
-/// empty one.
+/// The slots in the order of their sequence numbers, the least recently changed one first.
+///
+/// A changed slot moves to the end. Removing its old entry from the middle would be slow, so that entry is only emptied
+/// (`None`). `push` removes all empty entries at once when there are too many.
 #[derive(Clone, Debug, Default)]
 struct Order {
-    places: VecDeque<(u64, Option<(LockName, Slot)>)>,
+    entries: VecDeque<(u64, Option<(LockName, Slot)>)>,
     /// The number of entries that aren't empty.
     len: usize,
 }
@@ -216,35 +224,36 @@ struct Order {
 impl Order {
     /// Adds a slot. Its number must be higher than all others.
     fn push(&mut self, number: u64, key: (LockName, Slot)) {
-        self.places.push_back((number, Some(key)));
+        self.entries.push_back((number, Some(key)));
         self.len += 1;
-        if self.places.len() > 2 * self.len + EMPTY_MAX {
-            self.places.retain(|(_, key)| key.is_some());
+        if self.entries.len() > 2 * self.len + EMPTY_MAX {
+            self.entries.retain(|(_, key)| key.is_some());
         }
     }
 
     /// Removes the slot with this number, and leaves an empty entry.
     fn take(&mut self, number: u64) -> Option<(LockName, Slot)> {
-        // The numbers are consecutive unless empty entries have been removed.
-        let first = self.places.front()?.0;
+        // The numbers are consecutive unless empty entries have been removed. So try the position that follows from the
+        // number first, and search only if another entry is there.
+        let first = self.entries.front()?.0;
         let likely = usize::try_from(number.checked_sub(first)?).ok()?;
-        let at = match self.places.get(likely) {
+        let at = match self.entries.get(likely) {
             Some((found, _)) if *found == number => likely,
-            _ => self.places.binary_search_by_key(&number, |(number, _)| *number).ok()?,
+            _ => self.entries.binary_search_by_key(&number, |(number, _)| *number).ok()?,
         };
-        let key = self.places[at].1.take();
+        let key = self.entries[at].1.take();
         self.len -= usize::from(key.is_some());
         key
     }
 
     fn pop_oldest(&mut self) -> Option<(LockName, Slot)> {
-        let oldest = std::iter::from_fn(|| self.places.pop_front()).find_map(|(_, key)| key)?;
+        let oldest = std::iter::from_fn(|| self.entries.pop_front()).find_map(|(_, key)| key)?;
         self.len -= 1;
         Some(oldest)
     }
 
     fn iter(&self) -> impl Iterator<Item = (u64, (&LockName, Slot))> {
-        self.places.iter().filter_map(|(number, key)| {
+        self.entries.iter().filter_map(|(number, key)| {
             let (lock, slot) = key.as_ref()?;
             Some((*number, (lock, *slot)))
         })
@@ -293,10 +302,10 @@ impl Serialize for SlotMemories {
 impl<'de> Deserialize<'de> for SlotMemories {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Read { mut by_slot, in_order, next, checkpoint_bytes } = Read::deserialize(deserializer)?;
-        let mut all = Self { next, ..Self::new() };
+        let mut memories = Self { next, ..Self::new() };
         for (number, (lock, slot)) in in_order {
             match by_slot.remove(&(lock.clone(), slot)) {
-                Some(memory) if memory.0 == number => all.put(lock, slot, memory),
+                Some(memory) if memory.0 == number => memories.put(lock, slot, memory),
                 Some(_) | None => {
                     return Err(serde::de::Error::custom(
                         "the order of the slot memories doesn't match their numbers",
@@ -304,8 +313,8 @@ impl<'de> Deserialize<'de> for SlotMemories {
                 }
             }
         }
-        match by_slot.is_empty() && all.sizes.total == checkpoint_bytes {
-            true => Ok(all),
+        match by_slot.is_empty() && memories.sizes.total == checkpoint_bytes {
+            true => Ok(memories),
             false => Err(serde::de::Error::custom("the counters of the slot memories are wrong")),
         }
     }
@@ -334,23 +343,25 @@ mod tests {
     fn least_recently_changed_slot_is_dropped_first() {
         let limits = SlotMemoryLimits { slots_max: 3, checkpoint_bytes_max: 100 };
         let names: Vec<_> = ["a", "b", "c", "d"].map(|name| LockName::new(name).unwrap()).into();
-        let mut all = SlotMemories::new();
-        all.remember(&names[0], last(1, 1), limits);
-        // Enough changes to remove empty entries in between.
+        let mut memories = SlotMemories::new();
+        memories.remember(&names[0], last(1, 1), limits);
+        // Change the slots of `b` and `c` so often that `Order` has to remove its empty entries.
         for end in 2..3 * EMPTY_MAX as u64 {
-            all.remember(&names[1 + end as usize % 2], last(0, end), limits);
-            assert!(all.in_order.places.len() <= 2 * all.len() + EMPTY_MAX);
+            memories.remember(&names[1 + end as usize % 2], last(0, end), limits);
+            assert!(memories.in_order.entries.len() <= 2 * memories.len() + EMPTY_MAX);
         }
-        assert_eq!(all.check(limits), Ok(()));
+        assert_eq!(memories.check(limits), Ok(()));
         assert_eq!(
-            all.get(&names[0], Slot(1)),
+            memories.get(&names[0], Slot(1)),
             Some(&SlotMemory { last: Some(last(1, 1)), ..SlotMemory::default() })
         );
-        all.remember(&names[3], last(0, 10_000), limits);
-        assert_eq!((all.get(&names[0], Slot(1)), all.len()), (None, 3));
-        let view = all.clone();
-        all.remember(&names[1], last(2, 10_001), limits);
-        assert_eq!((view.check(limits), all.check(limits)), (Ok(()), Ok(())));
-        assert!(view != all && view.of_lock(&names[1]).count() == 1);
+        // A fourth slot exceeds the limit, so the slot of `a` is forgotten.
+        memories.remember(&names[3], last(0, 10_000), limits);
+        assert_eq!((memories.get(&names[0], Slot(1)), memories.len()), (None, 3));
+        // A later change doesn't affect a clone.
+        let snapshot = memories.clone();
+        memories.remember(&names[1], last(2, 10_001), limits);
+        assert_eq!((snapshot.check(limits), memories.check(limits)), (Ok(()), Ok(())));
+        assert!(snapshot != memories && snapshot.of_lock(&names[1]).count() == 1);
     }
 }

@@ -9,8 +9,8 @@ use crate::reply::{EndReason, HolderView, Refusal};
 use crate::session::{Acquisition, AcquisitionState, HeldPart, OutcomeKind};
 use crate::token::Token;
 
-/// The hold that a request names. `slot` is `None` if the request concerns the whole acquisition. Then the
-/// token of any of its slots is accepted.
+/// The hold that the sender of a request claims to have. `slot` is `None` if the request concerns the whole
+/// acquisition. Then the token of any of its slots is accepted.
 pub(super) struct TokenClaim<'a> {
     pub(super) acquisition: AcquisitionId,
     pub(super) token: Token,
@@ -18,7 +18,7 @@ pub(super) struct TokenClaim<'a> {
 }
 
 impl TokenClaim<'_> {
-    fn is(&self, lock: &LockName, slot: Slot, token: Token) -> bool {
+    fn matches(&self, lock: &LockName, slot: Slot, token: Token) -> bool {
         token == self.token && self.slot.is_none_or(|named| named == (lock, slot))
     }
 }
@@ -38,13 +38,13 @@ impl LockTable {
         };
         if session.acquisitions.contains(id.number) {
             let held = self.held_parts(id);
-            let holds = held.iter().any(|part| claim.is(&part.lock, part.slot, part.token));
+            let holds = held.iter().any(|part| claim.matches(&part.lock, part.slot, part.token));
             return if holds { Ok(()) } else { Err(self.part_not_held(claim)) };
         }
         if let Some(outcome) = session.outcomes.get(&id.number) {
             let OutcomeKind::Ended { ended, held } = &outcome.how else { return Err(self.not_held(claim)) };
-            let was = held.iter().find(|(lock, slot, token)| claim.is(lock, *slot, *token));
-            return Err(match was {
+            let former_hold = held.iter().find(|(lock, slot, token)| claim.matches(lock, *slot, *token));
+            return Err(match former_hold {
                 None => self.part_not_held(claim),
                 Some((lock, slot, _)) => {
                     Refusal::AlreadyEnded { ended: *ended, superseded: self.holder_of(lock, *slot) }
@@ -85,9 +85,9 @@ impl LockTable {
     /// Returns the error for a slot that the acquisition doesn't hold. It may have held the slot before, and
     /// still hold others.
     fn part_not_held(&self, claim: &TokenClaim<'_>) -> Refusal {
-        let before =
+        let earlier_end =
             claim.slot.and_then(|(lock, slot)| self.partial_end(claim.acquisition, lock, slot, claim.token));
-        match before {
+        match earlier_end {
             Some(ended) => Refusal::AlreadyEnded { ended, superseded: self.current_holder(claim) },
             None => self.not_held(claim),
         }
@@ -104,7 +104,10 @@ impl LockTable {
     }
 }
 
-/// Returns the new revision of a value, or `None` if the write is outdated. 0 requests the next revision.
+/// Returns the revision that metadata, a checkpoint or a progress report has after a write.
+///
+/// The client numbers its writes, and `requested` is that number. 0 stands for the next revision. Returns `None` if the
+/// number isn't higher than `current`: the write is a repeated or delayed one and must have no effect.
 pub(super) fn next_revision(current: u64, requested: u64) -> Option<u64> {
     match requested {
         0 => current.checked_add(1),

@@ -26,9 +26,9 @@ pub struct LockView {
     pub slots: Vec<SlotView>,
     /// The first 1,000 waiters, in order of arrival.
     pub queue: Vec<WaiterView>,
-    /// The number of all waiters.
+    /// The number of all waiters, including those that `queue` leaves out.
     pub waiting: u32,
-    /// Of all slots, the holder whose hold ended last. `None` if there was none, or if it is forgotten.
+    /// The holder whose hold ended last, in any slot. `None` if there was none, or if it is forgotten.
     pub predecessor: Option<Predecessor>,
     /// The checkpoints by slot, including those of free slots.
     pub checkpoints: Vec<(Slot, Checkpoint)>,
@@ -58,7 +58,7 @@ pub enum SlotView {
 pub struct HoldView {
     pub holder: HolderView,
     pub options: HoldOptions,
-    /// The log indexes don't include the token base.
+    /// The holder's progress reports. Their log indexes don't include the token base.
     pub reports: ProgressReports,
 }
 
@@ -172,7 +172,7 @@ impl LockTable {
         self.tenure_holder(tenure).map(Box::new)
     }
 
-    /// Returns the first holder of a tenure.
+    /// Returns a holder of a tenure. Of several shared holders, it is the one with the lowest acquisition ID.
     pub(super) fn tenure_holder(&self, tenure: &Tenure) -> Option<HolderView> {
         let (id, holder) = tenure.holders.first_key_value()?;
         Some(self.holder_view(tenure, *id, holder))
@@ -194,6 +194,7 @@ impl LockTable {
         }
     }
 
+    /// Returns the client name of a session, or an empty name if the session isn't live.
     pub(super) fn client_of(&self, session: SessionId) -> ClientName {
         let live = self.sessions.get(&session).map(|session| session.client.clone());
         live.unwrap_or_else(ClientName::unnamed)

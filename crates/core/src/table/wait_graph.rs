@@ -1,4 +1,15 @@
-//! The graph of tasks that wait for each other, built during a deadlock search.
+//! The graph of tasks that wait for each other. `deadlock.rs` builds one for each deadlock search.
+//!
+//! `Graph::cycle_through` searches in three steps:
+//!
+//! - It starts with one task (the *first task*, number 0), and collects all tasks that this task waits for, directly or
+//!   indirectly.
+//! - `find_stuck` determines which of them can never continue. A cycle alone doesn't prove a deadlock: a waiter for a
+//!   semaphore can continue if any one of the slots becomes free.
+//! - `shortest_cycle` finds the cycle of stuck tasks that is reported to the client.
+//!
+//! The search runs while a log entry is applied, so it has a budget: it gives up after visiting a certain number of
+//! acquisitions.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,7 +34,7 @@ pub(super) struct Wait<'a> {
     pub(super) parts: &'a [AcquirePart],
 }
 
-/// The tasks that can be reached from the first one by following waits.
+/// The tasks that can be reached from the first task by following waits.
 pub(super) struct Graph<'a> {
     table: &'a LockTable,
     /// The task that makes the current request, and the wait that the table doesn't contain yet. `None` if no
@@ -34,7 +45,8 @@ pub(super) struct Graph<'a> {
     /// In the order in which they were found. The position of a task is its number.
     tasks: Vec<Node<'a>>,
     numbers: BTreeMap<Node<'a>, usize>,
-    /// The locks that each task waits for, by task number. During a search, the last tasks are still missing.
+    /// The locks that each task waits for, by task number. While the graph is being built, this is shorter than
+    /// `tasks`, because the tasks that were found last haven't been examined yet.
     blocked: Vec<Vec<Blocked<'a>>>,
 }
 
@@ -42,10 +54,11 @@ pub(super) struct Graph<'a> {
 struct Blocked<'a> {
     wait: AcquisitionId,
     lock: &'a LockName,
-    /// Tasks with incompatible waiters further ahead in the queue. Each of them blocks the waiter on its own.
+    /// The numbers of tasks that wait further ahead in the queue, in an incompatible mode. One stuck task among them is
+    /// enough to block the waiter.
     ahead: Vec<usize>,
-    /// For each slot, the tasks that hold it. They block the waiter only together. Empty if a slot can become
-    /// free without any task (see `Graph::slots`).
+    /// For each slot, the numbers of the tasks that hold it. They block the waiter only if every slot has a stuck
+    /// holder. Empty if the waiter can get a slot without help from any task (see `Graph::slot_holders`).
     slots: Vec<Vec<usize>>,
 }
 
@@ -63,15 +76,15 @@ impl<'a> Graph<'a> {
         self.search_budget
     }
 
-    /// Counts a visited acquisition.
+    /// Counts a visited acquisition against the budget. Fails if the budget is used up.
     pub(super) fn visit(&mut self) -> Result<(), SearchLimitReached> {
         self.search_budget = self.search_budget.checked_sub(1).ok_or(SearchLimitReached)?;
         Ok(())
     }
 
-    /// Returns a shortest cycle through this task.
+    /// Returns a shortest deadlock cycle through this task, or `None` if the task isn't part of a deadlock.
     pub(super) fn cycle_through(&mut self, task: Node<'a>) -> Result<Option<Deadlock>, SearchLimitReached> {
-        self.number(task);
+        self.task_number(task);
         // Look at each task once. `blocked_on` adds the tasks that block it to the end of `tasks`.
         while let Some(next) = self.tasks.get(self.blocked.len()).copied() {
             let waits = self.waits_of(next)?;
@@ -86,15 +99,15 @@ impl<'a> Graph<'a> {
                 return Ok(None);
             }
         }
-        let stuck = self.stuck();
+        let stuck = self.find_stuck();
         if !stuck[0] {
             return Ok(None);
         }
-        self.shortest(&stuck)
+        self.shortest_cycle(&stuck)
     }
 
     /// Returns the number of a task, and adds the task if it is new.
-    fn number(&mut self, task: Node<'a>) -> usize {
+    fn task_number(&mut self, task: Node<'a>) -> usize {
         let next = self.tasks.len();
         let number = *self.numbers.entry(task).or_insert(next);
         if number == next {
@@ -127,17 +140,17 @@ impl<'a> Graph<'a> {
     ) -> Result<Option<Blocked<'a>>, SearchLimitReached> {
         let table = self.table;
         let Some(lock) = table.locks.get(&part.lock) else { return Ok(None) };
-        let ahead = self.ahead(lock, wait, part)?;
-        let slots = self.slots(lock, part)?;
+        let ahead = self.tasks_ahead(lock, wait, part)?;
+        let slots = self.slot_holders(lock, part)?;
         let blocks = !(ahead.is_empty() && slots.is_empty());
         Ok(blocks.then_some(Blocked { wait: wait.id, lock: &part.lock, ahead, slots }))
     }
 
-    /// Returns the tasks with incompatible waiters ahead in the queue.
+    /// Returns the tasks that wait ahead in the queue, in an incompatible mode.
     ///
-    /// The search stops at the nearest exclusive waiter with a task name, because everything ahead of that
-    /// one blocks it as well.
-    fn ahead(
+    /// The search stops at the nearest exclusive waiter with a task name. The waiters further ahead also block that
+    /// waiter, so they are found when its task is examined.
+    fn tasks_ahead(
         &mut self,
         lock: &'a Lock,
         wait: &Wait<'a>,
@@ -150,7 +163,7 @@ impl<'a> Graph<'a> {
             let mode = other.parts.iter().find(|other| other.lock == part.lock).map(|other| other.mode);
             let (Some(mode), Some(name)) = (mode, &other.task) else { continue };
             if !part.mode.shares_with(mode) {
-                ahead.push(self.number((id.session, name)));
+                ahead.push(self.task_number((id.session, name)));
             }
             if mode == Mode::Exclusive {
                 break;
@@ -163,7 +176,7 @@ impl<'a> Graph<'a> {
     ///
     /// The result is empty if the waiter can get a slot although no task releases it. Such a slot is free, in
     /// lock-delay, held in a compatible mode, or held without a task name.
-    fn slots(
+    fn slot_holders(
         &mut self,
         lock: &'a Lock,
         part: &'a AcquirePart,
@@ -192,42 +205,43 @@ impl<'a> Graph<'a> {
         for id in holders {
             self.visit()?;
             if let Some(name) = self.table.full_acquisition(id).and_then(|holder| holder.task.as_ref()) {
-                tasks.push(self.number((id.session, name)));
+                tasks.push(self.task_number((id.session, name)));
             }
         }
         Ok(tasks)
     }
 
-    /// Returns for each task whether it is stuck, because only stuck tasks could free what it waits for.
+    /// Returns for each task whether it is *stuck*: it waits for a lock that it can't get unless another stuck task, or
+    /// the task itself, continues.
     ///
-    /// It starts with all tasks and removes those that aren't blocked, until nothing changes. A task that waits
-    /// for a cycle from outside is stuck as well. So `shortest` must still look for a cycle through the first
-    /// task.
-    fn stuck(&self) -> Vec<bool> {
+    /// At first, all tasks are assumed to be stuck. Tasks that no stuck task blocks are then removed, until nothing
+    /// changes. A task that waits for a member of a deadlock is stuck as well, although it isn't part of the cycle. So
+    /// `shortest_cycle` must still look for a cycle through the first task.
+    fn find_stuck(&self) -> Vec<bool> {
         let mut stuck = vec![true; self.tasks.len()];
-        let mut waiting_for = vec![Vec::new(); self.tasks.len()];
+        let mut waiters_of = vec![Vec::new(); self.tasks.len()];
         for (task, blocked) in self.blocked.iter().enumerate() {
             for target in blocked.iter().flat_map(Blocked::tasks) {
-                waiting_for[target].push(task);
+                waiters_of[target].push(task);
             }
         }
         // Start with the tasks that were found last. Most of them aren't blocked.
         let mut to_check: Vec<usize> = (0..self.tasks.len()).collect();
         while let Some(task) = to_check.pop() {
-            if stuck[task] && !self.blocked[task].iter().any(|blocked| blocked.holds_back(&stuck)) {
+            if stuck[task] && !self.blocked[task].iter().any(|blocked| blocked.is_blocked_by(&stuck)) {
                 stuck[task] = false;
-                to_check.append(&mut waiting_for[task]);
+                to_check.append(&mut waiters_of[task]);
             }
         }
         stuck
     }
 
     /// Finds the shortest cycle through the first task by a breadth-first search over blocked tasks.
-    fn shortest(&self, stuck: &[bool]) -> Result<Option<Deadlock>, SearchLimitReached> {
+    fn shortest_cycle(&self, stuck: &[bool]) -> Result<Option<Deadlock>, SearchLimitReached> {
         let mut reached_from: Vec<Option<(usize, &Blocked<'a>)>> = vec![None; self.tasks.len()];
         let mut next = VecDeque::from([0]);
         while let Some(task) = next.pop_front() {
-            for blocked in self.blocked[task].iter().filter(|blocked| blocked.holds_back(stuck)) {
+            for blocked in self.blocked[task].iter().filter(|blocked| blocked.is_blocked_by(stuck)) {
                 for target in blocked.stuck_tasks(stuck) {
                     if reached_from[target].is_none() {
                         reached_from[target] = Some((task, blocked));
@@ -239,6 +253,7 @@ impl<'a> Graph<'a> {
                 break;
             }
         }
+        // Follow the cycle backward, from the first task to the first task.
         let mut steps = Vec::new();
         let mut at = 0;
         while let Some((task, blocked)) = reached_from[at] {
@@ -272,7 +287,7 @@ impl Blocked<'_> {
     }
 
     /// Returns whether the waiter can't get the lock as long as these tasks are stuck.
-    fn holds_back(&self, stuck: &[bool]) -> bool {
+    fn is_blocked_by(&self, stuck: &[bool]) -> bool {
         self.ahead.iter().any(|task| stuck[*task]) || self.all_slots(stuck)
     }
 

@@ -1,4 +1,4 @@
-//! Ends waits without a grant.
+//! Ends waits without a grant, for example after a timeout, a cancel request or a deadlock.
 
 use super::{ApplyContext, LockTable};
 use crate::event::{Event, LockEvent};
@@ -7,7 +7,8 @@ use crate::reply::{Deadlock, EndReason};
 use crate::session::{Acquisition, OutcomeKind, RequestOutcome};
 
 impl LockTable {
-    /// Ends a waiting acquisition of a live session. A repeated request gets `how` as its result.
+    /// Ends a waiting acquisition of a live session. If the client repeats its request, it gets `how` as the
+    /// result. `ended` and `deadlock` go into the `WaitEnded` event.
     pub(super) fn end_waiting(
         &mut self,
         ctx: &mut ApplyContext,
@@ -19,7 +20,7 @@ impl LockTable {
         let Some(session) = self.sessions.get_mut(&id.session) else { return };
         let Some(acquisition) = session.acquisitions.remove(id.number) else { return };
         self.usages.subtract(&session.principal, acquisition.usage());
-        // The client won't repeat requests with lower numbers, so their results aren't needed.
+        // The client won't repeat requests below `first_incomplete`, so their results aren't needed.
         if id.number >= session.first_incomplete {
             session.remember(
                 &mut self.usages,

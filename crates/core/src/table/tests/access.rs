@@ -1,3 +1,8 @@
+//! Tests of principals, their credentials and their rights (docs/access.md).
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::access::Caller;
 use crate::command::{
     AccessChange, BreakLock, ChangeAccess, ClusterVersion, Command, ConfirmFloor, EndSession, NewCredential,
@@ -9,32 +14,36 @@ use crate::reply::{BadArgument, Refusal, Reply};
 use crate::rights::Right;
 use crate::table::tests::test_table::{TestTable, lock, refusal, request, resource, token};
 
-pub(super) fn rights(texts: &[&str]) -> Vec<Right> {
-    texts.iter().map(|text| text.parse().unwrap()).collect()
+pub(super) fn rights(right_texts: &[&str]) -> Vec<Right> {
+    right_texts.iter().map(|text| text.parse().unwrap()).collect()
 }
 
+/// Describes a new access token. A change with the same `request_id` as the last one counts as a repeated request.
 pub(super) fn credential(request_id: u64) -> NewCredential {
     NewCredential { key: Some(KeyId::new("k").unwrap()), request_id }
 }
 
+/// Returns a caller with an access token of this generation. Without a generation, the caller presents no access token,
+/// as with a client certificate.
 pub(super) fn caller(name: &str, generation: Option<u64>) -> Caller {
     Caller { principal: Principal::new(name).unwrap(), generation, address: None }
 }
 
 impl TestTable {
-    pub(super) fn change(&mut self, name: &str, change: AccessChange) -> Reply {
+    pub(super) fn change_access(&mut self, name: &str, change: AccessChange) -> Reply {
         self.apply(Command::ChangeAccess(ChangeAccess { principal: Principal::new(name).unwrap(), change }))
     }
 
+    /// Applies a change that issues a credential, and returns a caller with that credential.
     fn issue(&mut self, name: &str, change: AccessChange) -> Caller {
-        match self.change(name, change) {
+        match self.change_access(name, change) {
             Reply::Issued { generation } => caller(name, Some(generation)),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn add(&mut self, name: &str, texts: &[&str]) -> Caller {
-        self.issue(name, AccessChange::Add { credential: credential(1), rights: rights(texts) })
+    pub(super) fn add_principal(&mut self, name: &str, right_texts: &[&str]) -> Caller {
+        self.issue(name, AccessChange::Add { credential: credential(1), rights: rights(right_texts) })
     }
 
     fn send(&mut self, caller: &Caller, command: Command) -> Reply {
@@ -49,6 +58,7 @@ impl TestTable {
         }
     }
 
+    /// Returns for each caller whether its credential is valid.
     pub(super) fn accepts<const N: usize>(&self, callers: [&Caller; N]) -> [bool; N] {
         callers.map(|caller| self.table.rights_of(caller).is_some())
     }
@@ -81,7 +91,7 @@ fn each_command_needs_its_own_verb() {
         ("admin", Command::ChangeAccess(ChangeAccess { principal: by(), change: AccessChange::Remove })),
     ];
     let callers = ["observe *", "acquire l", "fence l", "break l", "admin"]
-        .map(|right| (right, test.add(right, &[right])));
+        .map(|right| (right, test.add_principal(right, &[right])));
     for (verb, command) in commands {
         for (right, caller) in &callers {
             let is_denied = matches!(test.send(caller, command.clone()), Reply::Refused(Refusal::Denied(_)));
@@ -93,30 +103,33 @@ fn each_command_needs_its_own_verb() {
 #[test]
 fn ending_a_session_needs_break_for_all_its_locks() {
     let mut test = TestTable::new();
-    let breaker = test.add("breaker", &["break a/*"]);
-    let (inside, mixed, empty) = (test.open("a"), test.open("b"), test.open("c"));
-    test.hold(inside, 1, "a/1");
+    let breaker = test.add_principal("breaker", &["break a/*"]);
+    let (matching, mixed, empty) = (test.open("a"), test.open("b"), test.open("c"));
+    test.hold(matching, 1, "a/1");
     test.hold(mixed, 1, "a/2");
     test.hold(mixed, 2, "b/1");
-    for session in [inside, mixed, empty] {
+    // Only the first session may be ended. The second has a lock outside `a/*`, and the third has no lock at all.
+    for session in [matching, mixed, empty] {
         test.send(
             &breaker,
             Command::EndSession(EndSession { session, lock_delay: None, by: breaker.principal.clone() }),
         );
-        assert_eq!(test.table.session(session).is_none(), session == inside);
+        assert_eq!(test.table.session(session).is_none(), session == matching);
     }
 }
 
 #[test]
 fn entries_after_a_revocation_have_no_effect() {
     let mut test = TestTable::new();
-    let worker = test.add("w", &["acquire *"]);
+    let worker = test.add_principal("w", &["acquire *"]);
     let (a, w) = (test.open("a"), test.open_as(&worker).unwrap());
+    // A principal can't use the session of another one.
     assert_eq!(refusal(test.send(&worker, Command::Acquire(request(a, 1, "l")))), Refusal::KeyInUse);
     test.hold(a, 1, "l");
     test.wait(w, 1, "l");
     test.hold(w, 2, "m");
-    test.change("w", AccessChange::Revoke { end_sessions: false });
+    // The revocation ends the wait for l. The hold of m stays, but new requests fail and don't renew the lease.
+    test.change_access("w", AccessChange::Revoke { end_sessions: false });
     assert_eq!((test.table.counts().waiting, test.holder("m").is_some()), (0, true));
     assert_eq!(refusal(test.send(&worker, Command::Acquire(request(w, 3, "n")))), Refusal::Unauthenticated);
     assert_eq!((test.renewed, test.holder("n")), (None, None));
@@ -125,12 +138,13 @@ fn entries_after_a_revocation_have_no_effect() {
 #[test]
 fn a_removed_right_refuses_waits_and_new_requests() {
     let mut test = TestTable::new();
-    let worker = test.add("w", &["acquire l", "acquire m"]);
+    let worker = test.add_principal("w", &["acquire l", "acquire m"]);
     let (a, w) = (test.open("a"), test.open_as(&worker).unwrap());
     let held = test.hold(w, 1, "l");
+    // w holds l, and also waits for m and l together. `a` waits for m behind that request.
     test.acquire(request(w, 2, "m").and(request(w, 2, "l")));
     test.wait(a, 1, "m");
-    test.change(
+    test.change_access(
         "w",
         AccessChange::Update {
             allow: Vec::new(),
@@ -138,18 +152,21 @@ fn a_removed_right_refuses_waits_and_new_requests() {
             limits: NewLimits::default(),
         },
     );
+    // The wait of w has ended, so `a` gets m. The hold of l stays, and a repeated request still returns its grant.
     assert_eq!(test.granted(), [(a, 1)]);
     assert_eq!(token(&test.send(&worker, Command::Acquire(request(w, 1, "l")))), held);
     let both = Command::Acquire(request(w, 3, "m").and(request(w, 3, "l")));
     assert!(matches!(refusal(test.send(&worker, both)), Refusal::Denied(_)));
 }
 
+/// After a renewal, the previous access token stays valid until the overlap ends. A repeated renewal must not issue a
+/// third access token, because that would invalidate the first one.
 #[test]
 fn a_repeated_renewal_keeps_the_overlap() {
     let mut test = TestTable::new();
-    let first = test.add("w", &[]);
-    assert_eq!(test.add("w", &[]), first);
-    let other = test.change("w", AccessChange::Add { credential: credential(9), rights: Vec::new() });
+    let first = test.add_principal("w", &[]);
+    assert_eq!(test.add_principal("w", &[]), first);
+    let other = test.change_access("w", AccessChange::Add { credential: credential(9), rights: Vec::new() });
     assert_eq!(refusal(other), Refusal::PrincipalExists(first.principal.clone()));
     let renew = |request_id| AccessChange::Renew { credential: credential(request_id), overlap: Millis(1) };
     let end = |of: &Caller| AccessChange::EndOverlap { generation: of.generation.unwrap() };
@@ -157,28 +174,29 @@ fn a_repeated_renewal_keeps_the_overlap() {
     assert_eq!(test.issue("w", renew(2)), second);
     assert_eq!(test.accepts([&first, &second]), [true, true]);
     let third = test.issue("w", renew(3));
-    test.change("w", end(&first));
+    test.change_access("w", end(&first));
     assert_eq!(test.accepts([&first, &second, &third]), [false, true, true]);
-    test.change("w", end(&second));
+    test.change_access("w", end(&second));
     assert_eq!(test.accepts([&second, &third]), [false, true]);
 }
 
 #[test]
 fn certificates_work_only_for_their_own_principals() {
     let mut test = TestTable::new();
-    test.add("w", &[]);
+    test.add_principal("w", &[]);
     let add =
         AccessChange::Add { credential: NewCredential { key: None, request_id: 0 }, rights: Vec::new() };
+    // `urn:c` has a credential without a key, so it uses client certificates. `w` and `root` don't.
     let (with_token, with_certificate) = (test.issue("urn:c", add.clone()), caller("urn:c", None));
     assert_eq!(
         test.accepts([&with_certificate, &with_token, &caller("w", None), &caller("root", None)]),
         [true, false, false, false]
     );
-    test.change("urn:c", AccessChange::Revoke { end_sessions: false });
+    test.change_access("urn:c", AccessChange::Revoke { end_sessions: false });
     assert_eq!(test.accepts([&with_certificate]), [false]);
     for name in ["root", "anonymous"] {
         assert_eq!(
-            refusal(test.change(name, add.clone())),
+            refusal(test.change_access(name, add.clone())),
             Refusal::BadArgument(BadArgument::BuiltInPrincipal)
         );
     }
@@ -187,8 +205,10 @@ fn certificates_work_only_for_their_own_principals() {
 #[test]
 fn a_deadlock_hides_locks_that_the_caller_may_not_see() {
     let mut test = TestTable::new();
-    let worker = test.add("w", &["acquire l", "acquire m"]);
+    let worker = test.add_principal("w", &["acquire l", "acquire m"]);
     let (a, b, w) = (test.open("a"), test.open("b"), test.open_as(&worker).unwrap());
+    // w holds l. `a` holds m and waits for `secret`. b holds `secret` and waits for l. So w's request for m completes a
+    // cycle.
     for (session, number, name) in [(w, 1, "l"), (a, 1, "m"), (b, 1, "secret"), (a, 2, "secret"), (b, 2, "l")]
     {
         test.acquire(request(session, number, name).task("t"));

@@ -1,3 +1,8 @@
+//! Tests of acquire requests for one exclusive lock.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::event::{Event, SessionEvent};
 use crate::reply::{Refusal, Reply};
 use crate::table::tests::test_table::{DELAY, TestTable, id, lock, refusal, request, token};
@@ -86,10 +91,10 @@ fn tokens_increase_after_a_lock_was_removed() {
     let a = test.open("a");
     let mut last = None;
     for number in 1..=5 {
-        let now = test.hold(a, number, "l");
-        assert!(last < Some(now));
-        last = Some(now);
-        test.release(a, number, "l", now);
+        let held = test.hold(a, number, "l");
+        assert!(last < Some(held));
+        last = Some(held);
+        test.release(a, number, "l", held);
         assert_eq!(test.table.lock_count(), 0);
     }
 }

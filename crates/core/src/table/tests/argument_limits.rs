@@ -1,4 +1,7 @@
 //! Tests of the limits for acquire requests (docs/spec.md, section 12).
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::{Command, HoldOptions, LockDelay};
 use crate::ids::{LogIndex, Millis, RequestNumber, ResourceName, SessionId};
@@ -17,6 +20,7 @@ fn tokens_increase_past_32_and_up_to_53_bits() {
         let (a, b) = (test.open("a"), test.open("b"));
         let first = test.hold(a, 1, "l");
         test.wait(b, 1, "l");
+        // These entries only advance the log index past `edge`.
         for _ in 0..8 {
             test.open("c");
         }
@@ -32,7 +36,8 @@ fn highest_request_number_works_but_has_no_successor() {
     let a = test.open("a");
     let held = test.hold(a, u64::MAX, "l");
     assert_eq!(token(&test.acquire(request(a, u64::MAX, "l"))), held);
-    // The next number doesn't exist, and reusing the last one would return the grant of another task.
+    // A request without a number gets the next one, but there is none after `u64::MAX`. Using `u64::MAX` again would
+    // return the grant of another request, so the request is refused.
     let refused = refusal(test.acquire(request(a, 1, "l").without_number()));
     assert_eq!(refused, Refusal::BadArgument(BadArgument::NumberReused));
     let refused = refusal(test.acquire(request(a, 1, "m").first_incomplete(u64::MAX)));
@@ -46,15 +51,15 @@ fn invalid_request_is_refused_and_not_remembered() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let resources = vec![ResourceName::new("g").unwrap(); RESOURCES_MAX + 1];
-    let mut nothing = request(a, 1, "l");
-    nothing.parts.clear();
+    let mut no_locks = request(a, 1, "l");
+    no_locks.parts.clear();
     let mut twice = request(a, 1, "l");
     twice.parts.push(twice.parts[0].clone());
     let mut many = request(a, 1, "l");
     many.parts = vec![many.parts[0].clone(); PARTS_MAX + 1];
     let cases = [
         (request(a, 0, "l"), BadArgument::NumberZero),
-        (nothing, BadArgument::Parts),
+        (no_locks, BadArgument::Parts),
         (many, BadArgument::Parts),
         (twice, BadArgument::LockTwice),
         (request(a, 1, "l").timeout(0), BadArgument::Wait),

@@ -1,3 +1,5 @@
+//! Tests of the command `Bootstrap`, which creates the cluster.
+
 use crate::command::{Bootstrap, ClusterVersion, Command};
 use crate::ids::{ClusterId, ClusterName, Incarnation};
 use crate::limits::Limits;

@@ -1,3 +1,8 @@
+//! Tests of the command `BreakLock`, with which an admin takes a lock away from its holder.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{AcquirePart, BreakLock, Command, LockDelay};
 use crate::event::{Event, LockEvent};
 use crate::ids::{Millis, Principal, Slot};
@@ -6,7 +11,7 @@ use crate::reply::{BadArgument, EndReason, Refusal, Reply};
 use crate::table::tests::test_table::{DELAY, TestTable, id, lock, refusal, request, resource, token};
 use crate::token::Token;
 
-fn breaking(name: &str, token: Token, lock_delay: Option<u64>) -> Command {
+fn break_command(name: &str, token: Token, lock_delay: Option<u64>) -> Command {
     let by = Principal::new("root").unwrap();
     Command::BreakLock(BreakLock {
         lock: lock(name),
@@ -19,7 +24,7 @@ fn breaking(name: &str, token: Token, lock_delay: Option<u64>) -> Command {
 
 /// The lock-delay if an admin ends a hold without choosing one: the TTL of 10 s plus the normal lock-delay. The holder
 /// may rely on its lease for up to its TTL.
-const CLOSED: Millis = Millis(10_000 + DELAY.0);
+const TTL_PLUS_DELAY: Millis = Millis(10_000 + DELAY.0);
 
 #[test]
 fn broken_lock_is_delayed_by_ttl_and_lock_delay() {
@@ -27,10 +32,10 @@ fn broken_lock_is_delayed_by_ttl_and_lock_delay() {
     let (a, b) = (test.open("a"), test.open("b"));
     let held = test.hold(a, 1, "l");
     test.wait(b, 1, "l");
-    let Reply::Broken { holders, lock_delay } = test.apply(breaking("l", held, None)) else {
+    let Reply::Broken { holders, lock_delay } = test.apply(break_command("l", held, None)) else {
         panic!("the lock is held")
     };
-    assert_eq!((holders.len(), holders[0].acquisition, lock_delay), (1, id(a, 1), CLOSED));
+    assert_eq!((holders.len(), holders[0].acquisition, lock_delay), (1, id(a, 1), TTL_PLUS_DELAY));
     let by = Principal::new("root").unwrap();
     let (slot, ended) = (Slot(0), EndReason::Broken);
     assert_eq!(
@@ -46,7 +51,7 @@ fn broken_lock_is_delayed_by_ttl_and_lock_delay() {
             })
         ]
     );
-    assert!(matches!(test.events[2], Event::Lock(LockEvent::DelayStarted { delay: CLOSED, .. })));
+    assert!(matches!(test.events[2], Event::Lock(LockEvent::DelayStarted { delay: TTL_PLUS_DELAY, .. })));
     assert_eq!((test.granted(), test.renewed), (vec![], None));
     assert!(test.table.session(a).is_some());
     let began = test.index;
@@ -60,21 +65,21 @@ fn broken_lock_is_delayed_by_ttl_and_lock_delay() {
 
 #[test]
 fn admin_chooses_the_delay_of_a_broken_lock() {
-    for (lock_delay, delayed) in [(0, 0), (1, 1), (ADMIN_LOCK_DELAY_MAX.0, 1)] {
+    for (lock_delay, delayed_slots) in [(0, 0), (1, 1), (ADMIN_LOCK_DELAY_MAX.0, 1)] {
         let mut test = TestTable::new();
         let (a, b) = (test.open("a"), test.open("b"));
         let held = test.hold(a, 1, "l");
         test.wait(b, 1, "l");
-        let reply = test.apply(breaking("l", held, Some(lock_delay)));
-        assert!(matches!(reply, Reply::Broken { lock_delay: Millis(now), .. } if now == lock_delay));
-        assert_eq!(test.table.counts().delayed, delayed);
+        let reply = test.apply(break_command("l", held, Some(lock_delay)));
+        assert!(matches!(reply, Reply::Broken { lock_delay: Millis(chosen), .. } if chosen == lock_delay));
+        assert_eq!(test.table.counts().delayed, delayed_slots);
         assert_eq!(test.holder("l").is_some_and(|holder| holder.0 == b), lock_delay == 0);
     }
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
     let bad = Refusal::BadArgument(BadArgument::AdminLockDelay);
-    assert_eq!(refusal(test.apply(breaking("l", held, Some(ADMIN_LOCK_DELAY_MAX.0 + 1)))), bad);
+    assert_eq!(refusal(test.apply(break_command("l", held, Some(ADMIN_LOCK_DELAY_MAX.0 + 1)))), bad);
     assert!(test.holder("l").is_some());
 }
 
@@ -84,7 +89,7 @@ fn broken_lock_without_delay_is_delayed_by_the_ttl() {
     let a = test.open("a");
     test.acquire(request(a, 1, "l").delay(LockDelay::Explicit(Millis(0))));
     let held = test.holder("l").expect("a must hold the lock").2;
-    let reply = test.apply(breaking("l", held, None));
+    let reply = test.apply(break_command("l", held, None));
     assert!(matches!(reply, Reply::Broken { lock_delay: Millis(10_000), .. }));
 }
 
@@ -95,15 +100,16 @@ fn break_with_an_old_token_spares_the_next_holder() {
     let old = test.hold(a, 1, "l");
     test.release(a, 1, "l", old);
     let new = test.hold(b, 1, "l");
-    let Refusal::NotHeld { superseded: Some(now) } = refusal(test.apply(breaking("l", old, None))) else {
+    let Refusal::NotHeld { superseded: Some(holder) } = refusal(test.apply(break_command("l", old, None)))
+    else {
         panic!("b must hold the lock")
     };
-    assert_eq!((now.acquisition, now.token), (id(b, 1), new));
+    assert_eq!((holder.acquisition, holder.token), (id(b, 1), new));
     assert_eq!(test.holder("l"), Some((b, 1, new)));
-    test.apply(breaking("l", new, None));
+    test.apply(break_command("l", new, None));
     for (name, token) in [("l", new), ("m", new)] {
         let nobody = Refusal::NotHeld { superseded: None };
-        assert_eq!(refusal(test.apply(breaking(name, token, None))), nobody);
+        assert_eq!(refusal(test.apply(break_command(name, token, None))), nobody);
     }
     assert_eq!(test.table.counts().delayed, 1);
 }
@@ -113,11 +119,12 @@ fn break_replaces_delay_but_not_resources_of_lost_holder() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = token(&test.acquire(request(a, 1, "l").shared()));
-    let guarded = |part: &mut AcquirePart| part.fenced_by = vec![resource("store")];
-    test.acquire(request(b, 1, "l").shared().part(guarded));
+    let with_resource = |part: &mut AcquirePart| part.fenced_by = vec![resource("store")];
+    test.acquire(request(b, 1, "l").shared().part(with_resource));
     test.expire(&[a]);
-    test.apply(breaking("l", held, Some(7)));
-    // The first lost holder named no resource. So no resource can confirm that it rejects this holder.
+    test.apply(break_command("l", held, Some(7)));
+    // The admin's 7 ms replace the delay of the expired holder `a`. But `a` named no resource, so nothing can confirm that
+    // its writes are rejected. So the delay can't end early, although b named a resource.
     let delay = test.table.delay(&lock("l"), Slot(0)).expect("the slot is in lock-delay");
     assert_eq!((delay.delay, delay.resources.len()), (Millis(7), 0));
 }

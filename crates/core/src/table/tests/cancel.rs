@@ -1,3 +1,8 @@
+//! Tests of the command `Cancel`, which ends an acquisition in any state, even before its request has arrived.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::event::{Event, LockEvent};
 use crate::ids::SessionId;
 use crate::reply::{BadArgument, EndReason, Refusal, Reply, StateBeforeCancel};

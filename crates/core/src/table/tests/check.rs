@@ -1,3 +1,8 @@
+//! Tests of `LockTable::check`, which answers the question "is this token still current?".
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::ids::{RequestNumber, SessionId, Slot};
 use crate::mode::Mode;
 use crate::reply::EndReason;
@@ -5,7 +10,8 @@ use crate::table::check::{CheckResult, ClaimedHold};
 use crate::table::tests::test_table::{TestTable, id, lock, request};
 use crate::token::Token;
 
-fn over(ended: EndReason, superseded_by: Option<Token>, in_lock_delay: bool) -> CheckResult {
+/// Returns the result for a hold that has ended. `superseded_by` is the token of the slot's current holder.
+fn ended_as(ended: EndReason, superseded_by: Option<Token>, in_lock_delay: bool) -> CheckResult {
     CheckResult::Ended { ended, superseded_by, in_lock_delay }
 }
 
@@ -15,17 +21,17 @@ fn only_the_exact_hold_is_current() {
     let (a, b) = (test.open("a"), test.open("b"));
     let token = test.hold(a, 1, "l");
     test.wait(b, 1, "l");
-    let right =
+    let actual =
         ClaimedHold { lock: lock("l"), slot: Slot(0), mode: Mode::Exclusive, token, acquisition: id(a, 1) };
-    assert_eq!(test.table.check(&right), CheckResult::Current);
+    assert_eq!(test.table.check(&actual), CheckResult::Current);
     let before = Token::new(token.get() - 1).unwrap();
     let wrong = [
-        ClaimedHold { lock: lock("m"), ..right.clone() },
-        ClaimedHold { slot: Slot(1), ..right.clone() },
-        ClaimedHold { mode: Mode::Shared, ..right.clone() },
-        ClaimedHold { token: before, ..right.clone() },
-        ClaimedHold { acquisition: id(a, 2), ..right.clone() },
-        ClaimedHold { acquisition: id(b, 1), ..right.clone() },
+        ClaimedHold { lock: lock("m"), ..actual.clone() },
+        ClaimedHold { slot: Slot(1), ..actual.clone() },
+        ClaimedHold { mode: Mode::Shared, ..actual.clone() },
+        ClaimedHold { token: before, ..actual.clone() },
+        ClaimedHold { acquisition: id(a, 2), ..actual.clone() },
+        ClaimedHold { acquisition: id(b, 1), ..actual.clone() },
     ];
     for claim in wrong {
         assert_eq!(test.table.check(&claim), CheckResult::NeverGranted, "{claim:?}");
@@ -40,14 +46,14 @@ fn expired_hold_is_never_current_again() {
     test.wait(b, 1, "l");
     test.expire(&[a]);
     let began = test.index;
-    assert_eq!(test.check(a, 1, "l", old), over(EndReason::Expired, None, true));
+    assert_eq!(test.check(a, 1, "l", old), ended_as(EndReason::Expired, None, true));
     test.end_lock_delay(test.epoch(), "l", began);
     let new = test.holder("l").unwrap().2;
-    assert_eq!(test.check(a, 1, "l", old), over(EndReason::Expired, Some(new), false));
+    assert_eq!(test.check(a, 1, "l", old), ended_as(EndReason::Expired, Some(new), false));
     assert_eq!(test.check(b, 1, "l", new), CheckResult::Current);
     test.release(b, 1, "l", new);
-    assert_eq!(test.check(b, 1, "l", new), over(EndReason::Released, None, false));
-    assert_eq!(test.check(a, 1, "l", old), over(EndReason::Expired, None, false));
+    assert_eq!(test.check(b, 1, "l", new), ended_as(EndReason::Released, None, false));
+    assert_eq!(test.check(a, 1, "l", old), ended_as(EndReason::Expired, None, false));
 }
 
 #[test]
@@ -61,8 +67,8 @@ fn released_hold_is_not_reported_as_expired_later() {
     test.release(b, 1, "l", second);
     let third = test.hold(a, 2, "m");
     test.expire(&[a]);
-    assert_eq!(test.check(a, 1, "l", first), over(EndReason::Forgotten, None, false));
-    assert_eq!(test.check(a, 2, "m", third), over(EndReason::Expired, None, true));
+    assert_eq!(test.check(a, 1, "l", first), ended_as(EndReason::Forgotten, None, false));
+    assert_eq!(test.check(a, 2, "m", third), ended_as(EndReason::Expired, None, true));
 }
 
 #[test]
@@ -73,11 +79,11 @@ fn hold_below_first_incomplete_is_known_as_ended() {
     test.cancel(a, 1);
     let second = test.hold(a, 2, "l");
     test.acquire(request(a, 5, "m").first_incomplete(5));
-    assert_eq!(test.check(a, 1, "l", first), over(EndReason::Cancelled, Some(second), false));
+    assert_eq!(test.check(a, 1, "l", first), ended_as(EndReason::Cancelled, Some(second), false));
     test.release(a, 2, "l", second);
     // The slot remembers only its last hold, which is now the second one.
-    assert_eq!(test.check(a, 1, "l", first), over(EndReason::Forgotten, None, false));
-    assert_eq!(test.check(a, 2, "l", second), over(EndReason::Released, None, false));
+    assert_eq!(test.check(a, 1, "l", first), ended_as(EndReason::Forgotten, None, false));
+    assert_eq!(test.check(a, 2, "l", second), ended_as(EndReason::Released, None, false));
 }
 
 #[test]
@@ -93,9 +99,9 @@ fn refused_or_future_acquisition_was_never_granted() {
     for number in 1..=4 {
         assert_eq!(test.check(b, number, "l", held), CheckResult::NeverGranted);
     }
-    let ahead = Token::new(test.index + 1).unwrap();
-    assert_eq!(test.check(a, 1, "l", ahead), CheckResult::NeverGranted);
-    assert_eq!(test.check(SessionId(u64::MAX), u64::MAX, "l", ahead), CheckResult::NeverGranted);
+    let future_token = Token::new(test.index + 1).unwrap();
+    assert_eq!(test.check(a, 1, "l", future_token), CheckResult::NeverGranted);
+    assert_eq!(test.check(SessionId(u64::MAX), u64::MAX, "l", future_token), CheckResult::NeverGranted);
 }
 
 #[test]
@@ -107,7 +113,7 @@ fn hold_of_a_forgotten_session_has_ended() {
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
     test.close(a);
-    assert_eq!(test.check(a, 1, "l", held), over(EndReason::Forgotten, None, false));
+    assert_eq!(test.check(a, 1, "l", held), ended_as(EndReason::Forgotten, None, false));
 }
 
 #[test]
@@ -120,6 +126,6 @@ fn ended_session_keeps_a_limited_number_of_tokens() {
     let remembered = &test.table.ended_session(a).unwrap().held;
     assert_eq!(remembered.len(), crate::limits::ENDED_SESSION_TOKENS_MAX);
     assert_eq!(remembered[0], (RequestNumber(1), held[0]));
-    assert_eq!(test.check(a, 1, "l1", held[0]), over(EndReason::Closed, None, false));
-    assert_eq!(test.check(a, 20, "l20", held[19]), over(EndReason::Forgotten, None, false));
+    assert_eq!(test.check(a, 1, "l1", held[0]), ended_as(EndReason::Closed, None, false));
+    assert_eq!(test.check(a, 20, "l20", held[19]), ended_as(EndReason::Forgotten, None, false));
 }

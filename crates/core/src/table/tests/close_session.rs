@@ -1,3 +1,8 @@
+//! Tests of the command `CloseSession`, with which a client ends its own session.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{CloseSession, Command};
 use crate::ids::SessionId;
 use crate::reply::{EndReason, Refusal, Reply};
@@ -49,14 +54,16 @@ fn closed_session_cannot_send_requests() {
     test.close(a);
     test.hold(b, 1, "l");
     // Returns the current holder that the refusal names. Only the refusal of a release names one.
-    let by = |refusal| match refusal {
-        Refusal::SessionEnded { ended: EndReason::Closed, superseded } => superseded.map(|by| by.acquisition),
+    let named_holder = |refusal| match refusal {
+        Refusal::SessionEnded { ended: EndReason::Closed, superseded } => {
+            superseded.map(|holder| holder.acquisition)
+        }
         other => panic!("{other:?}"),
     };
-    assert_eq!(by(refusal(test.release(a, 1, "l", held))), Some(id(b, 1)));
-    assert_eq!(by(refusal(test.acquire(request(a, 2, "m")))), None);
-    assert_eq!(by(refusal(test.cancel(a, 1))), None);
-    assert_eq!(by(refusal(test.report(a, 1, held, 0))), None);
+    assert_eq!(named_holder(refusal(test.release(a, 1, "l", held))), Some(id(b, 1)));
+    assert_eq!(named_holder(refusal(test.acquire(request(a, 2, "m")))), None);
+    assert_eq!(named_holder(refusal(test.cancel(a, 1))), None);
+    assert_eq!(named_holder(refusal(test.report(a, 1, held, 0))), None);
     assert_eq!(test.table.counts().held, 1);
 }
 
@@ -84,6 +91,7 @@ fn only_the_last_ended_sessions_are_remembered() {
     assert_eq!(test.close(ids[2]), Reply::SessionClosed);
 }
 
+/// With `if_unused`, a session is closed only if it has never held a lock and doesn't wait for one.
 #[test]
 fn if_unused_keeps_holders_former_holders_and_waiters() {
     let mut test = TestTable::new();

@@ -1,3 +1,9 @@
+//! Tests of early fencing: a lock-delay ends early once all resources that the lost holder named have confirmed that
+//! they reject its token. They confirm a token floor, which is the lowest token that they still accept.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{BreakLock, Command, ConfirmFloor};
 use crate::event::{Event, LockEvent};
 use crate::ids::{LogIndex, Millis, Principal, Slot};
@@ -5,9 +11,10 @@ use crate::reply::{BadArgument, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, refusal, request, resource};
 use crate::token::{Token, TokenBase};
 
-fn confirm(test: &mut TestTable, name: &str, by: &str, floor: u64) -> Reply {
+/// Lets a resource confirm that it rejects all tokens below `floor` for the lock `name`.
+fn confirm(test: &mut TestTable, name: &str, resource_name: &str, floor: u64) -> Reply {
     test.apply(Command::ConfirmFloor(ConfirmFloor {
-        resource: resource(by),
+        resource: resource(resource_name),
         lock: lock(name),
         slot: Slot(0),
         floor: Token::new(floor).unwrap(),
@@ -55,8 +62,9 @@ fn unknown_repeated_or_late_confirmation_is_ignored() {
     let mut test = TestTable::new();
     let began = start_delay(&mut test, &["db", "store"]);
     confirm(&mut test, "l", "db", began);
-    for (name, by) in [("l", "other"), ("l", "db"), ("m", "store")] {
-        assert_eq!(confirm(&mut test, name, by, began), Reply::Done);
+    // These are a resource that the holder didn't name, a repeated confirmation, and a lock without a delay.
+    for (name, resource_name) in [("l", "other"), ("l", "db"), ("m", "store")] {
+        assert_eq!(confirm(&mut test, name, resource_name, began), Reply::Done);
         assert!(test.events.is_empty());
     }
     assert_eq!(confirm(&mut test, "l", "db", 1), Reply::Done, "the resource has already confirmed");
@@ -79,6 +87,7 @@ fn confirmation_of_a_lower_floor_is_refused() {
     let limits = crate::limits::Limits::default();
     let mut test = TestTable::bootstrapped_at(0, TokenBase::new(base).unwrap(), limits);
     let began = start_delay(&mut test, &["db"]);
+    // The floor must be at least the token base plus the index at which the delay began.
     for low in [1, began, base + began - 1] {
         let bad = Refusal::BadArgument(BadArgument::Floor);
         assert_eq!(refusal(confirm(&mut test, "l", "db", low)), bad);

@@ -1,4 +1,10 @@
 //! Tests of deadlock detection (docs/spec.md, section 4).
+//!
+//! `task("x")` names the task that makes a request. Only requests with a task name can be part of a deadlock.
+//! `semaphore(4, 3)` requests three slots of a lock with four.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::{Command, EndLockDelay, SetCapacity};
 use crate::event::{Event, LockEvent, SessionEvent};
@@ -15,7 +21,7 @@ fn steps(deadlock: &Deadlock) -> Vec<(&str, &str, AcquisitionId, &str)> {
     steps.collect()
 }
 
-fn queued(reply: Reply) {
+fn assert_queued(reply: Reply) {
     assert!(matches!(reply, Reply::Queued { .. }), "{reply:?}");
 }
 
@@ -38,16 +44,16 @@ fn request_that_completes_a_deadlock_is_refused() {
     let (a, b) = (test.open("host-a"), test.open("host-b"));
     test.acquire(request(a, 1, "l").task("indexer"));
     test.acquire(request(b, 1, "m").task("mailer"));
-    queued(test.acquire(request(a, 2, "m").task("indexer")));
-    let closing = || request(b, 2, "l").task("mailer");
-    let deadlock = refused_deadlock(test.acquire(closing()));
+    assert_queued(test.acquire(request(a, 2, "m").task("indexer")));
+    let last_request = || request(b, 2, "l").task("mailer");
+    let deadlock = refused_deadlock(test.acquire(last_request()));
     let expected = [("mailer", "host-b", id(b, 2), "l"), ("indexer", "host-a", id(a, 2), "m")];
     assert_eq!(steps(&deadlock), expected);
     assert_eq!(test.table.counts().waiting, 1);
     // The refusal is remembered. A repeated request gets it even if the lock is free by then.
     test.cancel(a, 2);
     test.cancel(a, 1);
-    assert_eq!(refused_deadlock(test.acquire(closing())), deadlock);
+    assert_eq!(refused_deadlock(test.acquire(last_request())), deadlock);
     assert_eq!(test.renewed, Some(b));
 }
 
@@ -57,7 +63,7 @@ fn try_never_causes_a_deadlock() {
     let (a, b) = (test.open("a"), test.open("b"));
     test.acquire(request(a, 1, "l").task("x"));
     test.acquire(request(b, 1, "m").task("y"));
-    queued(test.acquire(request(a, 2, "m").task("x")));
+    assert_queued(test.acquire(request(a, 2, "m").task("x")));
     let tried = refusal(test.acquire(request(b, 2, "l").task("y").no_wait()));
     assert!(matches!(tried, Refusal::Held { .. }), "{tried:?}");
     refused_deadlock(test.acquire(request(b, 3, "l").task("y").timeout(100)));
@@ -69,13 +75,13 @@ fn unnamed_tasks_and_other_sessions_are_ignored() {
     let (a, b) = (test.open("a"), test.open("b"));
     test.acquire(request(a, 1, "l").task("main"));
     test.acquire(request(b, 1, "m"));
-    queued(test.acquire(request(a, 2, "m").task("main")));
-    queued(test.acquire(request(b, 2, "l")));
-    // A task of another process with the same name.
-    queued(test.acquire(request(b, 3, "l").task("main")));
-    // Two tasks of one session.
+    assert_queued(test.acquire(request(a, 2, "m").task("main")));
+    assert_queued(test.acquire(request(b, 2, "l")));
+    // The task `main` of b isn't the task `main` of `a`, so it can wait for l.
+    assert_queued(test.acquire(request(b, 3, "l").task("main")));
+    // Two tasks of one session are different tasks. One can wait for the other, and they can deadlock.
     test.acquire(request(a, 4, "n").task("other"));
-    queued(test.acquire(request(a, 5, "n").task("main")));
+    assert_queued(test.acquire(request(a, 5, "n").task("main")));
     refused_deadlock(test.acquire(request(a, 6, "l").task("other")));
 }
 
@@ -90,7 +96,7 @@ fn task_that_requests_its_own_lock_deadlocks() {
     test.acquire(request(a, 3, "m").shared().task("x"));
     test.acquire(request(b, 1, "m").shared().task("y"));
     refused_deadlock(test.acquire(request(a, 4, "m").task("x")));
-    queued(test.acquire(request(b, 2, "l").task("y")));
+    assert_queued(test.acquire(request(b, 2, "l").task("y")));
 }
 
 #[test]
@@ -98,13 +104,13 @@ fn incompatible_waiters_ahead_count_as_blockers() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
     test.hold(c, 1, "l");
-    queued(test.acquire(request(a, 1, "l").task("x")));
+    assert_queued(test.acquire(request(a, 1, "l").task("x")));
     test.acquire(request(b, 1, "k").task("y"));
-    // A waiter without a task name and a shared waiter are in between.
+    // In the queue of l, a waiter without a task name and a shared waiter stand between x and y.
     test.wait(c, 2, "l");
-    queued(test.acquire(request(c, 3, "l").shared().task("z")));
-    queued(test.acquire(request(b, 2, "l").task("y")));
-    // y holds k and waits behind x for l, although a third session holds l.
+    assert_queued(test.acquire(request(c, 3, "l").shared().task("z")));
+    assert_queued(test.acquire(request(b, 2, "l").task("y")));
+    // y holds k, and can't get l before x does. So x must not wait for k, although neither task holds l.
     let deadlock = refused_deadlock(test.acquire(request(a, 2, "k").task("x")));
     assert_eq!(steps(&deadlock), [("x", "a", id(a, 2), "k"), ("y", "b", id(b, 2), "l")]);
 }
@@ -114,10 +120,10 @@ fn shared_waiters_do_not_block_each_other() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
     let held = test.hold(c, 1, "l");
-    queued(test.acquire(request(a, 1, "l").shared().task("x")));
+    assert_queued(test.acquire(request(a, 1, "l").shared().task("x")));
     test.acquire(request(b, 1, "k").task("y"));
-    queued(test.acquire(request(b, 2, "l").shared().task("y")));
-    queued(test.acquire(request(a, 2, "k").task("x")));
+    assert_queued(test.acquire(request(b, 2, "l").shared().task("y")));
+    assert_queued(test.acquire(request(a, 2, "k").task("x")));
     test.release(c, 1, "l", held);
     assert_eq!(test.granted(), [(a, 1), (b, 2)]);
 }
@@ -129,22 +135,22 @@ fn semaphore_blocks_only_if_all_slots_are_stuck() {
     test.acquire(request(a, 1, "l").semaphore(2, 1).task("x"));
     test.acquire(request(b, 1, "l").semaphore(2, 1).task("y"));
     test.acquire(request(c, 1, "m").task("z"));
-    queued(test.acquire(request(a, 2, "m").task("x")));
-    // y can still release its slot.
-    queued(test.acquire(request(c, 2, "l").semaphore(2, 1).task("z")));
+    assert_queued(test.acquire(request(a, 2, "m").task("x")));
+    // z and x now wait for each other. That isn't a deadlock, because y can still release its slot of l.
+    assert_queued(test.acquire(request(c, 2, "l").semaphore(2, 1).task("z")));
     let deadlock = refused_deadlock(test.acquire(request(b, 2, "m").task("y")));
     assert_eq!(steps(&deadlock)[0], ("y", "b", id(b, 2), "m"));
     assert_eq!(steps(&deadlock)[1], ("z", "c", id(c, 2), "l"));
     // A slot that is in lock-delay, or held without a task name, will become free. So it doesn't block.
     test.expire(&[b]);
     let began = test.index;
-    queued(test.acquire(request(a, 3, "l").semaphore(2, 1)));
+    assert_queued(test.acquire(request(a, 3, "l").semaphore(2, 1)));
     test.cancel(c, 2);
     let end = EndLockDelay { epoch: test.epoch(), lock: lock("l"), slot: Slot(1), began: LogIndex(began) };
-    queued(test.acquire(request(c, 3, "l").semaphore(2, 1).task("z")));
+    assert_queued(test.acquire(request(c, 3, "l").semaphore(2, 1).task("z")));
     test.apply(Command::EndLockDelay(end));
     assert_eq!(test.granted(), [(a, 3)]);
-    queued(test.acquire(request(c, 4, "l").semaphore(2, 1).task("w")));
+    assert_queued(test.acquire(request(c, 4, "l").semaphore(2, 1).task("w")));
 }
 
 #[test]
@@ -154,12 +160,12 @@ fn multi_lock_request_waits_for_each_lock() {
     test.acquire(request(a, 1, "l").task("x"));
     test.acquire(request(b, 1, "n").task("y"));
     test.hold(c, 1, "m");
-    queued(test.acquire(request(a, 2, "m").and(request(a, 2, "n")).task("x")));
+    assert_queued(test.acquire(request(a, 2, "m").and(request(a, 2, "n")).task("x")));
     refused_deadlock(test.acquire(request(b, 2, "o").and(request(b, 2, "l")).task("y")));
     assert!(test.table.lock(&lock("o")).is_none());
-    // Others wait behind the request even for a lock that is free.
+    // p is free, but w is first in its queue. w also waits behind x for m. So x must not wait for p.
     let d = test.open("d");
-    queued(test.acquire(request(d, 3, "p").task("w").and(request(d, 3, "m"))));
+    assert_queued(test.acquire(request(d, 3, "p").task("w").and(request(d, 3, "m"))));
     refused_deadlock(test.acquire(request(a, 3, "p").task("x")));
 }
 
@@ -169,12 +175,13 @@ fn aborted_search_lets_the_request_wait() {
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
     test.acquire(request(a, 1, "l").task("x"));
     test.acquire(request(b, 1, "m").task("y"));
-    queued(test.acquire(request(a, 2, "m").task("x")));
+    assert_queued(test.acquire(request(a, 2, "m").task("x")));
     let held = test.hold(c, 1, "n");
-    queued(test.acquire(request(a, 3, "n").task("x")));
+    assert_queued(test.acquire(request(a, 3, "n").task("x")));
     test.wait(c, 2, "n");
+    // The next request completes a deadlock of x and y. The search may visit only 2 acquisitions, so it gives up.
     test.set_search_limit(2);
-    queued(test.acquire(request(b, 2, "l").task("y")));
+    assert_queued(test.acquire(request(b, 2, "l").task("y")));
     assert!(search_aborted(&test));
     // A later grant finds the deadlock and ends the youngest waiter.
     test.set_search_limit(100);
@@ -207,7 +214,7 @@ fn tasks_without_locks_need_no_search() {
     test.acquire(request(a, 1, "l").task("x"));
     for _ in 0..20 {
         let other = test.open("b");
-        queued(test.acquire(request(other, 1, "l").task("y")));
+        assert_queued(test.acquire(request(other, 1, "l").task("y")));
         assert!(!search_aborted(&test));
     }
 }
@@ -219,9 +226,10 @@ fn deadlock_by_smaller_capacity_ends_youngest_waiter() {
     test.acquire(request(a, 1, "l").semaphore(2, 1).task("x"));
     test.acquire(request(c, 1, "l").semaphore(2, 1));
     test.acquire(request(b, 1, "m").task("y"));
-    queued(test.acquire(request(a, 2, "m").task("x")));
-    queued(test.acquire(request(b, 2, "l").semaphore(2, 1).task("y")));
-    // y isn't blocked yet, because c has no task name and can release its slot. With one slot, only x counts.
+    assert_queued(test.acquire(request(a, 2, "m").task("x")));
+    assert_queued(test.acquire(request(b, 2, "l").semaphore(2, 1).task("y")));
+    // There is no deadlock yet: c holds slot 1 without a task name, so it can release it to y. With a capacity of 1, y
+    // can get only slot 0. x holds that slot and waits for y's lock m.
     let set = SetCapacity { lock: lock("l"), capacity: 1 };
     assert_eq!(test.apply(Command::SetCapacity(set)), Reply::Done);
     let deadlocked = test.events.iter().any(|event| {

@@ -1,3 +1,8 @@
+//! Tests of lock-delays, and of the command `EndLockDelay`, which the leader proposes when the delay has passed.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::LockDelay;
 use crate::event::{Event, LockEvent, SessionEvent};
 use crate::ids::{LogIndex, Millis, Slot};
@@ -8,7 +13,7 @@ use crate::table::tests::test_table::{DELAY, TestTable, lock, request};
 fn lock_of_expired_holder_is_granted_after_the_delay() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
-    let ended = test.hold(a, 1, "l");
+    let old_token = test.hold(a, 1, "l");
     test.wait(b, 1, "l");
     test.wait(c, 1, "l");
     test.expire(&[a]);
@@ -17,7 +22,7 @@ fn lock_of_expired_holder_is_granted_after_the_delay() {
     let Some(SlotState::Delayed(delay)) = test.table.lock(&lock("l")).unwrap().slots.get(&Slot(0)) else {
         panic!("the slot is in lock-delay")
     };
-    assert_eq!((delay.began, delay.delay, delay.ended), (LogIndex(began), DELAY, ended));
+    assert_eq!((delay.began, delay.delay, delay.ended), (LogIndex(began), DELAY, old_token));
     test.end_lock_delay(test.epoch(), "l", began);
     assert_eq!(test.granted(), [(b, 1)]);
     assert_eq!(
@@ -76,9 +81,10 @@ fn outdated_end_of_a_delay_has_no_effect() {
     let (a, b) = (test.open("a"), test.open("b"));
     test.hold(a, 1, "l");
     test.expire(&[a]);
-    let (old, first) = (test.epoch(), test.index);
-    let epoch = test.leader(2);
-    test.end_lock_delay(old, "l", first);
+    let (old_epoch, first) = (test.epoch(), test.index);
+    let epoch = test.new_leader(2);
+    // These commands come from a former leader, name the wrong start of the delay, and name the wrong lock.
+    test.end_lock_delay(old_epoch, "l", first);
     test.end_lock_delay(epoch, "l", first - 1);
     test.end_lock_delay(epoch, "m", first);
     assert_eq!(test.table.counts().delayed, 1);

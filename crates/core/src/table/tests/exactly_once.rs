@@ -1,4 +1,10 @@
 //! Tests of repeated, late and reused requests (docs/spec.md, section 6).
+//!
+//! A session remembers the result of each request number. With `first_incomplete(5)`, the client promises not to repeat
+//! requests below 5, so the session forgets their results.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::LockDelay;
 use crate::ids::{Millis, RequestNumber};
@@ -39,11 +45,11 @@ fn repeated_request_after_the_release_gets_nothing() {
     assert_eq!(refusal(test.acquire(request(a, 1, "l"))), ended(None));
     assert!(test.holder("l").is_none());
     test.hold(b, 1, "l");
-    let Refusal::AlreadyEnded { superseded: Some(now), .. } = refusal(test.acquire(request(a, 1, "l")))
+    let Refusal::AlreadyEnded { superseded: Some(holder), .. } = refusal(test.acquire(request(a, 1, "l")))
     else {
         panic!("b must hold the lock")
     };
-    assert_eq!(now.acquisition, id(b, 1));
+    assert_eq!(holder.acquisition, id(b, 1));
 }
 
 #[test]
@@ -75,13 +81,13 @@ fn reused_number_with_other_content_is_refused() {
 }
 
 #[test]
-fn changed_default_delay_does_not_break_a_repeat() {
+fn repeated_request_may_have_another_default_delay() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let first = test.acquire(request(a, 1, "l").delay(LockDelay::Default(Millis(15_000))));
     assert_eq!(test.acquire(request(a, 1, "l").delay(LockDelay::Default(Millis(9_000)))), first);
-    let named = refusal(test.acquire(request(a, 1, "l").delay(LockDelay::Explicit(Millis(15_000)))));
-    assert_eq!(named, Refusal::BadArgument(BadArgument::NumberReused));
+    let explicit = refusal(test.acquire(request(a, 1, "l").delay(LockDelay::Explicit(Millis(15_000)))));
+    assert_eq!(explicit, Refusal::BadArgument(BadArgument::NumberReused));
 }
 
 #[test]
@@ -97,22 +103,23 @@ fn request_numbers_can_arrive_in_any_order() {
 fn requests_below_first_incomplete_are_too_old() {
     let mut test = TestTable::new();
     let a = test.open("a");
-    let ended = test.hold(a, 1, "l");
+    let released = test.hold(a, 1, "l");
     test.hold(a, 2, "m");
     test.wait(a, 3, "m");
-    test.release(a, 1, "l", ended);
+    test.release(a, 1, "l", released);
     test.acquire(request(a, 5, "n").first_incomplete(5));
-    let below = Refusal::RequestTooOld { first_incomplete: RequestNumber(5) };
-    assert_eq!(refusal(test.acquire(request(a, 1, "l"))), below);
+    let too_old = Refusal::RequestTooOld { first_incomplete: RequestNumber(5) };
+    assert_eq!(refusal(test.acquire(request(a, 1, "l"))), too_old);
     assert_eq!(
         refusal(test.acquire(request(a, 4, "o"))),
-        below,
+        too_old,
         "a request that never arrived can't take effect later"
     );
     assert!(test.holder("l").is_none() && test.holder("o").is_none());
+    // Requests 2 and 3 still hold or wait, so the session still knows them.
     assert!(matches!(test.acquire(request(a, 2, "m")), Reply::Granted(_)));
     assert!(matches!(test.acquire(request(a, 3, "m")), Reply::Queued { .. }));
-    assert_eq!(test.release(a, 1, "l", ended), Reply::Released(EndReason::Forgotten));
+    assert_eq!(test.release(a, 1, "l", released), Reply::Released(EndReason::Forgotten));
     assert_eq!(test.cancel(a, 4), Reply::Cancelled(StateBeforeCancel::Ended(EndReason::Forgotten)));
 }
 
@@ -143,7 +150,7 @@ fn end_below_first_incomplete_is_not_remembered() {
 }
 
 #[test]
-fn full_result_memory_refuses_new_requests() {
+fn too_many_remembered_results_refuse_new_requests() {
     let mut test = TestTable::with_limits(|limits| limits.outcomes_per_session_max = 3);
     let a = test.open("a");
     let first = test.hold(a, 1, "l");
@@ -156,6 +163,7 @@ fn full_result_memory_refuses_new_requests() {
     // Neither request was remembered. Repeated requests still get their results.
     assert!(matches!(test.acquire(request(a, 3, "l")), Reply::Granted(_)));
     assert_eq!(test.cancel(a, 2), Reply::Cancelled(StateBeforeCancel::Ended(EndReason::Cancelled)));
+    // A higher `first_incomplete` drops the results of requests 1 and 2, which makes room.
     token(&test.acquire(request(a, 4, "m").first_incomplete(3)));
 }
 

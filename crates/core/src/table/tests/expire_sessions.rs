@@ -1,3 +1,11 @@
+//! Tests of the commands with which the leader ends sessions whose leases have run out.
+//!
+//! An `Expiry` names a session and the last command of that session that the leader knew. It has no effect if the
+//! session has sent another command since then.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{Command, ExpireSessions, ExpireUnnotified, Expiry, LockDelay};
 use crate::ids::{LogIndex, Millis, RequestNumber};
 use crate::reply::{EndReason, Refusal, Reply};
@@ -72,7 +80,7 @@ fn former_leader_cannot_expire_sessions() {
     let a = test.open("a");
     test.hold(a, 1, "l");
     let stale = ExpireSessions { epoch: test.epoch(), sessions: vec![Expiry::new(a, LogIndex(test.index))] };
-    test.leader(2);
+    test.new_leader(2);
     assert_eq!(test.apply(Command::ExpireSessions(stale)), Reply::Done);
     assert!(test.table.session(a).is_some() && test.holder("l").is_some());
 }
@@ -84,6 +92,7 @@ fn command_after_the_decision_prevents_the_expiry() {
     // With a token base of 0, a session ID is the index of the entry that opened the session. The leader has seen no
     // later command.
     let decided = [Expiry::new(a, LogIndex(a.0)), Expiry::new(b, LogIndex(b.0))];
+    // The session `a` sends a command, which renews its lease.
     test.cancel(a, 1);
     let epoch = test.epoch();
     test.apply(Command::ExpireSessions(ExpireSessions { epoch, sessions: decided.to_vec() }));

@@ -1,3 +1,6 @@
+//! Tests of the command `LeaderReady`. Each new leader writes it to the log to start a new lease epoch, after which the
+//! timeouts of former leaders have no effect.
+
 use crate::command::{Command, LeaderReady};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::table::tests::test_table::TestTable;

@@ -1,7 +1,7 @@
 //! Tests of the table's commands.
 //!
 //! Each test applies commands to a [`test_table::TestTable`] and checks replies, events and state.
-//! Its module explains the names and numbers that the tests use.
+//! The comment at the top of `test_table.rs` explains the names and numbers that the tests use.
 
 mod access;
 mod acquire;

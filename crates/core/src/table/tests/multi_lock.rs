@@ -1,4 +1,7 @@
-//! Tests of requests for several locks (docs/spec.md, section 4).
+//! Tests of requests for several locks (docs/spec.md, section 4). `and` adds a lock to a request.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::{Command, LockDelay, Release};
 use crate::event::{Event, SessionEvent};
@@ -8,6 +11,7 @@ use crate::reply::{EndReason, LimitName, Refusal, Reply};
 use crate::table::CheckResult;
 use crate::table::tests::test_table::{TestTable, id, lock, refusal, request, token};
 
+/// Creates one request for the locks `l` and `m`.
 fn both(session: SessionId, number: u64) -> crate::command::Acquire {
     request(session, number, "l").and(request(session, number, "m"))
 }
@@ -31,13 +35,14 @@ fn locks_share_a_token_and_are_released_separately() {
         "a repeated release succeeds"
     );
     test.expire(&[a]);
-    assert_eq!(test.table.counts().delayed, 1, "only the lock that it still held");
+    assert_eq!(test.table.counts().delayed, 1, "only the lock that was still held is in lock-delay");
 }
 
 #[test]
 fn release_of_all_locks_accepts_the_token_of_any() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
+    // b will join a's shared hold of l. So b gets the older token of `a` for l, and a new token for m.
     let joined = token(&test.acquire(request(a, 1, "l").shared()));
     let shared = request(b, 1, "l").shared().and(request(b, 1, "m").shared());
     for index in 0..2 {
@@ -68,7 +73,7 @@ fn multi_lock_waiter_blocks_others_but_holds_nothing() {
     test.release(a, 1, "m", held);
     assert_eq!(test.granted(), [(b, 1)]);
     let token = test.holder("l").unwrap().2;
-    // Release the locks one by one, in order.
+    // Request 3 of c needs both locks, and waits behind request 2 for l. So releasing m grants nothing.
     test.release(b, 1, "m", token);
     assert_eq!(test.granted(), []);
     test.release(b, 1, "l", token);
@@ -106,7 +111,7 @@ fn granting_a_waiter_advances_all_its_queues() {
     test.acquire(request(c, 1, "l").and(request(c, 1, "n")));
     test.wait(d, 1, "n");
     assert_eq!(test.holders("n"), []);
-    // Cancel the head of l. The next waiter is then first in the queues of l and n.
+    // b is first in the queue of l, and blocks c, which blocks d. Without b, c is first for both l and n.
     test.cancel(b, 1);
     assert_eq!(test.granted(), [(c, 1)]);
     test.cancel(c, 1);
@@ -134,16 +139,16 @@ fn one_entry_grants_a_chain_of_queue_heads() {
 fn multi_lock_request_can_join_a_shared_lock() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     let Reply::Granted(grant) = test.acquire(request(b, 1, "l").shared().and(request(b, 1, "m"))) else {
         panic!("the request fits")
     };
     let tokens: Vec<_> = grant.parts.iter().map(|part| part.token.get()).collect();
-    assert_eq!(tokens, [read.get(), test.index]);
-    test.release(b, 1, "l", read);
+    assert_eq!(tokens, [shared_token.get(), test.index]);
+    test.release(b, 1, "l", shared_token);
     assert_eq!(test.release(b, 1, "m", grant.parts[1].token), Reply::Released(EndReason::Released));
     assert_eq!(
-        test.release(b, 1, "l", read),
+        test.release(b, 1, "l", shared_token),
         Reply::Released(EndReason::Released),
         "the result of an earlier release is remembered"
     );
@@ -174,8 +179,8 @@ fn one_refused_lock_refuses_the_whole_request() {
     let (a, b) = (test.open("a"), test.open("b"));
     test.acquire(request(a, 1, "l").semaphore(2, 2));
     let limit = |limit, max| Refusal::LimitReached { limit, max };
-    let four = request(b, 1, "m").and(request(b, 1, "n")).and(request(b, 1, "o"));
-    assert_eq!(refusal(test.acquire(four)), limit(LimitName::Locks, 3));
+    let three_more = request(b, 1, "m").and(request(b, 1, "n")).and(request(b, 1, "o"));
+    assert_eq!(refusal(test.acquire(three_more)), limit(LimitName::Locks, 3));
     let taken =
         request(b, 2, "l").semaphore(2, 1).and(request(b, 2, "l2")).and(request(b, 2, "l3").no_wait());
     assert!(matches!(refusal(test.acquire(taken.no_wait())), Refusal::Held { .. }));
@@ -228,7 +233,7 @@ fn released_lock_does_not_expire_with_the_session() {
     let next = test.hold(b, 1, "l");
     test.release(b, 1, "l", next);
     test.expire(&[a]);
-    let over = |ended, in_lock_delay| CheckResult::Ended { ended, superseded_by: None, in_lock_delay };
-    assert_eq!(test.check(a, 1, "l", held), over(EndReason::Forgotten, false));
-    assert_eq!(test.check(a, 1, "m", held), over(EndReason::Expired, true));
+    let ended_as = |ended, in_lock_delay| CheckResult::Ended { ended, superseded_by: None, in_lock_delay };
+    assert_eq!(test.check(a, 1, "l", held), ended_as(EndReason::Forgotten, false));
+    assert_eq!(test.check(a, 1, "m", held), ended_as(EndReason::Expired, true));
 }

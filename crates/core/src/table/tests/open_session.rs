@@ -1,3 +1,8 @@
+//! Tests of the command `OpenSession`.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::Command;
 use crate::ids::{Millis, Principal, SessionId};
 use crate::reply::{BadArgument, LimitName, Refusal, Reply};
@@ -17,10 +22,10 @@ fn session_id_is_token_base_plus_log_index() {
     let a = test.open("a");
     assert_eq!((a.0, test.renewed), (test.index, Some(a)));
     let base = TokenBase::new(1_000_000).unwrap();
-    let mut restored = TestTable::bootstrapped_at(0, base, crate::limits::Limits::default());
-    let b = restored.open("b");
-    assert_eq!(b.0, 1_000_000 + restored.index);
-    assert_eq!(restored.hold(b, 1, "l").get(), 1_000_000 + restored.index);
+    let mut with_base = TestTable::bootstrapped_at(0, base, crate::limits::Limits::default());
+    let b = with_base.open("b");
+    assert_eq!(b.0, 1_000_000 + with_base.index);
+    assert_eq!(with_base.hold(b, 1, "l").get(), 1_000_000 + with_base.index);
 }
 
 #[test]
@@ -38,6 +43,7 @@ fn repeated_open_returns_the_same_session() {
     assert_eq!(test.table.session_count(), 1);
     assert_eq!(test.table.session(first).unwrap().last_command.0, test.index);
     test.close(first);
+    // The closed session never held a lock, so its key can open a new session.
     assert!(opened(&test.apply(Command::OpenSession(opening))) > first);
 }
 
@@ -56,11 +62,12 @@ fn key_of_another_principal_is_refused() {
 #[test]
 fn ttl_is_between_2_s_and_24_h() {
     let mut test = TestTable::new();
-    for (ttl, fits) in [(0, false), (1_999, false), (2_000, true), (86_400_000, true), (u64::MAX, false)] {
+    for (ttl, is_valid) in [(0, false), (1_999, false), (2_000, true), (86_400_000, true), (u64::MAX, false)]
+    {
         let mut opening = test.open_command("a");
         opening.ttl = Millis(ttl);
         let reply = test.apply(Command::OpenSession(opening));
-        assert_eq!(matches!(reply, Reply::SessionOpened { .. }), fits, "{ttl}: {reply:?}");
+        assert_eq!(matches!(reply, Reply::SessionOpened { .. }), is_valid, "{ttl}: {reply:?}");
     }
     let mut opening = test.open_command("a");
     opening.ttl = Millis(86_400_001);

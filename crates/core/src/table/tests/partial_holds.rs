@@ -1,4 +1,7 @@
 //! Tests of commands that affect only some of the holders or slots (docs/spec.md, sections 3 to 5).
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::{
     Acquire, BreakLock, Command, EndOverdue, EndSession, HoldOptions, MissedDeadline, OpenSession,
@@ -13,8 +16,9 @@ use crate::token::Token;
 
 /// The lock-delay if an admin ends a hold without choosing one: the TTL of 10 s plus the normal lock-delay. The holder
 /// may rely on its lease for up to its TTL.
-const CLOSED: Millis = Millis(10_000 + DELAY.0);
+const TTL_PLUS_DELAY: Millis = Millis(10_000 + DELAY.0);
 
+/// Creates one request for the locks `l` and `m`.
 fn both(session: SessionId, number: u64) -> Acquire {
     request(session, number, "l").and(request(session, number, "m"))
 }
@@ -29,7 +33,7 @@ fn delay<'a>(test: &'a TestTable, name: &str, slot: u32) -> Option<&'a ActiveDel
 }
 
 /// Saves a checkpoint for the next holder of a slot. Revision 0 stands for the next revision.
-fn leave(
+fn save_checkpoint(
     test: &mut TestTable,
     acquisition: AcquisitionId,
     name: &str,
@@ -53,15 +57,15 @@ fn breaking_one_lock_keeps_the_others() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = token(&test.acquire(both(a, 1)));
-    let Reply::Broken { lock_delay: CLOSED, .. } = break_slot(&mut test, "m", 0, held, None) else {
+    let Reply::Broken { lock_delay: TTL_PLUS_DELAY, .. } = break_slot(&mut test, "m", 0, held, None) else {
         panic!("the lock is held")
     };
     assert_eq!(test.holder("l"), Some((a, 1, held)));
     assert!(delay(&test, "m", 0).is_some());
-    // A late write to the lost lock returns an error. The other locks still accept writes.
-    let late = refusal(leave(&mut test, id(a, 1), "m", 0, held, "x"));
+    // A checkpoint for the lost lock m is refused. The holder can still save one for l, and set its metadata.
+    let late = refusal(save_checkpoint(&mut test, id(a, 1), "m", 0, held, "x"));
     assert_eq!(late, Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: None });
-    assert_eq!(leave(&mut test, id(a, 1), "l", 0, held, "x"), Reply::Written { revision: 1 });
+    assert_eq!(save_checkpoint(&mut test, id(a, 1), "l", 0, held, "x"), Reply::Written { revision: 1 });
     let set =
         SetMetadata { acquisition: id(a, 1), token: held, revision: 0, metadata: payload("still here") };
     test.apply(Command::SetMetadata(set));
@@ -73,13 +77,13 @@ fn breaking_one_lock_keeps_the_others() {
     break_slot(&mut test, "l", 0, held, Some(0));
     test.hold(b, 1, "l");
     // When all locks have been lost, the error for the first one stays the same.
-    let late = refusal(leave(&mut test, id(a, 1), "m", 0, held, "x"));
+    let late = refusal(save_checkpoint(&mut test, id(a, 1), "m", 0, held, "x"));
     assert_eq!(late, Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: None });
     let late = refusal(test.report(a, 1, held, 0));
-    let Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: Some(now) } = late else {
+    let Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: Some(holder) } = late else {
         panic!("{late:?}")
     };
-    assert_eq!(now.acquisition, id(b, 1));
+    assert_eq!(holder.acquisition, id(b, 1));
 }
 
 #[test]
@@ -94,8 +98,8 @@ fn breaking_a_shared_lock_uses_the_longest_delay() {
     test.acquire(request(c, 1, "l").shared());
     let reply = break_slot(&mut test, "l", 0, held, None);
     let Reply::Broken { holders, lock_delay } = reply else { panic!("{reply:?}") };
-    let who: Vec<_> = holders.iter().map(|holder| holder.acquisition).collect();
-    assert_eq!((who, lock_delay), (vec![id(a, 1), id(b, 1), id(c, 1)], Millis(70_000 + DELAY.0)));
+    let broken: Vec<_> = holders.iter().map(|holder| holder.acquisition).collect();
+    assert_eq!((broken, lock_delay), (vec![id(a, 1), id(b, 1), id(c, 1)], Millis(70_000 + DELAY.0)));
     let ends =
         test.events.iter().filter(|event| matches!(event, Event::Lock(LockEvent::HoldEnded { .. }))).count();
     assert_eq!((ends, test.holder("m").map(|holder| holder.0)), (3, Some(b)));
@@ -122,7 +126,7 @@ fn shared_holder_ended_by_admin_delays_the_lock() {
     test.apply(Command::EndSession(EndSession { session: a, lock_delay: None, by: Principal::anonymous() }));
     assert!(delay(&test, "l", 0).is_none());
     test.release(b, 1, "l", held);
-    assert_eq!(delay(&test, "l", 0).map(|delay| delay.delay), Some(CLOSED));
+    assert_eq!(delay(&test, "l", 0).map(|delay| delay.delay), Some(TTL_PLUS_DELAY));
 }
 
 #[test]
@@ -133,9 +137,9 @@ fn checkpoints_and_breaks_apply_to_one_slot() {
         panic!("the slots are free")
     };
     let held = grant.parts[0].token;
-    leave(&mut test, id(a, 1), "l", 0, held, "zero");
-    leave(&mut test, id(a, 1), "l", 1, held, "one");
-    let never = refusal(leave(&mut test, id(a, 1), "l", 2, held, "two"));
+    save_checkpoint(&mut test, id(a, 1), "l", 0, held, "zero");
+    save_checkpoint(&mut test, id(a, 1), "l", 1, held, "one");
+    let never = refusal(save_checkpoint(&mut test, id(a, 1), "l", 2, held, "two"));
     assert_eq!(never, Refusal::NotHeld { superseded: None });
     break_slot(&mut test, "l", 0, held, Some(0));
     let b = test.open("b");

@@ -1,10 +1,15 @@
+//! Tests of the limits of a single principal: sessions, locks and bytes. The principal in these tests is `w`.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{AccessChange, Command, NewLimits, SetCheckpoint, SetMetadata};
 use crate::ids::{SessionId, Slot};
 use crate::reply::{BadArgument, LimitName, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, payload, refusal, request, resource};
 
-fn limit(test: &mut TestTable, limits: NewLimits) -> Reply {
-    test.change("w", AccessChange::Update { allow: Vec::new(), disallow: Vec::new(), limits })
+fn set_limits(test: &mut TestTable, limits: NewLimits) -> Reply {
+    test.change_access("w", AccessChange::Update { allow: Vec::new(), disallow: Vec::new(), limits })
 }
 
 fn reached(limit: LimitName, max: u64) -> Refusal {
@@ -27,10 +32,10 @@ fn save(test: &mut TestTable, session: SessionId, number: u64, name: &str) -> Re
 #[test]
 fn a_principal_gets_at_most_half_of_all_sessions() {
     let mut test = TestTable::with_limits(|limits| limits.sessions_max = 3);
-    let worker = test.add("w", &["acquire *"]);
+    let worker = test.add_principal("w", &["acquire *"]);
     let first = test.open_as(&worker).unwrap();
     assert_eq!(test.open_as(&worker), Err(reached(LimitName::PrincipalSessions, 1)));
-    let raised = limit(&mut test, NewLimits { sessions: Some(2), ..NewLimits::default() });
+    let raised = set_limits(&mut test, NewLimits { sessions: Some(2), ..NewLimits::default() });
     assert_eq!(refusal(raised), Refusal::BadArgument(BadArgument::PrincipalLimits));
     test.close(first);
     test.open_as(&worker).unwrap();
@@ -39,8 +44,8 @@ fn a_principal_gets_at_most_half_of_all_sessions() {
 #[test]
 fn lock_delays_count_after_their_session_has_ended() {
     let mut test = TestTable::new();
-    let worker = test.add("w", &["acquire *"]);
-    limit(&mut test, NewLimits { locks: Some(1), ..NewLimits::default() });
+    let worker = test.add_principal("w", &["acquire *"]);
+    set_limits(&mut test, NewLimits { locks: Some(1), ..NewLimits::default() });
     let (a, b) = (test.open_as(&worker).unwrap(), test.open_as(&worker).unwrap());
     test.hold(a, 1, "l");
     test.expire(&[a]);
@@ -53,38 +58,45 @@ fn lock_delays_count_after_their_session_has_ended() {
 #[test]
 fn metadata_slots_and_results_count_as_bytes() {
     let mut test = TestTable::new();
-    let worker = test.add("w", &["acquire *"]);
-    limit(&mut test, NewLimits { bytes: Some(4_000), ..NewLimits::default() });
+    let worker = test.add_principal("w", &["acquire *"]);
+    set_limits(&mut test, NewLimits { bytes: Some(4_000), ..NewLimits::default() });
     let (w, full) = (test.open_as(&worker).unwrap(), reached(LimitName::PrincipalBytes, 4_000));
     let (token, metadata) = (test.hold(w, 1, "l"), payload(&"x".repeat(4_000)));
     let set = SetMetadata { acquisition: id(w, 1), token, revision: 0, metadata };
     assert_eq!(refusal(test.apply(Command::SetMetadata(set))), full);
     assert_eq!(refusal(save(&mut test, w, 2, "m")), full);
+    // 100 slots need too many bytes. The refusals are remembered as results, until these have used up the limit.
     for number in 3..50 {
         assert_eq!(refusal(test.acquire(request(w, number, "n").semaphore(100, 100))), full);
     }
     assert!(test.table.usage_of(&worker.principal).bytes <= 4_000);
+    // Cancel requests may exceed the limit by an eighth, which is enough for a few of them.
     let cancelled = (50..100).filter(|number| matches!(test.cancel(w, *number), Reply::Cancelled(_))).count();
     assert!((1..10).contains(&cancelled), "{cancelled}");
+    // A higher `first_incomplete` drops all remembered results, which makes room again.
     assert!(matches!(test.acquire(request(w, 100, "n").first_incomplete(100)), Reply::Granted(_)));
 }
 
 #[test]
 fn checkpoints_count_until_another_holder_replaces_them() {
     let mut test = TestTable::with_limits(|limits| limits.checkpoint_bytes_max = 10_000);
-    let worker = test.add("w", &["acquire *"]);
+    let worker = test.add_principal("w", &["acquire *"]);
     let (a, first, second) = (test.open("a"), test.open_as(&worker).unwrap(), test.open_as(&worker).unwrap());
     save(&mut test, first, 1, "l");
     test.close(first);
     assert_eq!(refusal(save(&mut test, second, 1, "m")), reached(LimitName::PrincipalCheckpointBytes, 5_000));
+    // Another principal replaces the checkpoint of l, so it no longer counts for w.
     save(&mut test, a, 1, "l");
     assert_eq!(save(&mut test, second, 2, "n"), Reply::Written { revision: 1 });
 }
 
+/// While `a` keeps a shared lock, five other shared holders expire. Each adds 16 resources to the lock-delay that will
+/// start after the last holder, and these count as bytes of w. The fifth exceeds the limit of 64 resources. Then the
+/// list is dropped, and the delay can't end early.
 #[test]
 fn lost_shared_holders_leave_a_counted_and_limited_delay() {
     let mut test = TestTable::new();
-    let (a, worker) = (test.open("a"), test.add("w", &["acquire *"]));
+    let (a, worker) = (test.open("a"), test.add_principal("w", &["acquire *"]));
     test.acquire(request(a, 1, "l").shared());
     let used = [0, 1, 2, 3, 4].map(|round| {
         let (w, names) =

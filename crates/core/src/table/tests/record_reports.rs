@@ -1,3 +1,7 @@
+//! Tests of the command `RecordReports`, which copies the fence statistics from the leader's memory to the table.
+//!
+//! The variable `leader` is the leader's own copy of the statistics.
+
 use crate::command::{Command, RecordReports};
 use crate::ids::{ResourceName, Slot, WallTime};
 use crate::limits::ACCEPTED_SUMS_MAX;
@@ -16,6 +20,7 @@ fn report(leader: &mut Reports, tokens: impl IntoIterator<Item = u64>) {
     leader.forget_oldest();
 }
 
+/// Returns a command with changes that the table doesn't have yet, or `None` if it has all of them.
 fn next_command(test: &TestTable, leader: &Reports) -> Option<Command> {
     let changes = leader.changes_since(test.table.reports())?;
     Some(Command::RecordReports(RecordReports { epoch: test.epoch(), changes }))
@@ -24,6 +29,7 @@ fn next_command(test: &TestTable, leader: &Reports) -> Option<Command> {
 #[test]
 fn many_reports_reach_the_table_in_several_commands() {
     let (mut test, mut leader) = (TestTable::new(), Reports::default());
+    // Both batches are too large for one command. The second one changes some existing sums, and pushes out old ones.
     for tokens in [1..5_000, 4_900..5_500] {
         report(&mut leader, tokens);
         let mut commands = 0;
@@ -39,6 +45,8 @@ fn many_reports_reach_the_table_in_several_commands() {
 #[test]
 fn repeated_and_outdated_records_have_no_effect() {
     let (mut test, mut leader) = (TestTable::new(), Reports::default());
+    // The three commands say that token 7 has written once, twice and three times. Only the second takes effect: the
+    // first arrives after it, and the third arrives after the leader has changed.
     let [first, second, third] = [(); 3].map(|()| {
         report(&mut leader, [7]);
         next_command(&test, &leader).unwrap()
@@ -46,7 +54,7 @@ fn repeated_and_outdated_records_have_no_effect() {
     for command in [second.clone(), second, first] {
         test.apply(command);
     }
-    test.leader(2);
+    test.new_leader(2);
     test.apply(third);
     let counts: Vec<_> = test.table.reports().accepted.iter().map(|(_, sum)| sum.writes.count).collect();
     assert_eq!(counts, [2]);

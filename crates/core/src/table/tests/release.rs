@@ -1,3 +1,8 @@
+//! Tests of the command `Release`, including repeated releases and those of stale holders.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{Command, Release};
 use crate::ids::{SessionId, Slot};
 use crate::reply::{EndReason, Refusal, Reply};
@@ -44,10 +49,10 @@ fn late_release_has_no_effect_and_names_the_holder() {
     assert_eq!(test.table.counts().delayed, 1, "a late release doesn't shorten the delay");
     test.end_lock_delay(test.epoch(), "l", began);
     let refused = refusal(test.release(a, 1, "l", old));
-    let Refusal::SessionEnded { ended: EndReason::Expired, superseded: Some(now) } = refused else {
+    let Refusal::SessionEnded { ended: EndReason::Expired, superseded: Some(holder) } = refused else {
         panic!("{refused:?}")
     };
-    assert_eq!((now.acquisition, now.client.as_str()), (id(b, 1), "b"));
+    assert_eq!((holder.acquisition, holder.client.as_str()), (id(b, 1), "b"));
     assert_eq!(test.holder("l").map(|holder| holder.0), Some(b));
     assert_eq!(test.renewed, None);
 }
@@ -72,10 +77,10 @@ fn another_session_cannot_release_even_with_the_right_token() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = test.hold(a, 1, "l");
-    let Refusal::NotHeld { superseded: Some(now) } = refusal(test.release(b, 1, "l", held)) else {
+    let Refusal::NotHeld { superseded: Some(holder) } = refusal(test.release(b, 1, "l", held)) else {
         panic!("a must hold the lock")
     };
-    assert_eq!(now.acquisition, id(a, 1));
+    assert_eq!(holder.acquisition, id(a, 1));
     assert_eq!(test.holder("l"), Some((a, 1, held)));
     assert_eq!(refusal(test.release(SessionId(99), 1, "l", held)), Refusal::SessionUnknown);
 }

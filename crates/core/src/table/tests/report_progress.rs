@@ -1,3 +1,8 @@
+//! Tests of the command `ReportProgress`. `end_overdue.rs` tests what happens if reports are missing.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::event::{Event, SessionEvent};
 use crate::ids::{LogIndex, SessionId};
 use crate::reply::{EndReason, Refusal, Reply};

@@ -1,5 +1,13 @@
+//! Tests of restoring a backup (docs/backup.md).
+//!
+//! Most tests take a backup of the cluster `old`, and restore it into the cluster `new`, which was bootstrapped later.
+//! The field `changed` of an item is its version: the token base plus the index of the entry that last changed it.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use super::access::{caller, credential, rights};
-use super::set_checkpoint::{checkpoint, inherited, leave};
+use super::set_checkpoint::{checkpoint, inherited, save_checkpoint};
 use super::test_table::{TestTable, lock, payload};
 use crate::command::{
     AccessChange, BackupItem, Command, Envelope, ItemValue, NewLimits, Restore, SetDelayRule, SetLimits,
@@ -14,26 +22,31 @@ use crate::token::{Token, TokenBase};
 
 const REVOKE: AccessChange = AccessChange::Revoke { end_sessions: false };
 
+/// Creates a cluster with the token base `number * 1000`. A higher number stands for a later bootstrap.
 fn incarnation(number: u64) -> TestTable {
     TestTable::bootstrapped_at(0, TokenBase::new(number * 1_000).unwrap(), Limits::default())
 }
 
+/// Returns a change that issues a new access token. The previous one stays valid for `overlap` milliseconds.
 fn renew(request_id: u64, overlap: u64) -> AccessChange {
     AccessChange::Renew { credential: credential(request_id), overlap: Millis(overlap) }
 }
 
+/// Returns a command that allows lock-delays of up to `most` milliseconds. `None` removes the rule.
 fn rule(prefix: &str, most: Option<u64>) -> SetDelayRule {
     let rule = most.map(|most| DelayRule { least: Millis(0), most: Millis(most), fenced_by: Vec::new() });
     SetDelayRule { prefix: LockPrefix::new(prefix).unwrap(), rule }
 }
 
-fn saved(name: &str, owner: &str, bytes: usize) -> BackupItem {
+/// Returns a backup item with a checkpoint of this size. Its version is very old, and its token is higher than all
+/// tokens of the test clusters.
+fn checkpoint_item(name: &str, owner: &str, bytes: usize) -> BackupItem {
     let (token, owner) = (Token::new(1 << 50).unwrap(), Principal::new(owner).unwrap());
     let checkpoint = Checkpoint { token, data: payload(&"x".repeat(bytes)), owner };
     BackupItem { changed: 1, value: ItemValue::Checkpoint(lock(name), Slot(0), Some(checkpoint)) }
 }
 
-fn over(limit: LimitName, max: u64) -> RestoreResult {
+fn limit_reached(limit: LimitName, max: u64) -> RestoreResult {
     Refused(Refusal::LimitReached { limit, max })
 }
 
@@ -50,10 +63,12 @@ impl TestTable {
         }
     }
 
+    /// Saves a checkpoint in a new session, closes the session, and returns its token. An empty text deletes the
+    /// checkpoint.
     fn save(&mut self, name: &str, text: &str) -> Token {
         let session = self.open("a");
         let token = self.hold(session, 1, name);
-        leave(self, session, name, token, text);
+        save_checkpoint(self, session, name, token, text);
         self.close(session);
         token
     }
@@ -65,7 +80,7 @@ fn restore_brings_back_each_item_once() {
     let limits = Limits { sessions_max: 77, ..Limits::default() };
     old.apply(Command::SetLimits(SetLimits { limits, history: old.table.history().sizes() }));
     old.apply(Command::SetDelayRule(rule("l", Some(20_000))));
-    let (token, worker) = (old.save("l", "row 7"), old.add("worker", &["acquire *"]));
+    let (token, worker) = (old.save("l", "row 7"), old.add_principal("worker", &["acquire *"]));
     assert_eq!(new.accepts([&worker]), [false]);
     assert_eq!(new.restore(&old.backup()), vec![Restored; 4]);
     assert_eq!(new.restore(&old.backup()), vec![Unchanged; 4]);
@@ -84,12 +99,13 @@ fn restore_keeps_access_changes_of_the_running_cluster() {
     };
     for change in [REVOKE, AccessChange::Remove, renew(2, 0), disallow] {
         let (mut old, mut new) = (incarnation(1), incarnation(2));
-        let worker = old.add("worker", &["admin"]);
+        let worker = old.add_principal("worker", &["admin"]);
         let mut backup = old.backup();
         new.restore(&backup);
+        // An edited item with the highest possible version must not undo the change either.
         backup.push(BackupItem { changed: u64::MAX, ..backup[0].clone() });
         for test in [&mut old, &mut new] {
-            test.change("worker", change.clone());
+            test.change_access("worker", change.clone());
             assert_eq!(test.restore(&backup), [NewerKept, NewerKept]);
             assert!(test.open_as(&worker).is_err());
         }
@@ -99,15 +115,15 @@ fn restore_keeps_access_changes_of_the_running_cluster() {
 #[test]
 fn newer_backup_wins_in_either_order() {
     let mut old = incarnation(1);
-    let (revoked, removed) = (old.add("revoked", &[]), old.add("removed", &[]));
+    let (revoked, removed) = (old.add_principal("revoked", &[]), old.add_principal("removed", &[]));
     old.apply(Command::SetDelayRule(rule("m", Some(1))));
     let a = old.open("a");
     let token = old.hold(a, 1, "l");
-    leave(&mut old, a, "l", token, "row 1");
+    save_checkpoint(&mut old, a, "l", token, "row 1");
     let first = old.backup();
-    leave(&mut old, a, "l", token, "row 2");
-    old.change("revoked", REVOKE);
-    old.change("removed", AccessChange::Remove);
+    save_checkpoint(&mut old, a, "l", token, "row 2");
+    old.change_access("revoked", REVOKE);
+    old.change_access("removed", AccessChange::Remove);
     old.apply(Command::SetDelayRule(rule("m", None)));
     let second = old.backup();
     for backups in [[&first[..], &second], [&second, &first]] {
@@ -120,47 +136,51 @@ fn newer_backup_wins_in_either_order() {
 #[test]
 fn restored_revocation_ends_waits_and_removal_ends_sessions() {
     let (mut old, mut new) = (incarnation(1), incarnation(2));
-    let worker = old.add("worker", &["acquire *"]);
+    let worker = old.add_principal("worker", &["acquire *"]);
     new.restore(&old.backup());
     let (a, b) = (new.open("a"), new.open_as(&worker).unwrap());
     new.hold(a, 1, "l");
     new.wait(b, 1, "l");
     for (change, sessions) in [(REVOKE, 2), (AccessChange::Remove, 1)] {
-        old.change("worker", change);
+        old.change_access("worker", change);
         new.restore(&old.backup());
         assert_eq!((new.table.counts().waiting, new.table.session_count()), (0, sessions));
     }
 }
 
+/// The backup was taken during an overlap, while the first access token was still valid. Restoring it again must not
+/// revive that access token. But the end of the overlap doesn't count as a change that would block a newer backup.
 #[test]
 fn ended_overlap_stays_ended_and_allows_a_newer_backup() {
     let (mut old, mut new) = (incarnation(1), incarnation(2));
-    let first = old.add("worker", &[]);
-    old.change("worker", renew(2, 60_000));
+    let first = old.add_principal("worker", &[]);
+    old.change_access("worker", renew(2, 60_000));
     new.restore(&old.backup());
     assert_eq!(new.accepts([&first]), [true]);
-    new.change("worker", AccessChange::EndOverlap { generation: first.generation.unwrap() });
+    new.change_access("worker", AccessChange::EndOverlap { generation: first.generation.unwrap() });
     assert_eq!((new.restore(&old.backup()), new.accepts([&first])), (vec![Unchanged], [false]));
-    old.change("worker", REVOKE);
+    old.change_access("worker", REVOKE);
     assert_eq!(new.restore(&old.backup()), [Restored]);
 }
 
+/// An edited backup could name any generation. The table ignores an access token with a generation above its token
+/// base. It also forgets restored request IDs, so a renewal with the same ID (1) issues a new generation.
 #[test]
 fn admin_cannot_get_an_access_token_of_a_chosen_generation() {
     let (mut old, mut new, mut future) = (incarnation(1), incarnation(2), incarnation(3));
-    old.add("worker", &[]);
-    let forged = future.add("forged", &[]);
+    old.add_principal("worker", &[]);
+    let forged = future.add_principal("forged", &[]);
     new.restore(&[old.backup(), future.backup()].concat());
     assert_eq!(new.accepts([&forged]), [false]);
-    assert_eq!(new.change("worker", renew(1, 0)), Reply::Issued { generation: 2_000 + new.index });
+    assert_eq!(new.change_access("worker", renew(1, 0)), Reply::Issued { generation: 2_000 + new.index });
 }
 
 #[test]
 fn principals_need_an_admin_of_a_secure_cluster() {
     let (mut old, mut new) = (incarnation(1), incarnation(2));
-    old.add("boss", &["admin"]);
+    old.add_principal("boss", &["admin"]);
     let restore = Command::Restore(Restore { items: old.backup(), by: Principal::anonymous() });
-    let worker = new.add("worker", &["acquire *", "break *", "fence *"]);
+    let worker = new.add_principal("worker", &["acquire *", "break *", "fence *"]);
     assert!(matches!(new.apply_from(Some(worker), restore.clone()), Reply::Refused(Refusal::Denied(_))));
     let refused = Refused(Refusal::BadArgument(BadArgument::Insecure));
     assert_eq!(new.apply_from(Some(caller("anonymous", None)), restore), Reply::Restored(vec![refused]));
@@ -171,9 +191,11 @@ fn saved_or_deleted_checkpoint_wins_over_a_backup() {
     let mut test = incarnation(2);
     test.save("l", "new");
     test.save("m", "");
+    // n gets a holder, but that holder saves no checkpoint.
     inherited(&mut test, "n");
-    let backup = ["l", "m", "n"].map(|name| saved(name, "root", 1));
+    let backup = ["l", "m", "n"].map(|name| checkpoint_item(name, "root", 1));
     assert_eq!(test.restore(&backup), [NewerKept, NewerKept, Restored]);
+    // The restore has lowered the very high token of the item below that of the next holder.
     assert!(checkpoint(&test, "n").unwrap().token < test.save("n", "new"));
 }
 
@@ -181,13 +203,13 @@ fn saved_or_deleted_checkpoint_wins_over_a_backup() {
 fn restored_checkpoints_count_and_push_out_no_others() {
     let mut test = incarnation(2);
     test.change_limits(|limits| (limits.checkpoint_bytes_max, limits.slot_memories_max) = (100, 2));
-    let worker = test.add("worker", &[]).principal;
+    let worker = test.add_principal("worker", &[]).principal;
     for (item, result) in [
-        (saved("l", "worker", 51), over(LimitName::PrincipalCheckpointBytes, 50)),
-        (saved("l", "worker", 50), Restored),
-        (saved("m", "root", 51), over(LimitName::CheckpointBytes, 100)),
-        (saved("m", "root", 1), Restored),
-        (saved("n", "root", 1), over(LimitName::SlotMemories, 2)),
+        (checkpoint_item("l", "worker", 51), limit_reached(LimitName::PrincipalCheckpointBytes, 50)),
+        (checkpoint_item("l", "worker", 50), Restored),
+        (checkpoint_item("m", "root", 51), limit_reached(LimitName::CheckpointBytes, 100)),
+        (checkpoint_item("m", "root", 1), Restored),
+        (checkpoint_item("n", "root", 1), limit_reached(LimitName::SlotMemories, 2)),
     ] {
         assert_eq!(test.restore(&[item]), [result]);
     }
@@ -198,29 +220,34 @@ fn restored_checkpoints_count_and_push_out_no_others() {
 fn invalid_items_and_items_beyond_a_limit_are_refused() {
     let mut test = incarnation(2);
     test.change_limits(|limits| (limits.principals_max, limits.delay_rules_max) = (1, 0));
-    let worker = test.add("worker", &[]).principal;
+    let worker = test.add_principal("worker", &[]).principal;
     let (account, before) = (test.table.accounts().get(&worker).cloned(), test.backup());
     let (limits, history) = (Limits { locks_max: 0, ..Limits::default() }, test.table.history().sizes());
     let bad = |what| Refused(Refusal::BadArgument(what));
     for (value, result) in [
         (ItemValue::Settings(SetLimits { limits, history }), bad(BadArgument::Limits)),
         (ItemValue::DelayRule(rule("l", Some(60_001))), bad(BadArgument::DelayRule)),
-        (ItemValue::DelayRule(rule("l", Some(1))), over(LimitName::DelayRules, 0)),
+        (ItemValue::DelayRule(rule("l", Some(1))), limit_reached(LimitName::DelayRules, 0)),
         (ItemValue::Checkpoint(lock("l"), Slot(u32::MAX), None), bad(BadArgument::Capacity)),
         (ItemValue::Principal(Principal::root(), None), bad(BadArgument::BuiltInPrincipal)),
-        (ItemValue::Principal(Principal::new("b").unwrap(), account), over(LimitName::Principals, 1)),
+        (
+            ItemValue::Principal(Principal::new("b").unwrap(), account),
+            limit_reached(LimitName::Principals, 1),
+        ),
     ] {
         assert_eq!(test.restore(&[BackupItem { changed: 1, value }]), [result]);
     }
     assert_eq!(test.backup(), before);
 }
 
+/// The table remembers only `REMOVALS_MAX` removals. After that many later ones, it has forgotten that `worker` was
+/// removed. It then refuses all unknown principals and rules, so the backup can't bring `worker` back.
 #[test]
 fn forgotten_removal_is_not_undone() {
     let mut test = incarnation(1);
-    test.add("worker", &[]);
+    test.add_principal("worker", &[]);
     let restore = Restore { items: test.backup(), by: Principal::root() };
-    test.change("worker", AccessChange::Remove);
+    test.change_access("worker", AccessChange::Remove);
     // `TestTable` would compare two whole tables after each of these entries.
     let mut table = test.table;
     let mut apply = |command| {
@@ -230,7 +257,7 @@ fn forgotten_removal_is_not_undone() {
     for number in 0..REMOVALS_MAX {
         apply(Command::SetDelayRule(rule(&number.to_string(), None)));
     }
-    let refused = over(LimitName::Removals, REMOVALS_MAX as u64);
+    let refused = limit_reached(LimitName::Removals, REMOVALS_MAX as u64);
     assert_eq!(apply(Command::Restore(restore)), Reply::Restored(vec![refused]));
     assert_eq!(table.backup_items(None, usize::MAX).len(), REMOVALS_MAX + 1);
 }
@@ -238,11 +265,12 @@ fn forgotten_removal_is_not_undone() {
 #[test]
 fn backups_of_a_cluster_with_higher_tokens_keep_their_order() {
     let (mut standby, mut source) = (incarnation(1), incarnation(2));
-    source.add("worker", &[]);
+    source.add_principal("worker", &[]);
     let first = source.backup();
-    source.change("worker", AccessChange::Remove);
+    source.change_access("worker", AccessChange::Remove);
     let items = [first.clone(), source.backup(), source.backup(), first].concat();
     assert_eq!(standby.restore(&items), [Restored, Restored, Unchanged, NewerKept]);
+    // The version of a restored item is capped at the token base of the restoring cluster.
     assert_eq!(standby.backup()[0].changed, 1_000);
 }
 
@@ -254,7 +282,8 @@ fn restore_drops_no_slot_that_a_holder_has_changed() {
     test.save("m", "new");
     let limits = Limits { slot_memories_max: 1, ..Limits::default() };
     let value = ItemValue::Settings(SetLimits { limits, history: test.table.history().sizes() });
-    let items = [BackupItem { changed: 1, value }, saved("a", "root", 1), saved("l", "root", 1)];
+    let items =
+        [BackupItem { changed: 1, value }, checkpoint_item("a", "root", 1), checkpoint_item("l", "root", 1)];
     let refused = Refused(Refusal::BadArgument(BadArgument::DropsCheckpoints));
-    assert_eq!(test.restore(&items), [refused, over(LimitName::SlotMemories, 2), NewerKept]);
+    assert_eq!(test.restore(&items), [refused, limit_reached(LimitName::SlotMemories, 2), NewerKept]);
 }

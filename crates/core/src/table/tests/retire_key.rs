@@ -1,4 +1,7 @@
 //! Tests when a session key (the secret that proves who owns a session) can no longer open a new session.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::{BreakLock, Command, OpenSession, RetireKey};
 use crate::ids::{KeyHash, Millis, Principal, SessionId, Slot};
@@ -22,7 +25,7 @@ fn opened(test: &mut TestTable, opening: &OpenSession) -> SessionId {
 }
 
 /// Returns the error for a key whose session has ended for this reason.
-fn over(ended: EndReason) -> Refusal {
+fn session_ended(ended: EndReason) -> Refusal {
     Refusal::SessionEnded { ended, superseded: None }
 }
 
@@ -43,7 +46,7 @@ fn key_of_a_former_holder_opens_no_session() {
         // The waiter never held a lock, so its key can open another session.
         opened(&mut test, &waiter);
         end(&mut test, a);
-        assert_eq!(refusal(reopen(&mut test, &holder)), over(ended));
+        assert_eq!(refusal(reopen(&mut test, &holder)), session_ended(ended));
         assert_eq!(test.table.ended_key(&holder.key).map(|session| session.ended), Some(ended));
     }
 }
@@ -57,7 +60,7 @@ fn key_of_a_granted_waiter_opens_no_session() {
     test.wait(b, 1, "l");
     test.close(a);
     test.close(b);
-    assert_eq!(refusal(reopen(&mut test, &waiter)), over(EndReason::Closed));
+    assert_eq!(refusal(reopen(&mut test, &waiter)), session_ended(EndReason::Closed));
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn retiring_a_key_releases_its_lock() {
         for _ in 0..2 {
             assert_eq!(retire(&mut test, opening.key), Reply::SessionClosed);
         }
-        assert_eq!(refusal(reopen(&mut test, opening)), over(EndReason::Closed));
+        assert_eq!(refusal(reopen(&mut test, opening)), session_ended(EndReason::Closed));
     }
     assert_eq!((test.table.lock_count(), test.table.session_count()), (0, 0));
     let last = test.table.slot_memory(&lock("l"), Slot(0)).and_then(|memory| memory.last.as_ref());
@@ -86,7 +89,7 @@ fn key_of_a_former_waiter_can_be_retired() {
     test.wait(b, 1, "l");
     test.close(b);
     assert_eq!(retire(&mut test, waiter.key), Reply::SessionClosed);
-    assert_eq!(refusal(reopen(&mut test, &waiter)), over(EndReason::Closed));
+    assert_eq!(refusal(reopen(&mut test, &waiter)), session_ended(EndReason::Closed));
 }
 
 #[test]
@@ -101,8 +104,8 @@ fn retiring_a_key_says_how_its_lock_was_lost() {
     let lock_delay = Some(Millis(0));
     test.apply(Command::BreakLock(BreakLock { lock: lock("m"), slot: Slot(0), token, lock_delay, by }));
     for _ in 0..2 {
-        assert_eq!(refusal(retire(&mut test, first.key)), over(EndReason::Expired));
-        assert_eq!(refusal(retire(&mut test, second.key)), over(EndReason::Broken));
+        assert_eq!(refusal(retire(&mut test, first.key)), session_ended(EndReason::Expired));
+        assert_eq!(refusal(retire(&mut test, second.key)), session_ended(EndReason::Broken));
     }
     assert_eq!(test.table.session_count(), 0);
 }
@@ -115,6 +118,7 @@ fn another_principal_cannot_retire_a_key() {
     let principal = Principal::new("mallory").expect("a valid name");
     let retire = Command::RetireKey(RetireKey { key: opening.key, principal });
     for _ in 0..2 {
+        // The session is live in the first round, and closed in the second.
         assert_eq!(refusal(test.apply(retire.clone())), Refusal::KeyInUse);
         test.close(a);
     }
@@ -132,7 +136,7 @@ fn client_cannot_push_out_keys_of_others() {
     for key in &flood {
         retire(&mut test, *key);
     }
-    assert_eq!(refusal(reopen(&mut test, &other)), over(EndReason::Closed));
+    assert_eq!(refusal(reopen(&mut test, &other)), session_ended(EndReason::Closed));
     let known: Vec<_> = flood.iter().map(|key| test.table.ended_key(key).is_some()).collect();
     // The limit is 3: the session of the other client, and the last two keys of this one.
     assert_eq!(known, [false, false, false, true, true]);

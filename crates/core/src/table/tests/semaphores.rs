@@ -1,6 +1,8 @@
-//! Tests of locks with more than one slot (docs/spec.md, section 4).
+//! Tests of locks with more than one slot (docs/spec.md, section 4). `semaphore(4, 3)` requests three slots of a lock
+//! with four.
 //!
-//! `semaphore(4, 3)` requests three slots of a lock with four.
+//! `test_table.rs` has the helpers. In calls like `request(a, 1, "l")`, the arguments are a session, a request number
+//! and a lock.
 
 use crate::command::{Command, Release};
 use crate::ids::{LogIndex, SessionId, Slot};
@@ -9,6 +11,7 @@ use crate::table::CheckResult;
 use crate::table::tests::test_table::{TestTable, id, lock, refusal, request, token};
 use crate::token::Token;
 
+/// Releases one slot of the lock `l`.
 fn release(test: &mut TestTable, session: SessionId, number: u64, slot: u32, token: Token) -> Reply {
     let part = Some((lock("l"), Some(Slot(slot))));
     test.apply(Command::Release(Release { acquisition: id(session, number), part, token }))
@@ -43,7 +46,7 @@ fn repeated_request_gets_the_same_slot() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let first = test.acquire(request(a, 1, "l").semaphore(2, 1));
-    // Two responses were lost.
+    // The client repeats its request twice, as if the responses were lost.
     for _ in 0..2 {
         assert_eq!(test.acquire(request(a, 1, "l").semaphore(2, 1)), first);
     }
@@ -56,7 +59,7 @@ fn repeated_request_gets_the_same_slot() {
 }
 
 #[test]
-fn other_capacity_than_the_current_is_refused() {
+fn request_with_a_different_capacity_is_refused() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = token(&test.acquire(request(a, 1, "l").semaphore(3, 1)));
@@ -65,7 +68,7 @@ fn other_capacity_than_the_current_is_refused() {
     assert_eq!(refusal(test.acquire(request(a, 3, "l"))), differs(3, 1));
     assert_eq!(refusal(test.acquire(request(a, 4, "l").shared())), differs(3, 1));
     release(&mut test, a, 1, 0, held);
-    // An idle lock has no capacity.
+    // The table forgets the capacity of an idle lock, so the next request can choose another one.
     token(&test.acquire(request(a, 5, "l").semaphore(4, 1)));
 }
 
@@ -80,7 +83,7 @@ fn several_slots_are_granted_under_one_token() {
     let slots: Vec<_> = three.parts.iter().map(|part| (part.slot.0, part.token.get())).collect();
     assert_eq!(slots, [(1, test.index), (2, test.index), (3, test.index)]);
     assert_eq!(test.table.counts().held, 4);
-    // The next request needs two slots, and only one is free. Later requests can't overtake it.
+    // The next request needs two slots, and the release frees only one. Later requests can't overtake it.
     test.acquire(request(c, 1, "l").semaphore(4, 2));
     release(&mut test, a, 1, 0, one);
     assert_eq!(test.granted(), []);
@@ -89,9 +92,9 @@ fn several_slots_are_granted_under_one_token() {
     assert_eq!(tried, Refusal::Queue { waiting: 2 });
     release(&mut test, b, 1, 2, three.parts[0].token);
     assert_eq!(test.granted(), [(c, 1)]);
-    let now = test.index;
+    let newest = test.index;
     let three = three.parts[0].token.get();
-    assert_eq!(taken(&test), [(0, now), (1, three), (2, now), (3, three)]);
+    assert_eq!(taken(&test), [(0, newest), (1, three), (2, newest), (3, three)]);
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn slots_are_released_separately() {
     assert_eq!(test.holders("l")[1], (1, b, 1, other.get()));
     assert_eq!(release(&mut test, a, 1, 1, held), Reply::Released(EndReason::Released));
     release(&mut test, b, 1, 1, other);
-    // The slot remembers only its last holder, which is another one now.
+    // The slot remembers only its last holder, which is b now.
     assert_eq!(release(&mut test, a, 1, 1, held), Reply::Released(EndReason::Forgotten));
     assert!(matches!(refusal(release(&mut test, a, 1, 1, other)), Refusal::NotHeld { .. }));
     assert_eq!(taken(&test), [(0, held.get()), (2, held.get())]);

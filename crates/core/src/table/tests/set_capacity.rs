@@ -1,7 +1,11 @@
-//! `semaphore(capacity, slots)` requests this number of slots, and expects the lock to have this capacity.
+//! Tests of the command `SetCapacity`, with which an admin changes the number of slots of a lock.
 //!
-//! An admin's capacity replaces an expected capacity above 1. A request that expects 1 wants to be the only
-//! holder, so it fails instead.
+//! `semaphore(capacity, slots)` requests this number of slots, and expects the lock to have this capacity. Once an
+//! admin has set the capacity, requests that expect any capacity above 1 are accepted. A request that expects 1 relies
+//! on the lock not being a semaphore, so it fails if the capacity is higher.
+//!
+//! `test_table.rs` has the helpers. In calls like `request(a, 1, "l")`, the arguments are a session, a request number
+//! and a lock.
 
 use crate::command::{Command, SetCapacity};
 use crate::event::{Event, LockEvent};
@@ -76,7 +80,11 @@ fn slots_beyond_a_smaller_capacity_are_not_reused() {
     set(&mut test, 1);
     assert_eq!(slots(&test), [0, 1, 2], "holders keep their slots");
     test.expire(&[b]);
-    assert_eq!(test.table.counts().delayed, 1, "its lock-delay runs");
+    assert_eq!(
+        test.table.counts().delayed,
+        1,
+        "the slot of b enters its lock-delay although it is beyond the capacity"
+    );
     test.acquire(request(c, 1, "l").semaphore(3, 1));
     let named = |slot| Some((lock("l"), Some(Slot(slot))));
     let release = |slot| {
@@ -103,14 +111,14 @@ fn smaller_capacity_refuses_waiters_for_more_slots() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = token(&test.acquire(request(a, 1, "l").semaphore(3, 1)));
-    let wants = request(b, 1, "l").semaphore(3, 3).and(request(b, 1, "m"));
-    test.acquire(wants.clone());
+    let three_slots = request(b, 1, "l").semaphore(3, 3).and(request(b, 1, "m"));
+    test.acquire(three_slots.clone());
     test.acquire(request(b, 2, "l").semaphore(3, 2));
     test.wait(b, 3, "m");
     set(&mut test, 2);
     assert_eq!(test.granted(), [(b, 3)], "the refused waiter has left all its queues");
     let refused = Refusal::TooManySlots { capacity: 2, slots: 3 };
-    assert_eq!(refusal(test.acquire(wants)), refused);
+    assert_eq!(refusal(test.acquire(three_slots)), refused);
     test.release(a, 1, "l", held);
     assert_eq!(test.granted(), [(b, 2)]);
 }
@@ -119,7 +127,7 @@ fn smaller_capacity_refuses_waiters_for_more_slots() {
 fn larger_capacity_refuses_waiters_for_capacity_1() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     test.wait(b, 1, "l");
     test.acquire(request(b, 2, "l").shared());
     set(&mut test, 2);
@@ -132,6 +140,6 @@ fn larger_capacity_refuses_waiters_for_capacity_1() {
     assert_eq!(slots(&test), [0, 1]);
     set(&mut test, 1);
     let joined = test.acquire(request(b, 4, "l").shared());
-    assert_eq!(token(&joined), read);
+    assert_eq!(token(&joined), shared_token);
     assert_eq!(test.table.grant(id(b, 4)).unwrap().parts[0].mode, Mode::Shared);
 }

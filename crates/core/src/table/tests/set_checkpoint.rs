@@ -1,3 +1,8 @@
+//! Tests of the command `SetCheckpoint`, with which a holder saves data for the next holder.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{Command, SetCheckpoint};
 use crate::ids::{Principal, SessionId, Slot};
 use crate::payload::{Checkpoint, Payload};
@@ -5,13 +10,19 @@ use crate::reply::{EndReason, PreviousHolder, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, payload, refusal, request};
 use crate::token::Token;
 
-/// Saves a checkpoint for the next holder, with the next revision.
-pub(super) fn leave(test: &mut TestTable, session: SessionId, name: &str, token: Token, text: &str) -> Reply {
-    leave_as(test, session, name, token, 0, payload(text))
+/// Saves a checkpoint as request 1 of the session, with the next revision.
+pub(super) fn save_checkpoint(
+    test: &mut TestTable,
+    session: SessionId,
+    name: &str,
+    token: Token,
+    text: &str,
+) -> Reply {
+    save_revision(test, session, name, token, 0, payload(text))
 }
 
 /// Saves a checkpoint with this revision. A late or repeated copy of a request has an old one.
-fn leave_as(
+fn save_revision(
     test: &mut TestTable,
     session: SessionId,
     name: &str,
@@ -24,7 +35,7 @@ fn leave_as(
     test.apply(Command::SetCheckpoint(set))
 }
 
-/// Returns what the next holder learns about the previous one.
+/// Acquires the lock in a new session and closes that session. Returns what the grant said about the previous holder.
 pub(super) fn inherited(test: &mut TestTable, name: &str) -> Option<std::sync::Arc<PreviousHolder>> {
     let next = test.open("next");
     let Reply::Granted(grant) = test.acquire(request(next, 1, name)) else { panic!("the lock is free") };
@@ -41,7 +52,7 @@ fn next_holder_gets_checkpoint_and_end_reason() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = test.hold(a, 1, "l");
-    assert_eq!(leave(&mut test, a, "l", held, "page 7"), Reply::Written { revision: 1 });
+    assert_eq!(save_checkpoint(&mut test, a, "l", held, "page 7"), Reply::Written { revision: 1 });
     test.wait(b, 1, "l");
     test.expire(&[a]);
     test.end_lock_delay(test.epoch(), "l", test.index);
@@ -57,7 +68,7 @@ fn checkpoint_stays_until_another_one_is_saved() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
-    leave(&mut test, a, "l", held, "page 7");
+    save_checkpoint(&mut test, a, "l", held, "page 7");
     test.release(a, 1, "l", held);
     assert_eq!(test.table.lock_count(), 0);
     let first = inherited(&mut test, "l").expect("the previous holder is remembered");
@@ -72,15 +83,15 @@ fn later_holder_replaces_or_deletes_the_checkpoint() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let first = test.hold(a, 1, "l");
-    leave(&mut test, a, "l", first, "page 7");
+    save_checkpoint(&mut test, a, "l", first, "page 7");
     test.release(a, 1, "l", first);
     let second = test.hold(b, 1, "l");
-    assert_eq!(leave(&mut test, b, "l", second, "page 9"), Reply::Written { revision: 1 });
+    assert_eq!(save_checkpoint(&mut test, b, "l", second, "page 9"), Reply::Written { revision: 1 });
     assert_eq!(
         checkpoint(&test, "l"),
         Some(Checkpoint { owner: Principal::anonymous(), token: second, data: payload("page 9") })
     );
-    leave(&mut test, b, "l", second, "");
+    save_checkpoint(&mut test, b, "l", second, "");
     assert_eq!(checkpoint(&test, "l"), None);
     test.release(b, 1, "l", second);
     let inherited = inherited(&mut test, "l").expect("the previous holder is remembered");
@@ -92,9 +103,9 @@ fn a_copy_that_comes_late_or_twice_changes_nothing() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
-    leave_as(&mut test, a, "l", held, 3, payload("third"));
+    save_revision(&mut test, a, "l", held, 3, payload("third"));
     for (revision, text) in [(3, "third"), (2, "second"), (3, "other")] {
-        let reply = leave_as(&mut test, a, "l", held, revision, payload(text));
+        let reply = save_revision(&mut test, a, "l", held, revision, payload(text));
         assert_eq!(reply, Reply::Written { revision: 3 });
     }
     assert_eq!(
@@ -110,16 +121,16 @@ fn stale_holder_cannot_save_a_checkpoint() {
     let old = test.hold(a, 1, "l");
     test.hold(b, 2, "m");
     test.wait(b, 1, "l");
-    let waiting = refusal(leave(&mut test, b, "l", old, "x"));
+    let waiting = refusal(save_checkpoint(&mut test, b, "l", old, "x"));
     let Refusal::NotHeld { superseded: Some(holder) } = waiting else { panic!("{waiting:?}") };
     assert_eq!(holder.acquisition, id(a, 1));
-    assert!(matches!(refusal(leave(&mut test, a, "m", old, "x")), Refusal::NotHeld { .. }));
+    assert!(matches!(refusal(save_checkpoint(&mut test, a, "m", old, "x")), Refusal::NotHeld { .. }));
     test.expire(&[a]);
-    let late = refusal(leave(&mut test, a, "l", old, "x"));
+    let late = refusal(save_checkpoint(&mut test, a, "l", old, "x"));
     assert_eq!(late, Refusal::SessionEnded { ended: EndReason::Expired, superseded: None });
     // The lock-delay began with the expiry, which is the entry before the last one.
     test.end_lock_delay(test.epoch(), "l", test.index - 1);
-    let late = refusal(leave(&mut test, a, "l", old, "x"));
+    let late = refusal(save_checkpoint(&mut test, a, "l", old, "x"));
     let Refusal::SessionEnded { superseded: Some(holder), .. } = late else { panic!("{late:?}") };
     assert_eq!(holder.acquisition, id(b, 1));
     assert_eq!((checkpoint(&test, "l"), checkpoint(&test, "m")), (None, None));
@@ -132,7 +143,7 @@ fn oldest_checkpoint_is_dropped_at_the_limit() {
         .map(|name| {
             let session = test.open("a");
             let held = test.hold(session, 1, name);
-            leave(&mut test, session, name, held, name);
+            save_checkpoint(&mut test, session, name, held, name);
             (session, held)
         })
         .into();
@@ -141,11 +152,12 @@ fn oldest_checkpoint_is_dropped_at_the_limit() {
             && checkpoint(&test, "m").is_some()
             && checkpoint(&test, "n").is_some()
     );
+    // The total size of the checkpoints is limited, too.
     test.change_limits(|limits| limits.checkpoint_bytes_max = 5_000);
     let full = Payload::new(&[b'x'; 4_000]).expect("the data is short enough");
-    leave_as(&mut test, sessions[1].0, "m", sessions[1].1, 0, full.clone());
+    save_revision(&mut test, sessions[1].0, "m", sessions[1].1, 0, full.clone());
     assert!(checkpoint(&test, "m").is_some() && checkpoint(&test, "n").is_some());
-    leave_as(&mut test, sessions[2].0, "n", sessions[2].1, 0, full.clone());
+    save_revision(&mut test, sessions[2].0, "n", sessions[2].1, 0, full.clone());
     assert!(checkpoint(&test, "m").is_none(), "there is space for one checkpoint only");
     assert_eq!(checkpoint(&test, "n").map(|checkpoint| checkpoint.data), Some(full));
 }

@@ -1,3 +1,8 @@
+//! Tests of the command `SetLimits`, which changes the limits of a running cluster.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{Command, SetLimits};
 use crate::history::HistorySizes;
 use crate::ids::{Millis, Slot};
@@ -18,7 +23,7 @@ fn set_with(test: &mut TestTable, history: HistorySizes, change: impl FnOnce(&mu
 #[test]
 fn invalid_limits_are_refused() {
     let mut test = TestTable::new();
-    let nonsense: [fn(&mut Limits); 12] = [
+    let invalid: [fn(&mut Limits); 12] = [
         |limits| limits.sessions_max = 0,
         |limits| limits.locks_max = 0,
         |limits| limits.acquisitions_per_session_max = 0,
@@ -32,7 +37,7 @@ fn invalid_limits_are_refused() {
         |limits| limits.delay_rules_max = 0,
         |limits| limits.deadlock_search_max = 0,
     ];
-    for change in nonsense {
+    for change in invalid {
         assert_eq!(refusal(set(&mut test, change)), Refusal::BadArgument(BadArgument::Limits));
     }
     assert_eq!(test.table.header().limits, Limits::default());

@@ -1,3 +1,8 @@
+//! Tests of the command `SetMetadata`, with which a holder publishes data about itself.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
+
 use crate::command::{Command, SetMetadata};
 use crate::event::{Event, LockEvent};
 use crate::ids::SessionId;
@@ -52,7 +57,7 @@ fn a_copy_that_comes_late_or_twice_changes_nothing() {
 }
 
 #[test]
-fn changed_metadata_does_not_break_a_repeat() {
+fn repeated_acquire_succeeds_after_metadata_has_changed() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
@@ -83,12 +88,13 @@ fn metadata_of_an_ended_hold_returns_the_end_reason() {
     test.wait(b, 1, "l");
     test.release(a, 1, "l", held);
     let late = refusal(set(&mut test, a, held, 0, "x"));
-    let Refusal::AlreadyEnded { ended: EndReason::Released, superseded: Some(now) } = late else {
+    let Refusal::AlreadyEnded { ended: EndReason::Released, superseded: Some(holder) } = late else {
         panic!("{late:?}")
     };
-    assert_eq!(now.acquisition, id(b, 1));
+    assert_eq!(holder.acquisition, id(b, 1));
     let never = Token::new(1).unwrap();
     assert_eq!(refusal(set(&mut test, a, never, 0, "x")), Refusal::NotHeld { superseded: None });
+    // This makes the session forget the result of request 1.
     test.acquire(request(a, 9, "m").first_incomplete(5));
     let late = refusal(set(&mut test, a, held, 0, "x"));
     assert_eq!(late, Refusal::AlreadyEnded { ended: EndReason::Forgotten, superseded: None });

@@ -1,3 +1,5 @@
+//! Tests of the command `SetVersion`, which raises the cluster version.
+
 use crate::command::{ClusterVersion, Command, SetVersion};
 use crate::event::{ClusterEvent, Event};
 use crate::reply::{Refusal, Reply};

@@ -1,4 +1,8 @@
-//! Tests of shared mode (docs/spec.md, sections 4 and 5).
+//! Tests of shared mode (docs/spec.md, sections 4 and 5). Shared holds that overlap form one *tenure*, and have the
+//! same token.
+//!
+//! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
+//! a lock.
 
 use crate::command::LockDelay;
 use crate::event::{Event, LockEvent, SessionEvent};
@@ -55,11 +59,11 @@ fn shared_holders_have_one_token_but_own_grant_indexes() {
 fn exclusive_waiter_is_granted_after_all_shared_holders() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     test.wait(b, 1, "l");
     test.wait(c, 1, "l");
     test.expire(&[b]);
-    test.release(a, 1, "l", read);
+    test.release(a, 1, "l", shared_token);
     assert_eq!(test.granted(), [(c, 1)]);
     assert_eq!(test.holders("l").len(), 1);
 }
@@ -68,7 +72,7 @@ fn exclusive_waiter_is_granted_after_all_shared_holders() {
 fn shared_request_waits_behind_an_exclusive_one() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     test.wait(b, 1, "l");
     // Only the queue prevents the grant.
     assert_eq!(refusal(test.acquire(request(c, 1, "l").shared().no_wait())), Refusal::Queue { waiting: 1 });
@@ -78,7 +82,7 @@ fn shared_request_waits_behind_an_exclusive_one() {
         test.acquire(request(c, 3, "l").shared()),
         Reply::Queued { acquisition: id(c, 3), queue_position: 2 }
     );
-    test.release(a, 1, "l", read);
+    test.release(a, 1, "l", shared_token);
     assert_eq!(test.granted(), [(b, 1)]);
 }
 
@@ -93,8 +97,8 @@ fn shared_waiters_at_the_head_are_granted_together() {
     test.acquire(request(sessions[4], 1, "l").shared());
     test.release(sessions[0], 1, "l", held);
     assert_eq!(test.granted(), [(sessions[1], 1), (sessions[2], 1)]);
-    let now = test.index;
-    let holders = [(0, sessions[1], 1, now), (0, sessions[2], 1, now)];
+    let tenure_token = test.index;
+    let holders = [(0, sessions[1], 1, tenure_token), (0, sessions[2], 1, tenure_token)];
     assert_eq!(test.holders("l"), holders);
     // Both holders are notified because of the exclusive waiter, and not because of each other.
     let contended =
@@ -103,7 +107,7 @@ fn shared_waiters_at_the_head_are_granted_together() {
     // When the exclusive waiter gives up, the shared one behind it joins the tenure.
     test.cancel(sessions[3], 1);
     assert_eq!(test.granted(), [(sessions[4], 1)]);
-    assert_eq!(test.holders("l")[2], (0, sessions[4], 1, now));
+    assert_eq!(test.holders("l")[2], (0, sessions[4], 1, tenure_token));
     assert!(!test.events.iter().any(|event| matches!(event, Event::Session(SessionEvent::Contended { .. }))));
 }
 
@@ -112,20 +116,20 @@ fn longest_delay_starts_after_the_last_shared_holder() {
     let mut test = TestTable::new();
     let (a, b, c, d) = (test.open("a"), test.open("b"), test.open("c"), test.open("d"));
     let with = |millis| LockDelay::Explicit(Millis(millis));
-    let read = token(&test.acquire(request(a, 1, "l").shared().delay(with(7_000))));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared().delay(with(7_000))));
     test.acquire(request(b, 1, "l").shared().delay(with(9_000)));
     test.acquire(request(c, 1, "l").shared().delay(with(60_000)));
     test.expire(&[a, b]);
     assert_eq!(test.table.counts().delayed, 0, "c still holds the lock");
     // Others can still join the tenure.
     test.acquire(request(d, 1, "l").shared().no_wait());
-    test.release(c, 1, "l", read);
+    test.release(c, 1, "l", shared_token);
     test.wait(c, 2, "l");
-    test.release(d, 1, "l", read);
+    test.release(d, 1, "l", shared_token);
     let began = test.index;
-    let now = delay(&test.table, "l");
+    let started = delay(&test.table, "l");
     // c released its lock, so its delay of 60 s doesn't count.
-    assert_eq!((now.delay, now.ended, now.began.0), (Millis(9_000), read, began));
+    assert_eq!((started.delay, started.ended, started.began.0), (Millis(9_000), shared_token, began));
     test.end_lock_delay(test.epoch(), "l", began);
     assert_eq!(test.granted(), [(c, 2)]);
 }
@@ -134,15 +138,17 @@ fn longest_delay_starts_after_the_last_shared_holder() {
 fn shared_holders_that_end_normally_leave_no_delay() {
     let mut test = TestTable::new();
     let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     test.acquire(request(b, 1, "l").shared());
     test.acquire(request(c, 1, "l").shared());
-    test.release(a, 1, "l", read);
+    test.release(a, 1, "l", shared_token);
     test.cancel(b, 1);
     test.close(c);
     assert_eq!((test.table.lock_count(), test.table.counts().delayed), (0, 0));
 }
 
+/// Two shared holders expire. The lock-delay can end early only if the resources of both confirm a token floor. If one
+/// of the holders named no resource, the list is empty, and the delay can't end early.
 #[test]
 fn early_end_requires_resources_of_all_lost_holders() {
     let resource = |name: &str| ResourceName::new(name).unwrap();
@@ -154,9 +160,9 @@ fn early_end_requires_resources_of_all_lost_holders() {
         let (a, b, c) = (test.open("a"), test.open("b"), test.open("c"));
         test.acquire(request(a, 1, "l").shared().part(|part| part.fenced_by = first));
         test.acquire(request(b, 1, "l").shared().part(|part| part.fenced_by = second));
-        let read = token(&test.acquire(request(c, 1, "l").shared()));
+        let shared_token = token(&test.acquire(request(c, 1, "l").shared()));
         test.expire(&[a]);
-        test.release(c, 1, "l", read);
+        test.release(c, 1, "l", shared_token);
         test.expire(&[b]);
         assert_eq!(delay(&test.table, "l").resources, both);
     }
@@ -166,23 +172,24 @@ fn early_end_requires_resources_of_all_lost_holders() {
 fn expired_shared_holder_ends_but_its_token_stays_valid() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
-    let read = token(&test.acquire(request(a, 1, "l").shared()));
+    let shared_token = token(&test.acquire(request(a, 1, "l").shared()));
     test.acquire(request(b, 1, "l").shared());
     test.expire(&[a]);
     let claim = |session| ClaimedHold {
         lock: lock("l"),
         slot: Slot(0),
         mode: Mode::Shared,
-        token: read,
+        token: shared_token,
         acquisition: id(session, 1),
     };
-    let over = CheckResult::Ended { ended: EndReason::Expired, superseded_by: None, in_lock_delay: false };
-    assert_eq!(test.table.check(&claim(a)), over);
+    let expired = CheckResult::Ended { ended: EndReason::Expired, superseded_by: None, in_lock_delay: false };
+    assert_eq!(test.table.check(&claim(a)), expired);
     assert_eq!(test.table.check(&claim(b)), CheckResult::Current);
     let exclusive = ClaimedHold { mode: Mode::Exclusive, ..claim(b) };
     assert_eq!(test.table.check(&exclusive), CheckResult::NeverGranted);
-    let began = test.events.iter().any(|event| matches!(event, Event::Lock(LockEvent::DelayStarted { .. })));
-    assert!(!began);
+    let delay_started =
+        test.events.iter().any(|event| matches!(event, Event::Lock(LockEvent::DelayStarted { .. })));
+    assert!(!delay_started);
     test.expire(&[b]);
     assert_eq!(delay(&test.table, "l").delay, DELAY);
 }

@@ -3,6 +3,12 @@
 //! The token base is 0 unless a test chooses another one. So tokens and session IDs are equal to log indexes. Most
 //! tests call their sessions `a`, `b` and `c`, and their locks `l`, `m` and `n`.
 //!
+//! A client numbers the acquire requests of its session. The helpers call this `number`, so `hold(a, 1, "l")` acquires
+//! the lock `l` with request 1 of the session `a`. Later calls name the acquisition by the same session and number.
+//!
+//! No time passes in these tests. A test applies the commands that the leader would propose after a timeout, for
+//! example with `expire` or `end_lock_delay`.
+//!
 //! Every entry is applied to two replicas, which must have the same results and state. The invariants are
 //! checked after each entry.
 
@@ -92,8 +98,9 @@ impl Acquire {
         self
     }
 
-    pub(crate) fn timeout(mut self, bound: u64) -> Self {
-        self.wait = Wait::Timeout(Millis(bound));
+    /// Waits for at most this number of milliseconds.
+    pub(crate) fn timeout(mut self, millis: u64) -> Self {
+        self.wait = Wait::Timeout(Millis(millis));
         self
     }
 
@@ -137,6 +144,7 @@ impl Acquire {
         self
     }
 
+    /// Changes what the request says about its first lock.
     pub(crate) fn part(mut self, change: impl FnOnce(&mut AcquirePart)) -> Self {
         change(&mut self.parts[0]);
         self
@@ -168,7 +176,7 @@ impl TestTable {
             version: ClusterVersion::CURRENT,
             members: vec![Member { node: NodeId(1), name: NodeName::new("one").expect("a valid node name") }],
         }));
-        test.leader(1);
+        test.new_leader(1);
         test
     }
 
@@ -187,6 +195,7 @@ impl TestTable {
         self.apply_from(None, command)
     }
 
+    /// Applies a command of this caller. With `None`, no rights are checked.
     pub(crate) fn apply_from(&mut self, caller: Option<Caller>, command: Command) -> Reply {
         self.index += 1;
         let index = LogIndex(self.index);
@@ -210,8 +219,8 @@ impl TestTable {
         reply
     }
 
-    /// Starts the lease epoch of a leader of this term.
-    pub(crate) fn leader(&mut self, term: u64) -> LogIndex {
+    /// Applies the first command of the leader of this term, and returns the lease epoch afterwards.
+    pub(crate) fn new_leader(&mut self, term: u64) -> LogIndex {
         self.apply(Command::LeaderReady(LeaderReady { term: Term(term), node: NodeId(1), nonce: 7 }));
         self.epoch()
     }
@@ -220,6 +229,7 @@ impl TestTable {
         self.table.header().lease.expect("the cluster has a leader").epoch
     }
 
+    /// Returns a command that opens a session with a new session key and a TTL of 10 s. It isn't applied yet.
     pub(crate) fn open_command(&mut self, client: &str) -> OpenSession {
         self.keys += 1;
         OpenSession {
@@ -230,6 +240,7 @@ impl TestTable {
         }
     }
 
+    /// Opens a session with a TTL of 10 s.
     pub(crate) fn open(&mut self, client: &str) -> SessionId {
         let opening = self.open_command(client);
         match self.apply(Command::OpenSession(opening)) {

@@ -1,3 +1,6 @@
+//! Tests of the command `Tick`. Leaders count minutes in the log, so that a new leader knows how much of a long lease
+//! has passed.
+
 use crate::command::{Command, Tick};
 use crate::event::{ClusterEvent, Event};
 use crate::ids::LogIndex;
@@ -31,20 +34,20 @@ fn ticks_of_all_leaders_add_up() {
     for term in 2..6 {
         let old = test.epoch();
         let last = test.table.ticks().last;
-        let epoch = test.leader(term);
+        let epoch = test.new_leader(term);
         assert_eq!(test.table.ticks().last, None);
         assert!(!tick(&mut test, old, last), "ticks of an earlier leader don't count");
         assert!(!tick(&mut test, epoch, Some(LogIndex(1))));
-        test.leader(term);
+        test.new_leader(term);
         assert!(tick(&mut test, epoch, None));
         let last = Some(LogIndex(test.index));
-        test.leader(term);
+        test.new_leader(term);
         assert_eq!(test.table.ticks().last, last, "a repeated `LeaderReady` changes nothing");
         assert!(tick(&mut test, epoch, last));
     }
     // Each of the four leaders counted two ticks.
     assert_eq!((test.table.ticks().count, test.table.ticks_since(a)), (8, 8));
-    let none = Ticks { count: 8, last: None };
-    test.leader(9);
-    assert_eq!(test.table.ticks(), none);
+    let without_last = Ticks { count: 8, last: None };
+    test.new_leader(9);
+    assert_eq!(test.table.ticks(), without_last);
 }

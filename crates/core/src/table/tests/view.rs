@@ -1,3 +1,8 @@
+//! Tests of `LockTable::view`, which collects what the API and the CLI show about a lock.
+//!
+//! `test_table.rs` has the helpers. In calls like `request(a, 1, "l")`, the arguments are a session, a request number
+//! and a lock.
+
 use crate::command::{Command, HoldOptions, SetCheckpoint, SetDelayRule};
 use crate::ids::{LockPrefix, LogIndex, Millis, Principal, Slot};
 use crate::lock::DelayRule;

@@ -1,3 +1,14 @@
-# The page builds the programs and starts the cluster.
-remove_programs_from_path
+# The first command of the page needs a cluster, a service and a job.
+start_dev_cluster
+start_example_service
+write_drill_job
+
+# Then the page builds the programs and starts everything itself. So its `cargo build` first removes what this script started.
 run_servers_in_background
+cargo() {
+    kill $(jobs -p)
+    wait
+    rm orders.txt* dev.log
+    remove_programs_from_path
+    command cargo "$@"
+}

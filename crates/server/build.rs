@@ -1,4 +1,5 @@
-//! Lists the files of the console, so that the program contains every file of the folder `ui`.
+//! Embeds the web console in the program. It writes a list of the files in the folder `ui`, which `src/api/console.rs`
+//! includes.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -11,16 +12,19 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     names.sort();
     let mut code = String::new();
     for name in names.iter().filter(|name| !name.starts_with('.')) {
-        let kind = match name.rsplit('.').next() {
+        let content_type = match name.rsplit('.').next() {
             Some("html") => "text/html; charset=utf-8",
             Some("js") => "text/javascript; charset=utf-8",
             Some("css") => "text/css; charset=utf-8",
             Some("svg") => "image/svg+xml",
-            // Editors leave their own files here.
+            // Skip other files, such as the backup files of editors.
             _ => continue,
         };
         let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/ui/", {name:?})"#);
-        writeln!(code, "File {{ name: {name:?}, kind: {kind:?}, bytes: include_bytes!({path}) }},")?;
+        writeln!(
+            code,
+            "File {{ name: {name:?}, content_type: {content_type:?}, bytes: include_bytes!({path}) }},"
+        )?;
     }
     Ok(fs::write(PathBuf::from(env::var("OUT_DIR")?).join("console.rs"), format!("&[{code}]"))?)
 }

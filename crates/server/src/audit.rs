@@ -1,4 +1,5 @@
-//! Writes the audit log: a line for each command of a client, for its effects, and for each refusal (docs/access.md).
+//! Writes the audit log: a line for each command of a client except keepalives, for the effects of log entries (such as
+//! grants), and for each refusal (docs/access.md).
 //!
 //! Lines are `tracing` events with the target `audit`, which the program prints as JSON. Every node writes the lines of all
 //! log entries. A request that never reaches the log appears only at the node that refused it.
@@ -18,7 +19,7 @@ use palisade_proto::convert::{self, ErrorName};
 use parking_lot::Mutex;
 use tracing::field::display;
 
-/// Maximum number of refusals that are written for a principal in one second. Otherwise a caller could fill the disk.
+/// Maximum number of refusals that are logged for one principal in one second. Without a limit, a caller could fill the disk.
 const REFUSALS_PER_SECOND: u64 = 10;
 
 #[derive(Default)]
@@ -32,6 +33,7 @@ pub(crate) struct Audit {
 struct Line<'a> {
     caller: &'a Caller,
     operation: &'a str,
+    /// The verb and the target for which the request needs a right. `None` if it needs none.
     need: Option<(Verb, Target)>,
     /// `None` if the request was refused before it became a command.
     command: Option<&'a Command>,
@@ -53,6 +55,7 @@ impl Audit {
         match (&envelope.caller, &envelope.command) {
             (_, Command::RecordKeepalives(_)) => {}
             (Some(caller), command) => self.command(caller, command, &applied.reply, table),
+            // Without a caller, this command comes from the leader itself, which ends the overlap of a renewed credential.
             (None, Command::ChangeAccess(change)) => {
                 tracing::info!(target: "audit", index, principal = %change.principal, "overlap ended");
             }
@@ -63,17 +66,19 @@ impl Audit {
                 restore.items.iter().zip(results).filter(|(_, result)| **result == RestoreResult::Restored);
             restored.for_each(|(item, _)| write_restored(index, item));
         }
-        // One request can take 10,000 slots of a semaphore, so slots that change together share a line.
+        // One acquisition can hold 10,000 slots of a semaphore. So consecutive `HoldEnded` events of the same acquisition and
+        // lock share one line. `DelayStarted` events have no line, and are removed so that they don't split such a group.
         let events: Vec<_> = applied
             .events
             .iter()
             .filter(|event| !matches!(event, Event::Lock(LockEvent::DelayStarted { .. })))
             .collect();
-        for same in events.chunk_by(|a, b| ended_hold(a).is_some() && ended_hold(a) == ended_hold(b)) {
-            write_event(index, same[0], same.len());
+        for group in events.chunk_by(|a, b| ended_hold(a).is_some() && ended_hold(a) == ended_hold(b)) {
+            write_event(index, group[0], group.len());
         }
     }
 
+    /// Writes the lines for a command of a client that the table has accepted or refused.
     fn command(&self, caller: &Caller, command: &Command, reply: &Reply, table: &LockTable) {
         let operation = command.name();
         let write = |need, error: Option<&str>| {
@@ -96,6 +101,7 @@ impl Audit {
         }
     }
 
+    /// Records a request that was refused because the caller lacks a right.
     pub(crate) fn denied(&self, caller: &Caller, operation: &str, denial: &Denial, table: &LockTable) {
         if self.count_refusal(Some(&caller.principal)) {
             let (need, error) =
@@ -104,7 +110,8 @@ impl Audit {
         }
     }
 
-    /// Records a request to change the nodes. Their log entries don't name the caller, so only the leader writes this line.
+    /// Records a request to remove nodes or move the leader. The log doesn't record the caller of such a request, so only the
+    /// leader writes this line.
     pub(crate) fn node_change(&self, caller: &Caller, operation: &str, change: &str) {
         let address = caller.address.map(display);
         tracing::info!(target: "audit", principal = %caller.principal, address, operation, change, "requested");
@@ -136,7 +143,7 @@ impl Audit {
         *count <= REFUSALS_PER_SECOND
     }
 
-    /// Writes after each second how many refusals were left out.
+    /// Resets the counts of refusals every second, and logs how many refusals were omitted.
     pub(crate) async fn run(&self) {
         while is_enabled() {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -203,12 +210,13 @@ fn ended_hold(event: &Event) -> Option<(AcquisitionId, &LockName)> {
     Some((*acquisition, lock))
 }
 
+/// Returns the index of the last applied entry as clients see it, with the token base added.
 fn index_of(table: &LockTable) -> u64 {
     table.header().token_base.at(table.header().applied)
 }
 
-/// Writes an effect of an entry. Lines about a hold have its token, so that they can be compared with the log of a
-/// resource. `slots` is the number of events that this one stands for.
+/// Writes the lines for an event, which is one effect of a log entry. Lines about a hold have its token, so that they can be
+/// compared with the log of a resource. For `HoldEnded`, `slots` is the number of slots that the line covers.
 fn write_event(index: u64, event: &Event, slots: usize) {
     match event {
         Event::Lock(LockEvent::Granted { grant, waited }) => {

@@ -1,4 +1,4 @@
-//! The configuration of a node. [`ServerConfig`] has everything, and [`ServerConfig::check`] finds mistakes in it.
+//! The configuration of a node. [`ServerConfig`] holds all settings, and [`ServerConfig::check`] validates them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -48,7 +48,8 @@ pub struct Timing {
     pub heartbeat: Duration,
     /// Minimum of the random part of an election timeout.
     pub election_min: Duration,
-    /// Maximum of the random part of an election timeout. It is also the length of a leader's lease.
+    /// Maximum of the random part of an election timeout. It is also the length of Raft's leader lease: the time after a
+    /// message from the leader in which a follower neither starts an election nor votes for another node.
     pub election_max: Duration,
 }
 
@@ -77,11 +78,11 @@ pub struct ApiLimits {
     pub stream_requests_max: u32,
     /// Open client streams. Unary calls in progress count as well.
     pub streams_max: usize,
-    /// Unary calls in progress, including those that wait for a lock.
+    /// Unary calls in progress, including those that wait for a lock. Unary keepalives have a separate limit of the same size.
     pub calls_max: usize,
     /// Size of a gRPC message from a client, in bytes.
     pub message_bytes_max: usize,
-    /// Requests in one frame of a stream.
+    /// Requests in one frame, which is one message of a client stream.
     pub frame_requests_max: usize,
     /// Sequencers in one `Check` request.
     pub check_items_max: usize,
@@ -140,15 +141,18 @@ pub struct ServerConfig {
     pub name: NodeName,
     /// Must be the same on every node.
     pub cluster: ClusterName,
-    /// The nodes that may bootstrap the cluster. They must all have the same list. Any other node joins through them.
+    /// The nodes that may bootstrap the cluster. They must all have the same list. A node that isn't in the list joins through
+    /// them.
     pub members: Vec<InitialMember>,
-    /// Peer addresses through which this node finds its cluster. A node with such an address never bootstraps a cluster.
+    /// Peer addresses through which this node joins an existing cluster. If the list isn't empty, the node never bootstraps
+    /// one.
     pub join: Vec<String>,
     /// The address that this node gives to other nodes. See [`ServerConfig::peer_address`].
     pub peer_advertise: Option<String>,
-    /// A learner takes the place of a voter that has been silent for this time.
+    /// A learner replaces a voter that the leader has not reached for this time.
     pub replace_after: Duration,
-    /// The tokens of a new cluster start above this number, even if the clocks are behind it.
+    /// The tokens of a new cluster start above this number. Normally they start at the current time in microseconds, which can
+    /// be lower than the tokens of an earlier cluster if a clock is or was wrong.
     pub tokens_above: u64,
     /// The address for clients, as `host:port`. Port 0 means a free port.
     pub listen: String,
@@ -167,20 +171,20 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// Number of log entries between two snapshots.
     pub snapshot_every: u64,
-    /// Number of log entries that are kept behind a snapshot, for followers that are slow.
+    /// Number of log entries before a snapshot that are kept, so that a slow follower can catch up without the snapshot.
     pub keep_log: u64,
     /// The leader raises the cluster version when all members have supported a newer one for this time.
     pub upgrade_after: Duration,
     /// Number of log entries between two comparisons of the nodes' lock tables. The interval grows for large tables.
     /// Must be the same on every node.
     pub compare_every: u64,
-    /// `None` requires `insecure`. Grants have no sequencer then.
+    /// The cluster key. `None` is allowed only with `insecure`, and grants then have no sequencer.
     pub key: Option<KeySource>,
     /// Turns off TLS and access tokens, so that every caller may do everything.
     pub insecure: bool,
     /// A directory with `tls.crt`, `tls.key` and `ca.crt` for the client port. `None`: the certificate is derived from the key.
     pub tls: Option<PathBuf>,
-    /// The same for the peer port.
+    /// Like `tls`, for the peer port.
     pub peer_tls: Option<PathBuf>,
     /// DNS names and IP addresses for the derived certificate of the client port, besides the addresses of this node.
     pub tls_names: Vec<String>,
@@ -307,7 +311,7 @@ impl ServerConfig {
         // because of it.
         if timing.election_timeout() * 3 > Duration::from_millis(TTL_MIN.0) {
             return Err(ConfigError::Timing(
-                "--election-max is too long: a lease of 2 s, the shortest one, must last for six times this time",
+                "--election-max must be at most a sixth of the shortest TTL (2 s), or leases could end during an election",
             ));
         }
         Ok(())
@@ -321,9 +325,9 @@ impl ServerConfig {
         if self.key.is_none() {
             return Err(ConfigError::NoKey);
         }
-        let fits_uri = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let is_allowed_in_certificate = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let mut names = self.members.iter().map(|member| &member.name).chain([&self.name]);
-        let invalid = names.find(|name| !name.as_str().chars().all(fits_uri));
+        let invalid = names.find(|name| !name.as_str().chars().all(is_allowed_in_certificate));
         invalid.map_or(Ok(()), |name| Err(ConfigError::NodeName(name.clone())))
     }
 }

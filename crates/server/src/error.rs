@@ -48,17 +48,19 @@ pub(crate) fn share_used(principal: &Principal, max: usize, what: &str) -> v1::E
     v1::Error { message, limit: u64::try_from(max).unwrap_or(u64::MAX), ..overloaded() }
 }
 
-/// The request may have taken effect, but only the leader can send its response.
+/// The response is too large to pass through a follower. The request may have taken effect.
 pub(crate) fn too_large_to_relay(bytes: usize) -> v1::Error {
     let message = format!("the response has {bytes} bytes, which a follower cannot relay; ask the leader");
     v1::Error { message, ..outcome_unknown() }
 }
 
+/// This node hasn't applied a log entry that the request needs.
 pub(crate) fn behind() -> v1::Error {
     ErrorName::NodeBehind
         .error("this node hasn't applied the requested log position yet; try again, or use another node")
 }
 
+/// The client of a watch reads its messages too slowly.
 pub(crate) fn too_slow() -> v1::Error {
     ErrorName::WatchTooSlow.error(
         "this watch was closed because its client reads too slowly; continue from the last position that you received, \

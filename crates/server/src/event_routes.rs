@@ -1,7 +1,8 @@
-//! Finds the client stream that gets an event from the apply loop. Used only while this node leads.
+//! Finds the client stream to which the leader sends an event, such as a later grant or the end of a session. The events come
+//! from the loop that applies committed log entries. Only the leader has routes.
 //!
-//! The events of a session go to the stream that bound it last. A unary call gets only the events of its own acquisition,
-//! and the session's stream doesn't get these.
+//! The events of a session go to the stream that bound it last, by opening it or presenting its key. There is one exception: if
+//! unary calls wait for an acquisition, the event that ends this wait goes to them instead of the session's stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,20 +28,22 @@ struct Inner {
 
 impl EventRoutes {
     /// Sends the session's events to this stream from now on.
-    pub(crate) fn bind(&self, session: SessionId, to: &Arc<ClientStream>) {
-        self.inner.lock().sessions.insert(session, to.clone());
+    pub(crate) fn bind(&self, session: SessionId, stream: &Arc<ClientStream>) {
+        self.inner.lock().sessions.insert(session, stream.clone());
     }
 
     /// Sends the events of an acquisition to a unary call that waits for it.
     pub(crate) fn wait(&self, acquisition: AcquisitionId, call: &Arc<ClientStream>) {
         let mut inner = self.inner.lock();
-        // The caller may have disconnected while its request was in the log. Nothing would remove its route then.
+        // The caller may have disconnected while its request was being committed. `detach` has already run then, so a route
+        // that is added now would stay.
         if !call.is_closed() {
             inner.calls.entry(acquisition).or_default().push(call.clone());
         }
     }
 
-    /// Returns the stream for the events of a holder. Its unary calls have ended with the grant.
+    /// Returns the stream for the events of an acquisition that holds its locks. This is always the session's stream, because a
+    /// unary call ends with the grant.
     pub(crate) fn of_holder(&self, holder: AcquisitionId) -> Option<Arc<ClientStream>> {
         self.inner.lock().sessions.get(&holder.session).cloned()
     }
@@ -57,9 +60,9 @@ impl EventRoutes {
         self.inner.lock().sessions.remove(&session)
     }
 
-    /// Removes all routes to a stream that has ended, or that this node no longer serves.
+    /// Closes a stream that has ended, or that this node no longer serves, and removes all routes to it.
     pub(crate) fn detach(&self, stream: &Arc<ClientStream>) {
-        let (sessions, calls) = stream.take_bindings();
+        let (sessions, acquisitions) = stream.close();
         let mut inner = self.inner.lock();
         for session in sessions {
             // Another stream may have bound the session since.
@@ -67,11 +70,11 @@ impl EventRoutes {
                 inner.sessions.remove(&session);
             }
         }
-        for call in calls {
-            let Some(waiting) = inner.calls.get_mut(&call) else { continue };
+        for acquisition in acquisitions {
+            let Some(waiting) = inner.calls.get_mut(&acquisition) else { continue };
             waiting.retain(|waiting| !Arc::ptr_eq(waiting, stream));
             if waiting.is_empty() {
-                inner.calls.remove(&call);
+                inner.calls.remove(&acquisition);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The errors that keep a node from starting ([`NodeError`]) or end a running one ([`Failure`]).
+//! The errors that prevent a node from starting ([`NodeError`]) or stop a running node ([`Failure`]).
 
 use std::io;
 use std::path::PathBuf;
@@ -42,6 +42,8 @@ pub enum NodeError {
         path = path.display()
     )]
     OtherEngine { path: PathBuf, found: EngineKind, asked: EngineKind },
+    /// An earlier run stopped because its lock table differed from those of other nodes, and left `error` in the data
+    /// directory.
     #[error("{path} cannot be used after this error: {error}", path = path.display())]
     StateDiffered { path: PathBuf, error: String },
     /// A bug: gRPC reflection can't use the descriptors of the protocol.
@@ -58,7 +60,8 @@ impl NodeError {
         matches!(error, OpenError::TooOld(_) | OpenError::Newer { .. })
     }
 
-    /// Returns whether the data directory or an address is still in use. This can pass without a change of the configuration.
+    /// Returns whether the data directory or an address is still in use. A later attempt can succeed with the same
+    /// configuration.
     pub(crate) fn is_in_use(&self) -> bool {
         match self {
             Self::Storage(error) => matches!(error, OpenError::InUse { .. }),
@@ -74,6 +77,7 @@ pub enum Failure {
     /// The storage or the replicated log failed. The node ends, because it can't trust its own data.
     #[error("the node stopped: {0}")]
     Replica(ReplicaFailure),
+    /// The replicated log panicked, and the attempt to restart the node within the same process failed.
     #[error("the replicated log panicked, and the node could not restart: {0}")]
     Restart(String),
     #[error(transparent)]

@@ -1,5 +1,6 @@
-//! The relay: a follower forwards its clients' frames to the leader over one stream on the peer port. Responses and
-//! later grants return the same way.
+//! Forwards the requests of a follower's clients to the leader, and the responses and later events back. The frames (batches of
+//! requests) of all these clients share one gRPC stream on the peer port: the *relay*. `follow` is the follower's side. At the
+//! leader, a `Link` reads the relay, and a `RelayQueue` collects the messages for the follower.
 //!
 //! A new leader *serves*, that is, accepts requests, only after it has applied its own `LeaderReady` entry.
 
@@ -36,7 +37,7 @@ use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Route, Router, refuse_wit
 
 /// Frames of clients that can wait to be sent to the leader.
 const RELAY_QUEUE: usize = 1_024;
-/// Maximum number of items in one relayed frame.
+/// Maximum number of items (responses and events) in one relayed frame.
 const FRAME_ITEMS_MAX: usize = 1_024;
 /// Items that a follower may leave unread before the leader closes its relay.
 const UNREAD_MAX: usize = 1 << 20;
@@ -47,11 +48,12 @@ const LEADING_WAIT: Duration = Duration::from_secs(2);
 const SERVING_WAIT: Duration = Duration::from_secs(1);
 /// Pause between two attempts to reach the leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// A connection that died is detected within twice this time.
+/// The interval of the pings on the connection. A dead connection is detected within twice this time.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Maximum size of a relayed message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// A larger item may not fit into a message, and would end the relay of all clients.
+/// Maximum size of an item (a response or an event). A larger one could exceed `MESSAGE_BYTES_MAX` together with the other
+/// items of its frame, which would end the relay for all clients.
 const ITEM_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 2 * FRAME_BYTES;
 
 /// Relays frames to `leader`, and connects again after each failure. The caller drops this future when the leader changes.
@@ -130,8 +132,8 @@ impl relay_server::Relay for RelayService {
 
     async fn link(&self, request: Request<Streaming<RelayFrame>>) -> Result<Response<RelayAnswers>, Status> {
         self.coordinator.replica.admit(&request)?;
-        // A follower often learns of a new leader before that leader serves. It waits here, so that it can continue at
-        // the first possible moment.
+        // A follower often learns of a new leader before that leader serves. Its request waits here, instead of failing and
+        // being retried, so that the relay opens as early as possible.
         let Ok(serving) = tokio::time::timeout(SERVING_WAIT, self.coordinator.starts_serving()).await else {
             return Err(Status::unavailable("this node doesn't lead, or doesn't serve yet"));
         };
@@ -141,7 +143,7 @@ impl relay_server::Relay for RelayService {
             Link { coordinator: self.coordinator.clone(), queue: queue.clone(), streams: BTreeMap::new() };
         let task = tokio::spawn(link.run(request.into_inner(), serving));
         let mut response = Response::new(RelayAnswers { queue, task });
-        // A new follower relays requests before its own table has the token base.
+        // A follower that has just joined needs the token base for its clients, but may not have it in its own table yet.
         let token_base = self.coordinator.replica.read(|table| table.header().token_base.get());
         response.metadata_mut().insert(palisade_proto::TOKEN_BASE_HEADER, token_base.into());
         Ok(response)
@@ -176,22 +178,22 @@ impl Link {
                 () = self.coordinator.stopped_serving(serving) => None,
             };
             match frame {
-                Some(Ok(frame)) => self.take(frame).await,
+                Some(Ok(frame)) => self.handle(frame).await,
                 Some(Err(_)) | None => break,
             }
         }
     }
 
-    async fn take(&mut self, mut frame: RelayFrame) {
+    async fn handle(&mut self, mut frame: RelayFrame) {
         let received = self.coordinator.host.clock.now();
         match frame.what.take() {
             Some(What::Client(client)) => {
-                let Some(attachment) = self.attachment(&frame) else { return };
-                self.coordinator.handle(&attachment, client, received).await;
+                let Some(client_stream) = self.client_stream(&frame) else { return };
+                self.coordinator.handle(&client_stream, client, received).await;
             }
             Some(What::Closed(_)) => {
-                if let Some(attachment) = self.streams.remove(&frame.stream) {
-                    self.coordinator.detach(&attachment);
+                if let Some(client_stream) = self.streams.remove(&frame.stream) {
+                    self.coordinator.detach(&client_stream);
                 }
             }
             Some(What::Server(_) | What::LeadingTerm(_) | What::NotLeading(_)) | None => {}
@@ -200,7 +202,7 @@ impl Link {
 
     /// Returns the leader's view of a client stream. The first frame of the stream creates it.
     /// Returns `None` if the frame names no valid caller.
-    fn attachment(&mut self, frame: &RelayFrame) -> Option<Arc<ClientStream>> {
+    fn client_stream(&mut self, frame: &RelayFrame) -> Option<Arc<ClientStream>> {
         let RelayFrame { stream, unary, generation, .. } = *frame;
         if let Some(known) = self.streams.get(&stream) {
             return Some(known.clone());
@@ -214,17 +216,17 @@ impl Link {
         let (shares, queue) = (&self.coordinator.shares, self.queue.clone());
         let share = shares.of(Some(&caller.principal));
         let to = RelayedStream { stream, unary, queue, share, has_overflowed: AtomicBool::new(false) };
-        let attachment = ClientStream::new(shares, Arc::new(to), caller, unary);
-        self.coordinator.attach(&attachment);
-        self.streams.insert(stream, attachment.clone());
-        Some(attachment)
+        let client_stream = ClientStream::new(shares, Arc::new(to), caller, unary);
+        self.coordinator.attach(&client_stream);
+        self.streams.insert(stream, client_stream.clone());
+        Some(client_stream)
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
-        for attachment in self.streams.values() {
-            self.coordinator.detach(attachment);
+        for client_stream in self.streams.values() {
+            self.coordinator.detach(client_stream);
         }
         self.queue.push(0, What::NotLeading(true));
         self.queue.end();
@@ -243,13 +245,13 @@ struct Inner {
     /// the receipt of the keepalive. A late response would leave the client less of it.
     renewed: VecDeque<(u64, v1::SessionsRenewed)>,
     /// All other messages, in log order.
-    parts: VecDeque<(u64, Part)>,
+    ordered: VecDeque<(u64, Outgoing)>,
     ended: bool,
     waker: Option<Waker>,
 }
 
 /// A message in the queue.
-enum Part {
+enum Outgoing {
     /// A response or an event. Consecutive items for the same stream share a frame.
     Item(v1::Item, Buffered),
     Other(What),
@@ -258,20 +260,20 @@ enum Part {
 impl RelayQueue {
     /// Adds a message for a client stream. Stream 0 is for messages to the follower itself.
     fn push(&self, stream: u64, what: What) {
-        self.with(|inner| inner.parts.push_back((stream, Part::Other(what))));
+        self.update(|inner| inner.ordered.push_back((stream, Outgoing::Other(what))));
     }
 
     fn end(&self) {
-        self.with(|inner| inner.ended = true);
+        self.update(|inner| inner.ended = true);
     }
 
     /// Changes the queue and wakes the transport. Ends the relay if the follower has left too much unread.
-    fn with(&self, change: impl FnOnce(&mut Inner)) {
+    fn update(&self, change: impl FnOnce(&mut Inner)) {
         let waker = {
             let mut inner = self.inner.lock();
             change(&mut inner);
-            if inner.parts.len() + inner.renewed.len() > UNREAD_MAX {
-                inner.parts.clear();
+            if inner.ordered.len() + inner.renewed.len() > UNREAD_MAX {
+                inner.ordered.clear();
                 inner.renewed.clear();
                 inner.ended = true;
             }
@@ -286,8 +288,9 @@ impl RelayQueue {
     fn poll_frame(&self, context: &mut Context<'_>) -> Poll<Option<RelayFrame>> {
         let mut inner = self.inner.lock();
         // `LeadingTerm` must be the first frame, even before responses to keepalives.
-        let head = matches!(inner.parts.front(), Some((_, Part::Other(What::LeadingTerm(_)))));
-        if !head && let Some((stream, renewed)) = inner.renewed.pop_front() {
+        let is_first_frame =
+            matches!(inner.ordered.front(), Some((_, Outgoing::Other(What::LeadingTerm(_)))));
+        if !is_first_frame && let Some((stream, renewed)) = inner.renewed.pop_front() {
             let frame = v1::ServerFrame { renewed: Some(renewed), ..v1::ServerFrame::default() };
             return Poll::Ready(Some(RelayFrame {
                 stream,
@@ -295,7 +298,7 @@ impl RelayQueue {
                 ..RelayFrame::default()
             }));
         }
-        let Some((stream, first)) = inner.parts.pop_front() else {
+        let Some((stream, first)) = inner.ordered.pop_front() else {
             if inner.ended {
                 return Poll::Ready(None);
             }
@@ -303,15 +306,15 @@ impl RelayQueue {
             return Poll::Pending;
         };
         let what = match first {
-            Part::Other(what) => what,
-            Part::Item(item, buffered) => {
+            Outgoing::Other(what) => what,
+            Outgoing::Item(item, buffered) => {
                 let mut bytes = buffered.bytes();
                 let mut items = vec![item];
                 while items.len() < FRAME_ITEMS_MAX
                     && bytes < FRAME_BYTES
-                    && matches!(inner.parts.front(), Some((next, Part::Item(..))) if *next == stream)
+                    && matches!(inner.ordered.front(), Some((next, Outgoing::Item(..))) if *next == stream)
                 {
-                    if let Some((_, Part::Item(item, buffered))) = inner.parts.pop_front() {
+                    if let Some((_, Outgoing::Item(item, buffered))) = inner.ordered.pop_front() {
                         bytes += buffered.bytes();
                         items.push(item);
                     }
@@ -323,13 +326,14 @@ impl RelayQueue {
     }
 }
 
-/// The leader's view of a client stream that belongs to a follower.
+/// Sends the leader's messages for one client stream into the relay of the follower that the client is connected to.
 struct RelayedStream {
     stream: u64,
     unary: bool,
     queue: Arc<RelayQueue>,
     share: Arc<Share>,
-    /// True once an item was dropped. The follower ends the stream, and the client must not see later items.
+    /// True once an item was dropped for its size. `Closed` then tells the follower to end the stream, and no later item is
+    /// sent.
     has_overflowed: AtomicBool,
 }
 
@@ -344,33 +348,33 @@ impl Deliver for RelayedStream {
         }
         let overflows = size > ITEM_BYTES_MAX || (size > LARGE_BYTES && self.share.is_buffer_full());
         let part = if overflows {
-            Part::Other(What::Closed(true))
+            Outgoing::Other(What::Closed(true))
         } else {
-            Part::Item(item, Buffered::with_bytes(self.share.clone(), size))
+            Outgoing::Item(item, Buffered::with_bytes(self.share.clone(), size))
         };
-        self.queue.with(|inner| {
+        self.queue.update(|inner| {
             if !self.has_overflowed.fetch_or(overflows, Relaxed) {
-                inner.parts.push_back((self.stream, part));
+                inner.ordered.push_back((self.stream, part));
             }
         });
     }
 
     fn hint(&self, item: v1::Item) {
-        // The clients of a follower share this relay, so only the follower can drop hints (optional events) for slow ones.
+        // A hint is an event that may be dropped if its client reads slowly. Only the follower knows that, so it decides.
         self.item(item);
     }
 
     fn renewed(&self, renewed: v1::SessionsRenewed) {
         if self.unary {
-            // Keep the order. If binding the session failed, a unary call must get that error first.
+            // Don't overtake earlier messages: if binding the session failed, a unary call must get that error first.
             let frame = v1::ServerFrame { renewed: Some(renewed), ..v1::ServerFrame::default() };
             return self.queue.push(self.stream, What::Server(frame));
         }
-        self.queue.with(|inner| inner.renewed.push_back((self.stream, renewed)));
+        self.queue.update(|inner| inner.renewed.push_back((self.stream, renewed)));
     }
 }
 
-/// The transport's end of a relay. Dropping it ends the relay's task.
+/// The response stream of a relay, which the gRPC server polls. Dropping it ends the task of the `Link`.
 pub(crate) struct RelayAnswers {
     queue: Arc<RelayQueue>,
     task: tokio::task::JoinHandle<()>,

@@ -21,12 +21,13 @@ use crate::signer::KeySet;
 /// Time between two checks whether a file has changed.
 const RELOAD_EVERY: Duration = Duration::from_secs(2);
 
+/// The keys and certificates that the node uses at the moment.
 pub(crate) struct Keyring {
     pub(crate) config: Arc<ServerConfig>,
     current: watch::Sender<Loaded>,
-    /// `None` with `--insecure`.
+    /// The TLS settings of the client port. `None` with `--insecure`.
     pub(crate) client_port: Option<PortTls>,
-    /// `None` with `--insecure`.
+    /// The TLS settings of the peer port. `None` with `--insecure`.
     pub(crate) peer_port: Option<PortTls>,
 }
 
@@ -86,7 +87,8 @@ impl Keyring {
         self.current.subscribe()
     }
 
-    /// Fails if the key belongs to another cluster than the node's data. `recorded` is `None` before the bootstrap.
+    /// Fails if the key belongs to a different cluster than the node's data. `recorded` is the cluster ID in this data, and
+    /// `None` before the bootstrap.
     pub(crate) fn check_cluster(&self, recorded: Option<ClusterId>) -> Result<(), KeyError> {
         self.current.borrow().check_cluster(recorded)
     }
@@ -100,9 +102,10 @@ impl Keyring {
         loop {
             tokio::time::sleep(RELOAD_EVERY).await;
             let keyring = self.clone();
-            // A slow file system must not delay heartbeats.
+            // Read the files on another thread, because a slow file system must not delay Raft's heartbeats.
             let Ok(reloaded) = tokio::task::spawn_blocking(move || keyring.reload()).await else { return };
             let error = reloaded.err().map(|error| error.to_string());
+            // Log each error once, and not again at every check.
             if let Some(why) = error.as_ref().filter(|_| error != last_error) {
                 tracing::warn!(
                     why,
@@ -224,7 +227,7 @@ impl Files {
 }
 
 impl TlsFiles {
-    /// Reads the files that a TLS secret of Kubernetes has.
+    /// Reads the three files. They have the same names as in a TLS secret of Kubernetes.
     fn read(directory: &Path) -> Result<Self, KeyError> {
         Ok(Self {
             chain: read_public(&directory.join("tls.crt"))?,

@@ -1,4 +1,5 @@
-//! Describes what a caller needs for an operation. Each row of the table in `operations.rs` has one such description.
+//! Describes which session and which right a caller needs for an operation. Each row of the table in `operations.rs` has an
+//! `Access`, and `coordinator/authorize.rs` enforces it.
 
 use palisade_core::access::Target;
 use palisade_core::ids::{LockName, LockPrefix, NameError, SessionId};
@@ -11,34 +12,38 @@ use palisade_proto::v1;
 pub(crate) enum Access<'a> {
     /// Needs no right, because the request contains its own proof: a session key.
     Anyone,
-    /// Needs no right, because the operation only reads, and its response names no locks of others.
+    /// Needs no right, because the operation only reads, and its response reveals nothing about the locks of other principals.
     Status,
-    /// The session of this key, which is a secret that the client chose when it opened the session. If the key is
-    /// empty, the stream must be bound to the session.
+    /// The caller must own the session with this session key. If the key is empty, the request must arrive on a stream that is
+    /// bound to the session, which means that the stream has presented the key earlier.
     Session(&'a str),
-    /// The session of this key, and the right to acquire these locks.
+    /// Like `Session`, and the caller also needs the right to acquire these locks.
     Acquire(&'a str, Locks<'a>),
-    /// A right over these locks.
+    /// The caller needs a right with this verb for these locks. `To(Observe, One("a"))` reads: the right to observe lock `a`.
     To(Verb, Locks<'a>),
 }
 
-/// The locks that a request is about.
+/// The locks that the right of the caller must cover.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Locks<'a> {
+    /// The cluster as a whole, for operations that concern no particular lock.
     Cluster,
+    /// The lock with this name.
     One(&'a str),
-    /// At least one lock with this prefix. The operation must leave out the others.
+    /// At least one lock with this prefix. The operation itself must omit the locks that the caller has no right for.
     Filtered(&'a str),
     /// Every lock with this prefix.
     Prefix(&'a str),
+    /// All locks of an acquire request.
     Parts(&'a [v1::LockPart]),
-    /// Any lock, because the new session has none yet.
+    /// At least one lock, whichever it is. This is for opening a session, which has no locks yet.
     NewSession,
     /// All locks that a session holds or waits for.
     OfSession(u64),
     /// The locks for which a resource reports writes.
     Reported(&'a v1::ReportRejectionsRequest),
-    /// The locks that are checked without a sequencer. Anybody could guess these values to learn who holds a lock.
+    /// The locks of those check items that name a lock and a token instead of a signed sequencer. A sequencer can't be guessed,
+    /// so checking one needs no right. But anybody could guess plain values, to learn who holds a lock.
     Unsigned(&'a [v1::CheckItem]),
 }
 
@@ -72,34 +77,36 @@ impl Access<'_> {
 }
 
 impl Locks<'_> {
-    /// Returns the first target for which the rights don't allow the verb. It is an error if its name is invalid.
+    /// Returns the first lock, prefix or other target for which `rights` don't allow `verb`, or `None` if they allow
+    /// everything. Returns `Some(Err(_))` if this lock or prefix has an invalid name.
     pub(crate) fn first_denied(
         self,
         verb: Verb,
         rights: &Rights,
         table: &LockTable,
     ) -> Option<Result<Target, NameError>> {
-        let lock =
+        // Each closure with `denied` in its name returns `Some` if the right is missing.
+        let denied_lock =
             |name: &str| rights.for_lock(verb, name).is_none().then(|| LockName::new(name).map(Target::Lock));
         let prefix = |text: &str| LockPrefix::new(text).map(Target::Prefix);
-        let any = |text: &str| rights.for_any(verb, text).is_none().then(|| prefix(text));
-        let other = |target| table.right_for(rights, verb, &target).is_none().then_some(Ok(target));
+        let denied_whole_prefix = |text: &str| rights.for_any(verb, text).is_none().then(|| prefix(text));
+        let denied_target = |target| table.right_for(rights, verb, &target).is_none().then_some(Ok(target));
         match self {
-            Self::Cluster => other(Target::Cluster),
-            Self::NewSession => other(Target::NewSession),
-            Self::OfSession(session) => other(Target::Session(SessionId(session))),
-            Self::One(name) => lock(name),
-            Self::Filtered(text) => any(text),
+            Self::Cluster => denied_target(Target::Cluster),
+            Self::NewSession => denied_target(Target::NewSession),
+            Self::OfSession(session) => denied_target(Target::Session(SessionId(session))),
+            Self::One(name) => denied_lock(name),
+            Self::Filtered(text) => denied_whole_prefix(text),
             Self::Prefix(text) => rights.for_all(verb, text).is_none().then(|| prefix(text)),
-            Self::Parts(parts) => parts.iter().find_map(|part| lock(&part.lock)),
-            // A report without locks still changes the metrics.
+            Self::Parts(parts) => parts.iter().find_map(|part| denied_lock(&part.lock)),
+            // Even a report that names no lock changes the metrics, so the caller needs the right for at least one lock.
             Self::Reported(report) => {
                 let stale = report.stale.iter().map(|stale| stale.lock.as_str());
                 let accepted = report.accepted.iter().map(|accepted| accepted.lock.as_str());
-                stale.chain(accepted).find_map(lock).or_else(|| any(""))
+                stale.chain(accepted).find_map(denied_lock).or_else(|| denied_whole_prefix(""))
             }
             Self::Unsigned(items) => {
-                items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| lock(&item.lock))
+                items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| denied_lock(&item.lock))
             }
         }
     }

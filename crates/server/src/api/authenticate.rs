@@ -1,8 +1,11 @@
 //! Turns the credential of a request into a principal, before the body of the request is read.
 //!
-//! [`identify`] is the only function that reads credentials. The lock table then says whether the credential is still valid. This
-//! node's table can be older than the leader's, so the node catches up before it rejects a genuine credential. A credential is
-//! *genuine* if its MAC or its certificate has been verified, even if it is revoked.
+//! There are two steps. [`identify`], the only function that reads credentials, verifies the MAC of the access token or takes
+//! the name from the client certificate. A credential that passes is *genuine*, but it may have been revoked. So the node then
+//! asks its lock table (the replicated state) whether the credential is still valid.
+//!
+//! The table of a follower can lag behind, and may not know a new credential yet. If that is possible, the node catches up with
+//! the leader before it rejects a genuine credential.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,22 +30,24 @@ const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// Pause between two attempts to catch up after the start.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
 
-/// Adds [`Authenticated`] to the extensions of a request, or rejects the request. A call that still waits when its
-/// credential becomes invalid is rejected then.
+/// Adds [`Authenticated`] to the extensions of a request, or rejects the request. If the credential becomes invalid while the
+/// call is running, for example while it waits for a lock, the call fails at that moment.
 pub(super) async fn layer(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let path = request.uri().path();
     if operations::PUBLIC_PATHS.contains(&path) || path.starts_with("/grpc.health.v1.Health/") {
         return next.run(request).await;
     }
-    let kind = request.headers().get(header::CONTENT_TYPE);
-    let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    let is_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let admitted =
         api.authenticate(request.headers(), request.extensions()).await.and_then(|authenticated| {
             port::admit(&api.coordinator, &authenticated, &request).map(|()| authenticated)
         });
     let refuse = |error| if is_grpc { error::status(&error).into_http() } else { http::problem(&error) };
     match admitted {
-        // A new incarnation doesn't know the principals until a restore. Their holders must still learn that their locks are gone.
+        // The credential is genuine, but the request is refused. One cause is a cluster that was bootstrapped again: it knows
+        // no principals until an admin restores a backup. Clients that held locks in the old cluster must still learn that
+        // these locks are gone, and they see that from the new token base.
         Err(error) if identify(&api.coordinator, request.headers(), request.extensions()).is_ok() => {
             api.with_token_base(refuse(error))
         }
@@ -67,7 +72,8 @@ pub(super) fn grpc_caller<T>(request: &tonic::Request<T>) -> Result<Authenticate
     authenticated(request.extensions()).map_err(|error| error::status(&error))
 }
 
-/// Returns the caller that the access token proves, or else the client certificate. The error is a label for metrics.
+/// Returns the caller that the access token proves. Without an access token, it uses the client certificate. It doesn't check
+/// for revocation. The error is the reason for the metrics and the audit log: `missing` or `invalid`.
 fn identify(
     coordinator: &Coordinator,
     headers: &HeaderMap,
@@ -84,7 +90,7 @@ fn identify(
         (claims.principal, Some(claims.generation), Some(claims.key_id))
     } else {
         let name = extensions.get::<Remote>().and_then(Remote::certificate_name).ok_or("missing")?;
-        // Otherwise a certificate for `anonymous` would have all rights.
+        // Reject the names of built-in principals. Otherwise a certificate for `anonymous` would have all rights.
         let principal = Principal::new(name).ok().filter(|principal| !principal.is_built_in());
         (principal.ok_or("invalid")?, None, None)
     };
@@ -114,16 +120,20 @@ impl Api {
         if caller.principal.is_built_in() {
             return Ok(coordinator.accepts(caller));
         }
-        // After a start, the table can be of any age, and so accept credentials that were revoked long ago.
+        // Until the node has caught up once since its start, its table can be arbitrarily old, and could accept a credential
+        // that was revoked long ago.
         if coordinator.has_caught_up.load(Ordering::Relaxed) {
-            // A generation is the token base plus the index of the entry that issued the access token. One outside this range can
-            // have become valid by an entry that this node lacks: a renewal, or a restore.
-            let decided = coordinator.replica.read(|table| {
+            // The generation of an access token is the token base plus the index of the log entry that issued it. If this node
+            // has applied that entry and rejects the token, the token is no longer valid. Any other credential may have become
+            // valid through an entry that this node lacks, such as a renewal or a restore, so the node catches up first.
+            let applied_generations = coordinator.replica.read(|table| {
                 let header = table.header();
                 header.token_base.get()..=header.token_base.at(header.applied)
             });
             let is_accepted = coordinator.accepts(caller);
-            if is_accepted || caller.generation.is_some_and(|generation| decided.contains(&generation)) {
+            if is_accepted
+                || caller.generation.is_some_and(|generation| applied_generations.contains(&generation))
+            {
                 return Ok(is_accepted);
             }
         }
@@ -133,18 +143,20 @@ impl Api {
 
     /// Waits until this node has applied every command that was completed before this call.
     pub(super) async fn catch_up(&self) -> Result<(), v1::Error> {
-        let node = Caller { principal: Principal::root(), generation: Some(0), address: None };
+        let root = Caller { principal: Principal::root(), generation: Some(0), address: None };
         // The lock name doesn't matter: every read of a lock is linearizable, and returns the leader's applied index.
         let read = Op::GetLock(v1::GetLockRequest { lock: "-".to_owned() });
         let called = Instant::now();
         let catching_up = async {
-            // Callers with a revoked certificate get here before any limit applies. So waiting callers share one read.
+            // A caller with a revoked certificate gets here with every request, before any rate limit applies, and could flood
+            // the leader with reads. So only one read runs at a time. It also counts for all callers that arrived before it was
+            // sent.
             let mut last = self.last_catch_up.lock().await;
             if last.is_some_and(|asked| asked > called) {
                 return Some(());
             }
             let asked = Instant::now();
-            let v1::response::Result::GetLock(read) = self.call(&node, read, None).await.ok()?.result else {
+            let v1::response::Result::GetLock(read) = self.call(&root, read, None).await.ok()?.result else {
                 return None;
             };
             self.coordinator.watches.caught_up(read.lock?.index).await.then(|| *last = Some(asked))
@@ -160,7 +172,8 @@ impl Api {
         Ok(())
     }
 
-    /// Catches up as soon as possible. Then this node is ready, and can still authenticate callers if the quorum is lost later.
+    /// Retries `catch_up` until it succeeds once. The node needs this to become ready. Afterwards it can accept credentials
+    /// from its own table, even if the cluster loses its quorum.
     pub(crate) async fn catch_up_after_start(self) {
         while self.catch_up().await.is_err() {
             sleep(CATCH_UP_RETRY).await;

@@ -1,5 +1,6 @@
-//! Runs a unary call as an internal client stream that sends one message (a *frame*) with one request. So the call takes the same
-//! way to the leader as the requests of other streams.
+//! Runs a unary call as an internal client stream that sends one message (a *frame*) with one request. So the call takes the
+//! same path to the leader as the requests on a client's stream. `Api::call` is the entry point, and `UnaryCall` acts as the
+//! client on the internal stream.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -27,29 +28,32 @@ pub(crate) struct CallResponse {
 impl Api {
     /// Sends a request to the leader, and returns its response.
     ///
-    /// An acquire request that queues waits for its grant. With `patience`, it returns its queue position after that time, and
-    /// continues to wait in the queue. If the leader changes meanwhile, repeatable requests are sent again; others fail with
+    /// If an acquire request has to queue, the call waits for the grant. With `return_queued_after`, it returns the queue
+    /// position after that time instead, and the request stays in the queue.
+    ///
+    /// If the leader changes meanwhile, a repeatable request (see `operations.rs`) is sent again. Any other request fails with
     /// `OUTCOME_UNKNOWN`.
     pub(crate) async fn call(
         &self,
         caller: &Caller,
         op: Op,
-        patience: Option<Duration>,
+        return_queued_after: Option<Duration>,
     ) -> Result<CallResponse, v1::Error> {
         let limit = if matches!(op, Op::KeepAlive(_)) { &self.keepalives } else { &self.calls };
         let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
         // `true` means a unary call. It gets only the events of its own acquisition.
         let stream = self.router.open(&self.coordinator, caller.clone(), true);
-        let until = patience.map(|patience| Instant::now() + patience);
-        let mut call = Call { stream, op, until, is_sent: false, renewed: false, queued: None };
+        let return_queued_at = return_queued_after.map(|wait| Instant::now() + wait);
+        let mut call =
+            UnaryCall { stream, op, return_queued_at, is_sent: false, renewed: false, queued: None };
         match call.run().await? {
             response::Result::Error(error) => Err(error),
             result => Ok(CallResponse { result, renewed: call.renewed }),
         }
     }
 
-    /// Counts a call that this node answers itself, and fails if the caller lacks a right for it.
-    pub(super) async fn begin(
+    /// Fails if the caller lacks a right for a call that this node answers itself. Also counts the call in the metrics.
+    pub(super) async fn authorize(
         &self,
         caller: &Caller,
         name: &'static str,
@@ -59,7 +63,8 @@ impl Api {
         if self.coordinator.denial(caller, access)?.is_none() {
             return Ok(());
         }
-        // This node may not have applied a new right yet. Without a leader, it decides with the rights that it knows.
+        // An admin may just have given the right, in an entry that this node hasn't applied yet. If the node can't catch up, it
+        // decides with the rights that it knows.
         let _ = self.catch_up().await;
         self.coordinator.allow(caller, name, access)
     }
@@ -71,8 +76,8 @@ impl Api {
         caller: &Caller,
         request: v1::CheckRequest,
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let items = self.coordinator.check_items(&request).await?;
-        if let Some(response) = self.coordinator.check_applied(&items) {
+        let items = self.coordinator.verify_items(&request).await?;
+        if let Some(response) = self.coordinator.check_without_leader(&items) {
             return Ok(response);
         }
         match self.call(caller, Op::Check(request), None).await?.result {
@@ -87,38 +92,40 @@ impl Api {
     }
 }
 
-struct Call {
+/// The state of a unary call that waits for its result.
+struct UnaryCall {
     stream: Arc<EdgeStream>,
     op: Op,
-    /// The time until which an acquire request waits. `None`: it waits as long as the caller does.
-    until: Option<Instant>,
-    /// True if the request may be in the log.
+    /// When a queued acquire request returns its queue position. `None`: it waits for the grant as long as the caller does.
+    return_queued_at: Option<Instant>,
+    /// True once the request was sent to a leader, so that it may be in the log.
     is_sent: bool,
     renewed: bool,
     /// The queue position of an acquire request that waits.
     queued: Option<v1::Queued>,
 }
 
-impl Call {
+impl UnaryCall {
     async fn run(&mut self) -> Result<response::Result, v1::Error> {
         loop {
             let next = poll_fn(|context| self.stream.queue.poll_frame(context));
-            // The time limit applies only in the queue, because there is no queue position to return before.
-            let frame = match (self.until, self.queued) {
-                (Some(until), Some(queued)) => match timeout_at(until, next).await {
+            // The deadline applies only once the request is queued, because before that there is no position to return.
+            let frame = match (self.return_queued_at, self.queued) {
+                (Some(deadline), Some(queued)) => match timeout_at(deadline, next).await {
                     Ok(frame) => frame,
                     Err(_) => return Ok(response::Result::Queued(queued)),
                 },
                 _ => next.await,
             };
             let Some(Ok(frame)) = frame else { return Err(error::outcome_unknown()) };
+            // The first frame names the leader, and so does a frame after each change of the leader.
             if let Some(leader) = frame.leader {
                 self.send(&leader).await?;
             }
             for item in frame.items {
                 let result = match item.item {
-                    Some(v1::item::Item::Response(response)) => self.response(response),
-                    Some(v1::item::Item::Event(event)) => self.event(event),
+                    Some(v1::item::Item::Response(response)) => self.on_response(response),
+                    Some(v1::item::Item::Event(event)) => self.on_event(event),
                     None => None,
                 };
                 if let Some(result) = result {
@@ -143,12 +150,14 @@ impl Call {
         self.stream.frame(frame).await.map_err(|_| error::overloaded())
     }
 
-    fn response(&mut self, response: v1::Response) -> Option<response::Result> {
+    /// Returns the result of the call, or `None` if the request was queued and the call must keep waiting.
+    fn on_response(&mut self, response: v1::Response) -> Option<response::Result> {
         self.renewed |= response.renewed;
         match response.result {
             Some(response::Result::Queued(queued)) => {
                 self.queued = Some(queued);
-                // The request has a number now, so it can be repeated.
+                // If the client sent no request number, the cluster has chosen one. With this number, the next leader
+                // recognizes a second copy of the request, so it can be sent again.
                 if let Op::Acquire(acquire) = &mut self.op {
                     acquire.number = queued.number;
                 }
@@ -159,7 +168,8 @@ impl Call {
         }
     }
 
-    fn event(&self, event: v1::Event) -> Option<response::Result> {
+    /// Returns the result of the call if this event ends the wait of its acquire request.
+    fn on_event(&self, event: v1::Event) -> Option<response::Result> {
         let number = self.queued?.number;
         match event.event {
             Some(v1::event::Event::Granted(grant)) if grant.number == number => {

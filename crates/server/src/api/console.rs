@@ -12,8 +12,7 @@ use axum::routing::get;
 #[derive(Hash)]
 struct File {
     name: &'static str,
-    /// The content type.
-    kind: &'static str,
+    content_type: &'static str,
     bytes: &'static [u8],
 }
 
@@ -27,15 +26,16 @@ static ETAG: LazyLock<String> = LazyLock::new(|| {
     format!("\"{:016x}\"", hasher.finish())
 });
 
-/// Clients choose the names that the console shows, and the page has an access token. So the browser must never turn text into
-/// HTML or code, or connect to another site.
+/// The content security policy. The console shows names that clients have chosen, and it holds the user's access token. A
+/// crafted lock name must not be able to steal this token. So the browser must never turn text into HTML or code, or connect to
+/// another site.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 const HEADERS: [(&str, &str); 5] = [
     ("content-security-policy", POLICY),
     ("x-content-type-options", "nosniff"),
-    // Addresses contain the names of locks.
+    // The console's URLs contain lock names, which other sites must not learn.
     ("referrer-policy", "no-referrer"),
     ("cross-origin-resource-policy", "same-origin"),
     // The browser asks each time, so that it gets the new files after an upgrade.
@@ -58,9 +58,9 @@ async fn serve(uri: Uri, headers: HeaderMap) -> Response {
         return (StatusCode::NOT_FOUND, HEADERS, "the console has no such file\n").into_response();
     };
     let etag = [(header::ETAG, ETAG.as_str())];
-    let known = headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
-    if known.is_some_and(|tags| tags.contains(ETAG.as_str())) {
+    let cached_etags = headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
+    if cached_etags.is_some_and(|tags| tags.contains(ETAG.as_str())) {
         return (StatusCode::NOT_MODIFIED, HEADERS, etag).into_response();
     }
-    (HEADERS, etag, [(header::CONTENT_TYPE, file.kind)], file.bytes).into_response()
+    (HEADERS, etag, [(header::CONTENT_TYPE, file.content_type)], file.bytes).into_response()
 }

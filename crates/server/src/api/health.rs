@@ -1,4 +1,7 @@
-//! Answers requests for the status, and keeps gRPC's health service and the metric of problems current.
+//! Answers `get_status`, and updates gRPC's health service and the metric `palisade_problems`.
+//!
+//! The status and the metric need a *survey*: this node asks every other member for its status. Concurrent callers share one
+//! survey.
 
 use std::time::Duration;
 
@@ -13,14 +16,15 @@ use crate::{error, status};
 
 /// The status of gRPC's health service is updated this often. HTTP's `/readyz` is always current.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// Scrapes within this time share one count of the problems, because each count opens connections to all peers.
+/// A scrape of the metrics reuses a survey that is at most this old, because each survey opens connections to all peers.
 const PROBLEMS_AGE_MAX: Duration = Duration::from_secs(5);
-/// A scrape waits this long for a new count. A silent peer must not delay all other metrics.
+/// A scrape waits at most this long for a new survey. An unreachable peer must not delay all other metrics.
 const PROBLEMS_WAIT: Duration = Duration::from_millis(250);
 /// The shortest time between the starts of two surveys. It limits the connections to peers for any number of callers.
 const SURVEY_EVERY: Duration = Duration::from_millis(50);
 
-/// A survey for all callers that arrive before its start. So no caller gets a result that is older than its call.
+/// A survey whose result goes to all callers that arrive before it starts. A later caller waits for the next survey, so it
+/// never gets a result that is older than its call.
 pub(super) struct SharedSurvey {
     start: Instant,
     result: watch::Receiver<Option<v1::GetStatusResponse>>,
@@ -33,16 +37,17 @@ impl Api {
 
     /// Keeps the status of gRPC's health service up to date. Never returns.
     pub(crate) async fn report_health(self, health: HealthReporter) {
-        let mut before = None;
+        let mut reported = None;
         loop {
-            // This shares the timer, so that an idle node wakes up less often.
+            // The next two steps have nothing to do with the health service. They share its timer, so that an idle node wakes
+            // up less often.
             self.router.announce_members(&self.coordinator);
             if self.router.reaches_leader(&self.coordinator) {
                 *self.coordinator.last_quorum.lock() = Some(self.coordinator.host.clock.now());
             }
             let status =
                 if self.readiness().is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing };
-            if before.replace(status) != Some(status) {
+            if reported.replace(status) != Some(status) {
                 // In gRPC's health protocol, the empty name stands for the whole server.
                 for service in ["", SERVICE] {
                     health.set_service_status(service, status).await;
@@ -62,6 +67,7 @@ impl Api {
         }
     }
 
+    /// Returns the status of the cluster. With `local`, it reports only what this node knows, without asking the peers.
     pub(super) async fn status(&self, local: bool) -> Result<v1::GetStatusResponse, v1::Error> {
         if local {
             return Ok(status::cluster(&self.coordinator, &self.router, true).await);
@@ -71,6 +77,7 @@ impl Api {
         status.ok_or_else(|| error::internal("the survey of the members ended without a result"))
     }
 
+    /// Returns a receiver for the result of a survey that hasn't started yet, and schedules one if there is none.
     fn next_survey(&self) -> watch::Receiver<Option<v1::GetStatusResponse>> {
         let (mut latest, now) = (self.survey.lock(), Instant::now());
         let start = match &*latest {

@@ -1,5 +1,7 @@
-//! HTTP on the client port: `POST /v1/<operation>` with the operation's message as JSON, `GET` for operations that only read,
-//! health, metrics, the console, and the public keys. See docs/http.md.
+//! Routes all requests on the client port, and implements the HTTP API (docs/http.md).
+//!
+//! `POST /v1/<operation>` takes the request message of an operation as JSON. Operations that only read also accept `GET` with a
+//! query string. The other paths serve health checks, metrics, the web console and the public keys.
 
 use axum::Router as Routes;
 use axum::body::{Body, to_bytes};
@@ -9,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use palisade_proto::convert::error_code;
-use palisade_proto::{json as words, v1};
+use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -30,7 +32,7 @@ pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
         .route("/v1/watch", get(sse::watch))
         .route("/v1/{operation}", any(call))
         .with_state(api.clone());
-    let checked = grpc.merge(calls).layer(axum::middleware::from_fn_with_state(api.clone(), check));
+    let checked = grpc.merge(calls).layer(axum::middleware::from_fn_with_state(api.clone(), check_request));
     let metrics = Routes::new().route("/metrics", get(show_metrics)).with_state(api.clone());
     let checked =
         checked.merge(metrics).layer(axum::middleware::from_fn_with_state(api.clone(), authenticate::layer));
@@ -55,12 +57,15 @@ fn health_routes(api: Api) -> Routes {
         .with_state(api)
 }
 
-/// Checks the rate limit of the client's address, and that only gRPC requests call gRPC methods. For `POST`, `read_body` requires
-/// JSON. Browsers don't let a web page send gRPC or JSON to another origin. So such a page can't call operations that change
-/// anything.
-async fn check(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    let is_grpc = kind.starts_with(b"application/grpc");
+/// Enforces the rate limit of the client's address, and requires the gRPC content type for gRPC methods.
+///
+/// The content type protects against cross-site requests. A browser doesn't let a foreign web page send the content types of
+/// gRPC or JSON. gRPC methods require the first, and `read_body` requires the second for `POST`. So such a page can't call an
+/// operation that changes anything.
+async fn check_request(State(api): State<Api>, request: Request, next: Next) -> Response {
+    let content_type =
+        request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let is_grpc = content_type.starts_with(b"application/grpc");
     let path = request.uri().path();
     if !is_grpc && (path.starts_with("/palisade.") || path.starts_with("/grpc.")) {
         let text = "this path is a gRPC method; for JSON, send a POST request to /v1/<operation>\n";
@@ -78,8 +83,9 @@ async fn check(State(api): State<Api>, request: Request, next: Next) -> Response
 }
 
 async fn not_found(request: Request) -> Response {
-    let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    if kind.starts_with(b"application/grpc") {
+    let content_type =
+        request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    if content_type.starts_with(b"application/grpc") {
         return tonic::Status::unimplemented("there is no such method").into_http();
     }
     problem(&unknown_call(request.method(), request.uri().path()))
@@ -102,10 +108,11 @@ impl Input<'_> {
             Self::Json(bytes) => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
             Self::Query(text) => serde_urlencoded::from_str(text).map_err(|error| error.to_string()),
         };
-        read.map_err(|why| error::bad_argument(words::explain(&why)))
+        read.map_err(|why| error::bad_argument(proto_json::explain(&why)))
     }
 
-    /// Only operations that read accept `GET`. So a session key never appears in a URL, which proxies log.
+    /// Fails if `GET` is used for an operation that changes something or takes a secret. So clients never need to put a session
+    /// key into a URL, where proxies would log it.
     pub(super) fn check_method(self, access: &Access<'_>) -> Result<(), v1::Error> {
         match self {
             Self::Query(_) if !access.is_read() => {
@@ -123,9 +130,11 @@ pub(super) async fn json<T: Serialize>(
     serde_json::to_value(run.await?).map_err(|_| error::internal("the response can't be written as JSON"))
 }
 
+/// Handles `/v1/<operation>`.
 async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    // Writing a page as JSON takes long. Many pages that arrive together would delay heartbeats.
+    // Converting a page of a list to JSON takes long, and many such requests at once would delay Raft's heartbeats. So each
+    // principal runs only one list request at a time.
     let is_list = operation.starts_with("list_") || operation == "get_history";
     let principal = head.extensions.get::<Authenticated>().map(|found| &found.caller.principal);
     let share = api.coordinator.shares.of(principal);
@@ -144,7 +153,7 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
     };
     match operations::call_json(&api, &head.extensions, &operation, input).await {
         Some(Ok(response)) => {
-            // A caller that still waits in the queue must call again.
+            // Status 202 tells a caller of `lock` with `poll` that it is still in the queue, and must call again.
             let is_queued =
                 response.get("queue_position").is_some_and(|position| position.as_u64() > Some(0));
             let status = if is_queued { StatusCode::ACCEPTED } else { StatusCode::OK };
@@ -156,9 +165,9 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
 }
 
 async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::body::Bytes, v1::Error> {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let bare = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default().trim();
-    if !bare.eq_ignore_ascii_case("application/json") {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
+    if !media_type.eq_ignore_ascii_case("application/json") {
         return Err(error::bad_argument(
             "the body must be JSON; send the header Content-Type: application/json",
         ));
@@ -170,17 +179,18 @@ async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::b
     })
 }
 
-fn document(status: StatusCode, kind: HeaderValue, document: &Value) -> Response {
-    // Otherwise a browser could keep what the console has read on its disk.
+/// Returns a response with a JSON body.
+fn document(status: StatusCode, content_type: HeaderValue, document: &Value) -> Response {
+    // Forbid caching. Otherwise a browser could store on its disk what the console has read.
     let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    (status, [(header::CONTENT_TYPE, kind), no_store], document.to_string() + "\n").into_response()
+    (status, [(header::CONTENT_TYPE, content_type), no_store], document.to_string() + "\n").into_response()
 }
 
-/// An error as a problem document (RFC 9457).
+/// Returns an error as a problem document (RFC 9457).
 pub(super) fn problem(error: &v1::Error) -> Response {
     let (_, status) = error_code(&error.name);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = document(status, PROBLEM, &words::problem(error));
+    let mut response = document(status, PROBLEM, &proto_json::problem(error));
     if status == StatusCode::UNAUTHORIZED {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }

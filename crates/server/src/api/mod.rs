@@ -1,9 +1,12 @@
-//! The API for clients. [`operations`] has one row for each operation. The gRPC methods, HTTP paths and metrics come from this
-//! table. It also says which requests an overloaded log refuses, and which ones a node may repeat.
+//! The gRPC and HTTP API that every node offers to clients.
 //!
-//! A *frame* is one message of a client stream, with any number of requests. A unary call is a frame with one request ([`call`]),
-//! so it takes the same way to the leader as the requests of a [`stream`]. [`http`] has the same operations as JSON, and
-//! [`simple`] has `lock` and `renew` for scripts.
+//! Read [`operations`] first. It is a table with one row for each operation, from which the gRPC methods, HTTP paths and metric
+//! labels are generated. A row also says at which load the request is refused, and whether a node may send it again after a
+//! change of the leader.
+//!
+//! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
+//! stream, with any number of requests. A unary call becomes a frame with one request ([`call`]), so both take the same path to
+//! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
 
 mod access;
 mod authenticate;
@@ -49,14 +52,14 @@ pub(crate) struct Api {
     calls: Arc<Semaphore>,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
     keepalives: Arc<Semaphore>,
-    /// The latest survey of the peers, which may not have started yet.
+    /// The latest query of all members for their status (see `health.rs`). It may still wait for its start.
     survey: Arc<parking_lot::Mutex<Option<health::SharedSurvey>>>,
-    /// When the last successful `catch_up` asked the leader. It is locked while one runs.
+    /// When the last successful `catch_up` sent its read to the leader. The mutex stays locked while a `catch_up` runs.
     last_catch_up: Arc<Mutex<Option<Instant>>>,
-    /// Limits the requests of each client address.
-    rates: Arc<Rates>,
-    /// Limits the reports of rejections of each client address.
-    reports: Arc<Rates>,
+    /// Limits the requests per second from each client address.
+    request_rates: Arc<Rates>,
+    /// Limits the `report_rejections` requests per second from each client address.
+    report_rates: Arc<Rates>,
 }
 
 impl Api {
@@ -69,8 +72,8 @@ impl Api {
             keepalives: Arc::new(Semaphore::new(limits.calls_max)),
             survey: Arc::default(),
             last_catch_up: Arc::default(),
-            rates: Arc::new(Rates::new(limits.client_requests_per_second)),
-            reports: Arc::new(Rates::new(limits.reports_per_second)),
+            request_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
+            report_rates: Arc::new(Rates::new(limits.reports_per_second)),
         }
     }
 
@@ -90,23 +93,30 @@ impl Api {
             .add_service(reflection().build_v1alpha()?))
     }
 
-    /// Names the incarnation of this node in a response.
+    /// Adds the token base to a response as a header. Each bootstrap chooses a new token base, so a client can see from this
+    /// header that the cluster was created again, and that its locks are gone.
     fn with_token_base(&self, mut response: Response) -> Response {
         let token_base = self.coordinator.replica.read(|table| table.header().token_base.get());
         response.headers_mut().insert(palisade_proto::TOKEN_BASE_HEADER, token_base.into());
         response
     }
 
-    /// Counts requests against the limit of a client, or returns when to repeat them.
+    /// Counts `count` requests against the rate limit of a client address. Above the limit, the error says when to retry.
     fn admit(&self, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {
-        self.take(&self.rates, "requests", client, count)
+        self.count_against(&self.request_rates, "requests", client, count)
     }
 
     fn admit_reports(&self, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {
-        self.take(&self.reports, "reports of rejections", client, count)
+        self.count_against(&self.report_rates, "reports of rejections", client, count)
     }
 
-    fn take(&self, rates: &Rates, what: &str, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {
+    fn count_against(
+        &self,
+        rates: &Rates,
+        what: &str,
+        client: Option<IpAddr>,
+        count: usize,
+    ) -> Result<(), v1::Error> {
         let Some(client) = client else { return Ok(()) };
         let taken = rates.take(client, count, self.coordinator.host.clock.now());
         taken.map_err(|wait| error::rate_limited(rates.limit(), what, wait))

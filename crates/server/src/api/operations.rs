@@ -1,14 +1,23 @@
-//! The table of operations. To add one, add its messages and its `rpc` to the protos, and a row here.
+//! The table of all operations of the API. The macro in `table.rs` generates the gRPC methods and the HTTP handlers from it. To
+//! add an operation, add its messages and its `rpc` to the protos, and a row here.
 //!
-//! The leader handles the operations below `leader`, and the called node those below `node`. The methods in
-//! `streams` send many messages, and have their own code. Only the operations below `public` need no credential.
+//! The table has four sections:
 //!
-//! `access` says what a caller needs, `load` when an overloaded log refuses the request, and `repeatable` whether a node may send
-//! it again when the leader changes. Some requests are repeatable only if the client has numbered them (`number`, `revision`,
-//! `report` or `request_id`). Otherwise the cluster would not recognize the second copy.
+//! - `leader`: the leader handles the request. A follower forwards it.
+//! - `node`: the node that the client has called handles the request, and asks the leader only if needed.
+//! - `public`: like `node`, but the caller needs no credential.
+//! - `streams`: methods that send many messages. Their code is in `stream.rs`.
 //!
-//! A row below `leader` reads `method: Variant(call, m: Request) -> Response`, where `m` is the request. `table.rs` has the
-//! macro.
+//! A row in `leader` begins with `method: Variant(call, m: Request) -> Response`. `Variant` is its variant of `Op`, `call` is
+//! the `Call` at the leader, and `m` is the request message. A row without a response type has no gRPC method or HTTP path of
+//! its own, and can only be sent on a stream. The fields of a row are:
+//!
+//! - `access`: the session and the right that the caller needs (`access.rs`).
+//! - `load`: how early the request is refused when the log is overloaded (`Load` in `table.rs`).
+//! - `repeatable`: whether a node may send the request again when the leader changes. Some requests are repeatable only if the
+//!   client has numbered them (`number`, `revision`, `report` or `request_id`). Otherwise the cluster would not recognize the
+//!   second copy, and would execute both.
+//! - `run`: the handler.
 
 use axum::http::Extensions;
 use palisade_core::command::Command;
@@ -98,7 +107,7 @@ operations! {
         list_incidents: ListIncidents(call, m: ListIncidentsRequest) -> ListIncidentsResponse {
             access: To(Observe, Filtered(&m.prefix)), load: Always, repeatable: true, run: call.list_incidents(m),
         }
-        // The gRPC method is `check` below `node`, because the called node can often answer without the leader.
+        // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
         check_at_leader: Check(call, m: CheckRequest) {
             access: To(Observe, Unsigned(&m.items)), load: Always, repeatable: true, run: call.check(m),
         }
@@ -136,7 +145,8 @@ operations! {
         move_leader: MoveLeader(call, m: MoveLeaderRequest) -> MoveLeaderResponse {
             access: To(Admin, Cluster), load: Always, repeatable: true, run: call.move_leader(m),
         }
-        // The next three are not repeatable, because a late copy would undo what somebody else has set since.
+        // The next three are not repeatable. If the first copy has taken effect and another admin has changed the value since,
+        // a second copy would overwrite that change.
         set_capacity: SetCapacity(call, m: SetCapacityRequest) -> SetCapacityResponse {
             access: To(Break, One(&m.lock)), load: WorkUnderWay, repeatable: false,
             run: call.command(

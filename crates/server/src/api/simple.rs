@@ -1,10 +1,12 @@
 //! Implements `lock` and `renew`, which scripts and small programs use instead of sessions (docs/http.md).
 //!
-//! `lock` opens a session with the caller's `key`, a secret that the caller has chosen, and acquires the lock with request number
-//! 1. Repeating these steps has no further effect. So the caller can repeat each call, also at another node.
+//! `lock` opens a session with the caller's `key`, a secret that the caller has chosen. Then it acquires the lock, always with
+//! the same request number. Both steps are idempotent, so the caller can retry a call, even at another node.
 //!
-//! Several copies of a call can run at the same time, and each can be delayed between any two steps. So a copy never ends a wait
-//! or a hold by itself. Only the lock table decides this, and all waiting copies get its decision.
+//! Because of retries, several *copies* of one call can run at the same time, and any of them can stall between two steps. They
+//! share one session and one acquire request. If a copy canceled the request or released the lock, it could take the lock away
+//! from a caller that got it through another copy. So only the replicated lock table ends a wait, and all waiting copies get
+//! its decision.
 //!
 //! With `poll`, a call that still waits returns its queue position after a third of the TTL, and the caller calls
 //! again.
@@ -25,9 +27,10 @@ use crate::error;
 const TTL_DEFAULT_MS: u64 = 30_000;
 /// The request number of the caller's acquisition. Its session has only this one.
 const NUMBER: u64 = 1;
-/// A call opens its session at most this often. Each refused copy of the call can close the session once.
+/// How many times a call opens its session before it gives up. It must open the session again whenever another copy of the call
+/// was refused the lock and has closed the session.
 const ATTEMPTS_MAX: u32 = 8;
-/// How long a call waits for the leader's decision after `wait_ms`. This is enough for an election.
+/// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) async fn lock(
@@ -38,14 +41,15 @@ pub(super) async fn lock(
     let arrived = Instant::now();
     let acquire = acquire_request(&request)?;
     for _ in 0..ATTEMPTS_MAX {
-        let waiting = Waiting::open(api, caller, &request, arrived).await?;
-        match waiting.lock(acquire.clone()).await {
-            // A refused copy of this call may have closed the session before this copy used it. If `unlock` has closed it
-            // instead, the key doesn't open another one.
+        let attempt = LockAttempt::open(api, caller, &request, arrived).await?;
+        match attempt.lock(acquire.clone()).await {
+            // Another copy of this call may have been refused the lock, and closed the session before this copy used it. So
+            // open it again. If `unlock` has closed the session instead, the next `open` fails, because `unlock` retires the
+            // key.
             Err(error) if ErrorName::parse(&error.name) == Some(ErrorName::SessionClosed) => {}
             Err(error) if was_not_granted(&error) => {
-                // Close the session, so that the caller can use the key again. By now, the key may belong to a newer session
-                // in which another copy got the lock. That one must stay.
+                // Close the session, so that the caller can use the key again. By now, the key may belong to a newer session in
+                // which another copy waits or got the lock. `if_unused` leaves such a session open.
                 let close = v1::CloseSessionRequest { key: request.key.clone(), if_unused: true };
                 let _ = api.call(caller, Op::CloseSession(close), None).await;
                 return Err(error);
@@ -56,7 +60,8 @@ pub(super) async fn lock(
     Err(error::overloaded())
 }
 
-/// Returns the acquire request of a call, and checks it. Otherwise an invalid call would leave an open session.
+/// Builds and validates the acquire request of a call. This happens first, so that an invalid call doesn't leave an open
+/// session.
 fn acquire_request(request: &v1::LockRequest) -> Result<v1::AcquireRequest, v1::Error> {
     let v1::LockRequest { wait_ms, wait, .. } = *request;
     if wait && wait_ms > 0 {
@@ -89,7 +94,7 @@ fn acquire_request(request: &v1::LockRequest) -> Result<v1::AcquireRequest, v1::
     Ok(acquire)
 }
 
-/// Fails with status 410 if the caller no longer holds the lock.
+/// Renews the lease of the caller's session. Fails with HTTP status 410 if the caller no longer holds the lock.
 pub(super) async fn renew(
     api: &Api,
     caller: &Caller,
@@ -104,20 +109,24 @@ pub(super) async fn renew(
     }
 }
 
-/// The session of a caller that waits for its lock.
-struct Waiting<'a> {
+/// One attempt of a `lock` call: an open session, and what the caller may assume about its lease.
+///
+/// The caller counts `safe_ms` and `renew_ms` from the moment when it sent the call. This node counts them from the later
+/// moment `arrived`, so the caller stops too early rather than too late.
+struct LockAttempt<'a> {
     api: &'a Api,
     caller: &'a Caller,
     request: &'a v1::LockRequest,
     ttl: Duration,
+    /// When the call arrived at this node.
     arrived: Instant,
     /// How long the caller can rely on its lease, counted from `arrived`.
-    safe: Duration,
+    safe_for: Duration,
     /// When the last successful renewal was sent, counted from `arrived`.
-    sent: Duration,
+    last_renewal: Duration,
 }
 
-impl<'a> Waiting<'a> {
+impl<'a> LockAttempt<'a> {
     /// Opens the session of the caller's key, or renews it if it is open.
     async fn open(
         api: &'a Api,
@@ -134,8 +143,8 @@ impl<'a> Waiting<'a> {
         };
         let ttl = Duration::from_millis(opened.ttl_ms);
         // Until its first renewal, a session lives for at most a minute, even if its TTL is longer.
-        let safe = lease::safe_for(lease::first_lease(ttl));
-        Ok(Self { api, caller, request, ttl, arrived, safe, sent: Duration::ZERO })
+        let safe_for = lease::safe_for(lease::first_lease(ttl));
+        Ok(Self { api, caller, request, ttl, arrived, safe_for, last_renewal: Duration::ZERO })
     }
 
     async fn lock(mut self, acquire: v1::AcquireRequest) -> Result<v1::LockResponse, v1::Error> {
@@ -146,13 +155,14 @@ impl<'a> Waiting<'a> {
             self.api.call(self.caller, Op::Acquire(acquire), Some(lease::renew_after(self.ttl))).await?
         };
         if answer.renewed {
-            self.renewed(Duration::ZERO);
+            // The acquire request has renewed the lease. It was sent after `arrived`, so 0 is on the safe side.
+            self.record_renewal(Duration::ZERO);
         }
         match answer.result {
             ResponseBody::Acquire(grant) => Ok(self.response(grant)),
             ResponseBody::Queued(queued) => Ok(v1::LockResponse {
-                safe_ms: millis(self.safe),
-                // The next call of `lock` also renews the session.
+                safe_ms: millis(self.safe_for),
+                // The caller needs no `renew` while it polls, because its next call of `lock` renews the session.
                 renew_ms: 0,
                 queue_position: queued.queue_position,
                 ..v1::LockResponse::default()
@@ -164,9 +174,9 @@ impl<'a> Waiting<'a> {
     /// Waits for the grant, and renews the session meanwhile. Stops if the caller disconnects.
     async fn wait(&mut self, acquire: v1::AcquireRequest) -> Result<call::CallResponse, v1::Error> {
         let (api, caller, key) = (self.api, self.caller, &acquire.key);
-        let every = lease::renew_after(self.ttl);
+        let renew_interval = lease::renew_after(self.ttl);
         let acquiring = async {
-            // If the leader changes, the same request finds its place in the queue again.
+            // Repeating the request, for example after a change of the leader, keeps its position in the queue.
             loop {
                 match api.call(caller, Op::Acquire(acquire.clone()), None).await {
                     Err(error) if is_transient(&error) => sleep(Duration::from_millis(50)).await,
@@ -176,40 +186,40 @@ impl<'a> Waiting<'a> {
         };
         tokio::pin!(acquiring);
         // The leader ends the wait after `wait_ms`. If it doesn't respond, this node can't know whether the lock was granted.
-        let until =
+        let give_up_at =
             (!acquire.wait).then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + WAIT_GRACE);
         loop {
-            let next = Instant::now() + every;
-            let limit = until.map_or(next, |until| until.min(next));
+            let next_renewal = Instant::now() + renew_interval;
+            let limit = give_up_at.map_or(next_renewal, |give_up_at| give_up_at.min(next_renewal));
             if let Ok(answer) = timeout_at(limit, &mut acquiring).await {
                 return answer;
             }
-            if until.is_some_and(|until| until <= Instant::now()) {
+            if give_up_at.is_some_and(|give_up_at| give_up_at <= Instant::now()) {
                 return Err(error::outcome_unknown());
             }
             let sent = self.arrived.elapsed();
-            // Number 0 renews the session although it doesn't hold the lock yet.
+            // Number 0 skips the check that the acquisition holds its lock, which it doesn't yet.
             let renew = Op::KeepAlive(v1::KeepAliveRequest { key: key.clone(), number: 0 });
-            match timeout(every, api.call(caller, renew, None)).await {
-                Ok(Ok(_)) => self.renewed(sent),
+            match timeout(renew_interval, api.call(caller, renew, None)).await {
+                Ok(Ok(_)) => self.record_renewal(sent),
                 Ok(Err(error)) if !is_transient(&error) => return Err(error),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
     }
 
-    /// Extends the lease after a successful renewal. `sent` is when it was sent, counted from `arrived`.
-    fn renewed(&mut self, sent: Duration) {
-        self.sent = self.sent.max(sent);
-        self.safe = self.safe.max(self.sent + lease::safe_for(self.ttl));
+    /// Updates `safe_for` after a successful renewal. `sent` is when the renewal was sent, counted from `arrived`.
+    fn record_renewal(&mut self, sent: Duration) {
+        self.last_renewal = self.last_renewal.max(sent);
+        self.safe_for = self.safe_for.max(self.last_renewal + lease::safe_for(self.ttl));
     }
 
     fn response(&self, grant: v1::Grant) -> v1::LockResponse {
         let part = grant.parts.into_iter().next().unwrap_or_default();
         v1::LockResponse {
             token: part.token,
-            safe_ms: millis(self.safe),
-            renew_ms: millis(self.sent + lease::renew_after(self.ttl)),
+            safe_ms: millis(self.safe_for),
+            renew_ms: millis(self.last_renewal + lease::renew_after(self.ttl)),
             sequencer: part.sequencer,
             slot: part.slot,
             queue_position: 0,

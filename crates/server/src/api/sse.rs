@@ -1,4 +1,4 @@
-//! `GET /v1/watch`: a watch as server-sent events, for browsers and `curl -N`.
+//! Implements `GET /v1/watch`, which sends a watch as server-sent events, for browsers and `curl -N`.
 
 use axum::body::Body;
 use axum::extract::{Extension, Query, State};
@@ -20,6 +20,7 @@ use crate::error;
 /// After this time in milliseconds, a browser that lost its stream opens a new one.
 const RETRY_MS: u32 = 1_000;
 
+/// The query string. `lock`, `prefix`, `snapshot` and `oldest` have the same meaning as in `WatchRequest`.
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(super) struct WatchQuery {
     prefix: String,
     snapshot: bool,
     oldest: bool,
-    /// Snapshots leave out empty fields.
+    /// If true, snapshots omit empty fields.
     compact: bool,
     /// The `id` of the last event that the caller got.
     after: Option<String>,
@@ -54,7 +55,8 @@ async fn open(
     query: Result<WatchQuery, String>,
 ) -> Result<Response, v1::Error> {
     let query = query.map_err(|why| error::bad_argument(palisade_proto::json::explain(&why)))?;
-    // A browser that lost its stream repeats its request with this header. It then needs no second snapshot.
+    // A browser that lost its stream repeats the original request, and adds the ID of its last event in this header. The watch
+    // then resumes after that event, and ignores `snapshot` and `oldest`.
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).filter(|id| !id.is_empty());
     let after = last.or(query.after.as_deref()).map(read_position).transpose()?;
     let [snapshot, oldest] = [query.snapshot, query.oldest].map(|start| start && after.is_none());
@@ -70,8 +72,8 @@ async fn open(
             Ok(message) => events(message),
             Err(status) => event("error", None, &problem_document(&from_status(&status))),
         });
-    let hello = futures_util::stream::once(async { format!("retry: {RETRY_MS}\n\n") });
-    let body = Body::from_stream(hello.chain(events).map(Ok::<_, std::convert::Infallible>));
+    let retry_line = futures_util::stream::once(async { format!("retry: {RETRY_MS}\n\n") });
+    let body = Body::from_stream(retry_line.chain(events).map(Ok::<_, std::convert::Infallible>));
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -85,12 +87,13 @@ fn from_status(status: &Status) -> v1::Error {
     error_of(status).unwrap_or_else(|| error::internal(status.message()))
 }
 
-/// Returns the text of a message. Each log entry is a separate event with its own `id`, so that the caller can resume after it.
+/// Formats a watch message as server-sent events. Each log entry is a separate event with its own `id`, so that the caller can
+/// resume after it.
 fn events(message: v1::WatchResponse) -> String {
     match message.event {
-        Some(Event::Entries(of)) => {
-            let texts = of.entries.iter().map(|entry| {
-                let position = v1::LogPosition { incarnation: of.incarnation.clone(), index: entry.index };
+        Some(Event::Entries(batch)) => {
+            let texts = batch.entries.iter().map(|entry| {
+                let position = v1::LogPosition { incarnation: batch.incarnation.clone(), index: entry.index };
                 event("entry", Some(&position), entry)
             });
             texts.collect()
@@ -102,7 +105,8 @@ fn events(message: v1::WatchResponse) -> String {
     }
 }
 
-/// Only the last part has an `id`. If the stream breaks earlier, the caller needs the whole snapshot again.
+/// Formats one part of a snapshot. Only the last part has an `id`, because a caller whose stream breaks earlier needs the whole
+/// snapshot again.
 fn snapshot_event(part: &v1::LockSnapshot, data: &impl Serialize) -> String {
     event("snapshot", part.position.as_ref().filter(|_| part.last), data)
 }
@@ -130,7 +134,7 @@ fn remove_empty_fields(value: &mut Value) {
 
 fn event(name: &str, position: Option<&v1::LogPosition>, data: &impl Serialize) -> String {
     let id = position.map(|position| format!("id: {}\n", write_position(position))).unwrap_or_default();
-    // JSON on one line has no line breaks, so one `data` field is enough.
+    // Compact JSON has no line breaks, so one `data` field is enough.
     let data = serde_json::to_string(data).unwrap_or_default();
     format!("event: {name}\n{id}data: {data}\n\n")
 }

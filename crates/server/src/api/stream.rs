@@ -22,7 +22,7 @@ impl Api {
         request: &v1::WatchRequest,
     ) -> Result<watches::Frames<v1::WatchResponse>, v1::Error> {
         let (filter, from) = convert::watch::watch(request)?;
-        self.begin(&authenticated.caller, WatchFormat::NAME, &WatchFormat::access(&filter)).await?;
+        self.authorize(&authenticated.caller, WatchFormat::NAME, &WatchFormat::access(&filter)).await?;
         watches::open::<WatchFormat>(&self.coordinator, &self.router, authenticated, filter, from)
     }
 
@@ -32,7 +32,7 @@ impl Api {
         request: &v1::WatchFloorsRequest,
     ) -> Result<watches::Frames<v1::WatchFloorsResponse>, v1::Error> {
         let (filter, from) = convert::floor::watch_floors(request)?;
-        self.begin(&authenticated.caller, FloorFormat::NAME, &FloorFormat::access(&filter)).await?;
+        self.authorize(&authenticated.caller, FloorFormat::NAME, &FloorFormat::access(&filter)).await?;
         watches::open::<FloorFormat>(&self.coordinator, &self.router, authenticated, filter, from)
     }
 }
@@ -46,21 +46,22 @@ pub(super) fn open(
     if api.router.stream_count() >= api.coordinator.config.api_limits.streams_max {
         return Err(Status::resource_exhausted("this node has reached its limit of client streams"));
     }
-    // `false` means that this isn't a unary call.
+    // `false` means that this is a real client stream, and not the internal stream of a unary call.
     let stream = api.router.open(&api.coordinator, authenticated.caller.clone(), false);
-    let open = CancellationToken::new();
+    let response_dropped = CancellationToken::new();
     let queue = stream.queue.clone();
-    tokio::spawn(read(api.clone(), authenticated, stream, frames, open.clone()));
-    Ok(Response::new(Frames { queue, _open: open.drop_guard() }))
+    tokio::spawn(read(api.clone(), authenticated, stream, frames, response_dropped.clone()));
+    Ok(Response::new(Frames { queue, _open: response_dropped.drop_guard() }))
 }
 
-/// Reads the frames of a client until it ends the stream, or until `open` is canceled because the response stream was dropped.
+/// Reads the frames (batches of requests) of a client until it ends the stream, its credential is revoked, or the transport
+/// drops the response stream.
 async fn read(
     api: Api,
     authenticated: Authenticated,
     stream: Arc<EdgeStream>,
     mut frames: Streaming<v1::ClientFrame>,
-    open: CancellationToken,
+    response_dropped: CancellationToken,
 ) {
     let client = authenticated.caller.address;
     let mut revoked = std::pin::pin!(api.coordinator.revoked(&authenticated));
@@ -68,7 +69,7 @@ async fn read(
         let frame = tokio::select! {
             error = &mut revoked => Some(Err(error::status(&error))),
             frame = frames.next() => frame,
-            () = open.cancelled() => return,
+            () = response_dropped.cancelled() => return,
         };
         let ended = match frame {
             Some(Ok(frame)) => handle(&api, client, &stream, frame).await.err(),
@@ -82,8 +83,8 @@ async fn read(
     }
 }
 
-/// Handles a frame, unless the client has exceeded its limit of requests. Reports of rejections have another limit. If only that
-/// is exceeded, the other requests are still handled.
+/// Passes a frame on towards the leader. If the client has exceeded its rate limit, the requests in the frame are refused
+/// instead. `report_rejections` requests have an additional limit. If only that one is exceeded, the other requests still pass.
 async fn handle(
     api: &Api,
     client: Option<IpAddr>,

@@ -35,7 +35,7 @@ impl Load {
     }
 }
 
-/// Reads the table of operations.
+/// Generates `NAMES`, `PUBLIC_PATHS`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. With a response type, it is also a
 ///   method of gRPC and HTTP.
@@ -102,7 +102,7 @@ macro_rules! operations {
             })?)*
             $(async fn $node_name(&self, request: Request<v1::$NodeRequest>) -> Result<Response<v1::$NodeResponse>, Status> {
                 let ($api, $caller, $node_m) = (self, &grpc_caller(&request)?.caller, request.into_inner());
-                $api.begin($caller, stringify!($node_name), &$node_access).await.map_err(|error| error::status(&error))?;
+                $api.authorize($caller, stringify!($node_name), &$node_access).await.map_err(|error| error::status(&error))?;
                 $node_run.await.map(Response::new).map_err(|error| error::status(&error))
             })*
 
@@ -134,7 +134,8 @@ macro_rules! operations {
             }
         }
 
-        /// Runs a method with JSON. Returns `None` if there is no method with this name.
+        /// Runs an operation for an HTTP request, and returns its response as JSON. Returns `None` if no operation has this
+        /// name.
         pub(crate) async fn call_json(
             api: &Api,
             extensions: &Extensions,
@@ -154,7 +155,7 @@ macro_rules! operations {
                     let $caller = &authenticated(extensions)?.caller;
                     let ($api, $node_m) = (api, input.read::<v1::$NodeRequest>()?);
                     input.check_method(&$node_access)?;
-                    $api.begin($caller, stringify!($node_name), &$node_access).await?;
+                    $api.authorize($caller, stringify!($node_name), &$node_access).await?;
                     $node_run.await
                 }).await,)*
                 $(stringify!($public_name) => json::<v1::$PublicResponse>(async {
@@ -168,8 +169,9 @@ macro_rules! operations {
     };
 }
 
-/// Makes the response of an operation from the reply of the lock table. Other replies, such as refusals, have the same
-/// response for all operations.
+/// Creates a closure that converts the reply of the lock table to the response of an operation:
+/// `reply!(pattern => Variant(Response { fields }))`. A reply that doesn't match the pattern, such as a refusal, gets the
+/// conversion that all operations share.
 macro_rules! reply {
     ($pattern:pat => $Op:ident($Response:ident { $($fields:tt)* })) => {
         |reply| match reply {

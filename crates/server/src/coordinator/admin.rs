@@ -1,7 +1,7 @@
 //! Reads and changes the replicated settings of the cluster.
 //!
-//! A change returns the proposal of a command for the log. Reads and errors need none: they send the response and return
-//! `None`.
+//! Like all methods of `Call`, these return a proposal for the log if the request changes something. For a read or an error,
+//! they send the response themselves and return `None`.
 
 use palisade_core::command::{Command, SetLimits, SetVersion};
 use palisade_core::reply::{Refusal, Reply};
@@ -37,8 +37,8 @@ impl Call<'_> {
 impl Coordinator {
     /// Returns the command that changes the given settings and keeps the others.
     ///
-    /// One command has all settings, except for the cluster version. That one needs a separate command, because a node that
-    /// doesn't support the version stops at it.
+    /// One command, `SetLimits`, carries all settings except the cluster version. The version has its own command, because a
+    /// node that doesn't support the new version must stop when it reaches this entry.
     fn settings_command(&self, set: &v1::Settings) -> Result<Command, v1::Error> {
         let current = self.replica.read(Settings::of);
         let wanted = current.clone().with(set);
@@ -49,7 +49,7 @@ impl Coordinator {
                     "set the cluster version in a request without other settings",
                 ));
             }
-            // The entry would stop every node that doesn't support the version, and this one first.
+            // This node doesn't support the version, so it would be the first one to stop at the entry.
             if version > newest_version() {
                 let refused = Refusal::Version { present: current.version, newest: newest_version() };
                 return Err(refusal(&refused));

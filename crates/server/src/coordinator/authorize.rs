@@ -1,6 +1,7 @@
 //! Refuses requests that the caller has no right for, and notices when a caller loses its access.
 //!
-//! For commands, this only saves a log entry: the lock table makes the final decision. Reads and watches are decided here.
+//! For a request that goes through the log, this check only avoids a useless entry, because the lock table checks the rights
+//! again when it applies the command. For reads and watches, this is the only check.
 
 use palisade_core::access::{Caller, Denial};
 use palisade_core::ids::RequestNumber;
@@ -14,7 +15,7 @@ use super::{Call, ClientStream, Coordinator};
 use crate::api::Access;
 use crate::error;
 
-/// A caller of this node.
+/// A caller whose credential this node has verified.
 #[derive(Clone, Debug)]
 pub(crate) struct Authenticated {
     pub(crate) caller: Caller,
@@ -66,7 +67,8 @@ impl Coordinator {
         self.access_lost(authenticated, "", &Access::Anyone).await
     }
 
-    /// Waits until a caller may no longer continue an operation, and returns the error for it.
+    /// Waits until a caller may no longer continue a long operation, such as a watch, and returns the error for it. This
+    /// happens when it loses the right or its credential, or when the key that issued its access token is removed.
     pub(crate) async fn access_lost(
         &self,
         authenticated: &Authenticated,
@@ -94,41 +96,45 @@ impl Coordinator {
 impl ClientStream {
     /// Returns the error for a request whose credential is no longer valid.
     ///
-    /// A unary call gets `UNAUTHENTICATED`. A stream is about to end with that error, but its requests get `OVERLOADED`, so that
-    /// the client can repeat them with a renewed access token, and keeps its sessions.
+    /// A unary call gets `UNAUTHENTICATED`. On a stream, the single requests get the temporary error `OVERLOADED` instead, and
+    /// the whole stream is about to end with `UNAUTHENTICATED`. So the client keeps its sessions, and can repeat the requests
+    /// on a new stream with a renewed access token.
     pub(super) fn revoked_error(&self) -> v1::Error {
         if self.unary { unauthenticated() } else { error::overloaded() }
     }
 }
 
 impl Call<'_> {
-    /// Returns the caller's rights at the time of its request. Reads leave out what these don't allow to observe.
+    /// Returns the caller's rights at the time of its request. Reads use them to omit the locks that the caller may not
+    /// observe.
     pub(super) fn rights(&self) -> Rights {
-        self.coordinator.rights_of(&self.to.caller)
+        self.coordinator.rights_of(&self.stream.caller)
     }
 
+    /// Fails if the credential of the caller is no longer valid, or if it lacks a right for the request.
     pub(super) fn check_access(
         &self,
         op: &Op,
         operation: &str,
         access: &Access<'_>,
     ) -> Result<(), v1::Error> {
-        let (coordinator, caller) = (self.coordinator, &self.to.caller);
+        let (coordinator, caller) = (self.coordinator, &self.stream.caller);
         match coordinator.denial(caller, access) {
             Ok(None) => Ok(()),
             Ok(Some(_)) if self.is_repeated_acquire(op) => Ok(()),
-            Err(_) if !coordinator.accepts(caller) => Err(self.to.revoked_error()),
+            Err(_) if !coordinator.accepts(caller) => Err(self.stream.revoked_error()),
             Ok(Some(_)) | Err(_) => coordinator.allow(caller, operation, access),
         }
     }
 
-    /// Returns whether a request repeats one that was accepted. The client must learn of its grant, even without the right.
+    /// Returns whether a request repeats an acquire request that still waits or holds. The caller may have lost its right since
+    /// the first copy. The repetition passes anyway, because otherwise the client would hold a lock without knowing it.
     fn is_repeated_acquire(&self, op: &Op) -> bool {
         let Op::Acquire(request) = op else { return false };
         self.coordinator.replica.read(|table| {
             let id = hash_key(&request.key).map_or(Some(self.session), |key| table.session_of_key(&key));
             id.and_then(|id| table.session(id)).is_some_and(|session| {
-                session.principal == self.to.caller.principal
+                session.principal == self.stream.caller.principal
                     && session.acquisitions.contains(RequestNumber(request.number))
             })
         })

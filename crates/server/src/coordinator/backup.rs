@@ -1,7 +1,7 @@
 //! Reads the pages of a backup, and proposes restores (docs/backup.md).
 //!
-//! Pages can come from different states of the table. That is enough, because items don't depend on each other, and
-//! each says when it was changed.
+//! A backup is not a consistent snapshot: the table can change between two pages. That does no harm, because the items don't
+//! depend on each other. Each item says when it was changed, and a restore keeps the newest version.
 
 use palisade_core::command::ItemName;
 use palisade_core::ids::WallTime;
@@ -21,8 +21,11 @@ use super::lists::page;
 /// Maximum number of lines in a page.
 const PAGE_LINES_MAX: usize = 1_000;
 
-/// The part of the backup that is being read, and its last line so far. The history begins with the latest hold, so
-/// that new holds can't keep a backup from ending.
+/// Where the next page of a backup begins. Clients get it as JSON in `next`.
+///
+/// A backup has three parts, in the order of these variants. Each variant holds the last line that was read, or `None` at the
+/// start of its part. Ended holds are identified by their sequence number, and are read from the latest to the oldest. In the
+/// other direction, a backup of a busy cluster might never reach the end.
 #[derive(Serialize, Deserialize)]
 enum Cursor {
     Items(Option<ItemName>),
@@ -41,7 +44,7 @@ impl Call<'_> {
 
     pub(crate) fn restore(&self, request: &v1::RestoreRequest) -> Option<Proposal> {
         self.command(
-            backup::restore(self.principal(), request, self.coordinator.wall()),
+            backup::restore(self.principal(), request, self.coordinator.wall_time()),
             convert::session::reply,
         )
     }
@@ -78,7 +81,7 @@ impl Cursor {
                     before: *before,
                 };
                 let found = incidents(table, &query, &Rights::from_iter([Right::ADMIN])).incidents;
-                // The ID of a hold is its sequence number plus 1.
+                // The cursor needs the sequence number of the hold, which is its `id` in the API minus 1.
                 let after =
                     |incident: &v1::Incident| Self::Incidents(incident.lost.as_ref().map(|lost| lost.id - 1));
                 found.into_iter().map(|incident| (after(&incident), Line::Incident(incident))).collect()

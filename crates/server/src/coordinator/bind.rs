@@ -1,4 +1,5 @@
-//! Binding: a stream presents the secret key of a session, and gets the session's events from then on.
+//! Binds a session to a client stream. The client presents the secret key of the session, for example after it has reconnected.
+//! From then on, the stream may use the session and gets its events.
 
 use palisade_core::ids::{AcquisitionId, KeyHash, SessionId};
 use palisade_core::mode::Mode;
@@ -11,29 +12,31 @@ use sha2::{Digest, Sha256};
 
 use super::Call;
 
-/// Maximum bytes of the checkpoints of shared holds in one response. All shared holds of a lock repeat the same checkpoint, so
-/// no limit of the table applies to their sum.
+/// Maximum total size of the checkpoints of shared holds in one response, in bytes. Further ones are omitted. The table stores
+/// the checkpoint of a lock once, but the response repeats it for each shared hold, so the table's limits don't bound this
+/// size.
 const SHARED_CHECKPOINT_BYTES_MAX: u64 = 1 << 20;
 
 impl Call<'_> {
-    /// Returns what the session holds and waits for. The list and the later events fit together, because the table is locked
-    /// meanwhile. If several streams bind a session, the last one gets the events.
+    /// Binds the session, and responds with what it holds and waits for. The table stays locked during both steps, so each
+    /// change appears either in this response or as a later event. If several streams bind a session, the last one gets the
+    /// events.
     pub(crate) fn bind(&self, request: &v1::BindRequest) -> Option<Proposal> {
         let id = match self.session_of_key(&request.key) {
             // If there is no such session, `session_of_key` has taken care of the response.
             Ok(id) => id?,
             Err(error) => return self.fail(error),
         };
-        let answered = self.coordinator.read_for(self.to, |table| {
+        let answered = self.coordinator.read_for(self.stream, |table| {
             // The client learns here what it holds. From now on, these locks need a lock-delay if the session expires.
-            if let Err(error) = self.coordinator.notify_client(table, id) {
+            if let Err(error) = self.coordinator.note_client_learns_holds(table, id) {
                 return self.fail(error);
             }
             let result = match table.session(id) {
                 None => response::Result::Error(convert::refusal::refusal(&table.session_error(id))),
                 Some(session) => {
-                    self.coordinator.event_routes.bind(id, self.to);
-                    response::Result::Bind(bound(table, id, session))
+                    self.coordinator.event_routes.bind(id, self.stream);
+                    response::Result::Bind(bind_response(table, id, session))
                 }
             };
             Call { session: id, ..*self }.answer(result)
@@ -42,7 +45,7 @@ impl Call<'_> {
     }
 }
 
-fn bound(table: &LockTable, id: SessionId, session: &Session) -> v1::BindResponse {
+fn bind_response(table: &LockTable, id: SessionId, session: &Session) -> v1::BindResponse {
     let mut checkpoint_bytes = 0;
     let listed = session.acquisitions.iter().map(|(number, acquisition)| {
         let mut grant = match acquisition.state {
@@ -60,8 +63,8 @@ fn bound(table: &LockTable, id: SessionId, session: &Session) -> v1::BindRespons
     convert::session::bound(listed)
 }
 
-/// Nodes store only the hash of a key, so nobody who reads their data can use a session. With the prefix, it differs from
-/// the hash that another system may have of the same text.
+/// Validates a session key and returns its hash. Nodes store only this hash, so reading their data isn't enough to use a
+/// session. The fixed prefix makes the hash differ from the one that another system may store for the same secret.
 pub(super) fn hash_key(key: &str) -> Result<KeyHash, v1::Error> {
     convert::session::check_key(key)?;
     Ok(KeyHash(Sha256::new().chain_update("palisade session key\0").chain_update(key).finalize().into()))

@@ -1,8 +1,9 @@
 //! Limits the time that the leader spends on requests whose cost depends on the lock table, and not on their own size. These are
 //! reads, binds, and acquire requests for more than 64 slots.
 //!
-//! Each principal except `anonymous` gets at most half of the leader's time. Its further requests of this kind fail with
-//! `OVERLOADED`, and its clients repeat them. Keepalives, releases and ordinary acquire requests don't count.
+//! Each principal except `anonymous` gets at most half of the leader's time. Above that, its requests of this kind fail with
+//! `OVERLOADED`, and its clients retry them. Keepalives, releases and ordinary acquire requests don't count. Neither do the
+//! large lists that `lists.rs` reads on another thread.
 
 use std::time::Duration;
 
@@ -16,30 +17,31 @@ use crate::error;
 /// The estimated time to grant one slot, without and with a sequencer.
 const SLOT_TIME: Duration = Duration::from_micros(5);
 const SIGNED_SLOT_TIME: Duration = Duration::from_micros(50);
-/// Maximum number of sequencers in one grant. The apply loop signs them.
+/// Maximum number of sequencers in one grant. They are signed while the log entry is applied, which delays all later entries.
 const SEQUENCERS_MAX: u32 = 1_024;
 
 impl Coordinator {
-    /// Reads the table for a client, and counts the time. Fails if its principal has no time left.
+    /// Reads the table for a client, and charges the time to the budget of its principal. Fails if this budget is used up.
     pub(super) fn read_for<T>(
         &self,
-        to: &ClientStream,
+        stream: &ClientStream,
         read: impl FnOnce(&LockTable) -> T,
     ) -> Result<T, v1::Error> {
         self.replica.read(|table| {
             let began = self.host.clock.now();
-            if !to.share.has_time(began) {
+            if !stream.share.has_time(began) {
                 return Err(error::overloaded());
             }
             let result = read(table);
-            to.share.count_work(began, self.host.clock.now().since(began));
+            stream.share.count_work(began, self.host.clock.now().since(began));
             Ok(result)
         })
     }
 }
 
 impl Call<'_> {
-    /// Counts a request for many slots in advance, because it can't be refused once it is in the log.
+    /// Charges the estimated time of an acquire request for more than 64 slots to the caller's budget, or fails if that is used
+    /// up. This happens in advance, because the work can't be refused once the request is in the log.
     pub(super) fn count_slots(&self, request: &v1::AcquireRequest) -> Result<(), v1::Error> {
         let slots: u32 =
             request.locks.iter().take(PARTS_MAX).map(|part| part.slots.clamp(1, CAPACITY_MAX)).sum();
@@ -51,7 +53,7 @@ impl Call<'_> {
                 "a grant can have at most {SEQUENCERS_MAX} sequencers, but this one would have {slots}; use get_sequencer"
             )));
         }
-        let share = &self.to.share;
+        let share = &self.stream.share;
         if !share.has_time(self.received) || !share.has_room() {
             return Err(error::overloaded());
         }

@@ -1,7 +1,7 @@
-//! Checks whether holds are still current (`docs/spec.md`, section 7).
+//! Implements `check`, with which a resource asks whether a sequencer or a token is still current (`docs/spec.md`, section 7).
 //!
-//! A hold that has ended stays ended, so every node that has applied the grant can say so. Results such as "current" and "unknown
-//! key" need the leader, which first confirms its leadership.
+//! A hold that has ended stays ended, so any node that has applied the end can report it. Results such as "current" and
+//! "unknown key" could be outdated on a follower. They need the leader, which first confirms its leadership.
 
 use std::sync::Arc;
 
@@ -18,12 +18,14 @@ use crate::signer::{SequencerError, Verified};
 
 /// One item of a check, after its signature was verified.
 pub(crate) enum CheckItem {
-    /// The lock table has the result.
+    /// The item names a hold, which must be looked up in the lock table.
     Hold {
         hold: ClaimedHold,
-        /// A node must have applied this log entry before it can say that the hold has ended.
+        /// The log entry that granted the hold, with the token base added. A node that hasn't applied it yet doesn't know the
+        /// hold, and must not report it as ended.
         grant_index: u64,
-        /// The client and the key of a sequencer. `None` if the caller sent plain values.
+        /// The client that a sequencer names, and the key that signed it. Both are `None` if the caller sent a plain lock and
+        /// token.
         client: Option<ClientName>,
         key: Option<KeyId>,
     },
@@ -33,14 +35,14 @@ pub(crate) enum CheckItem {
 
 impl Call<'_> {
     pub(crate) fn check(&self, request: &v1::CheckRequest) -> Option<Proposal> {
-        let (coordinator, to, tag) = (self.coordinator.clone(), self.to.clone(), self.tag);
+        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
         let request = request.clone();
         tokio::spawn(async move {
             let result = match coordinator.check_confirmed(&request).await {
                 Ok(response) => response::Result::Check(response),
                 Err(error) => response::Result::Error(error),
             };
-            to.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result: Some(result) });
+            stream.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result: Some(result) });
         });
         None
     }
@@ -51,18 +53,18 @@ impl Coordinator {
         self: &Arc<Self>,
         check: &v1::CheckRequest,
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let items = self.check_items(check).await?;
-        if let Some(response) = self.check_applied(&items) {
+        let items = self.verify_items(check).await?;
+        if let Some(response) = self.check_without_leader(&items) {
             return Ok(response);
         }
         self.leadership_checks.confirm().await.map_err(error::not_confirmed)?;
         let response = self.replica.read(|table| respond(table, &items));
-        self.count(&response);
+        self.count_results(&response);
         Ok(response)
     }
 
     /// Verifies the signatures of a check. Fails if one item is malformed.
-    pub(crate) async fn check_items(
+    pub(crate) async fn verify_items(
         self: &Arc<Self>,
         check: &v1::CheckRequest,
     ) -> Result<Vec<CheckItem>, v1::Error> {
@@ -70,12 +72,12 @@ impl Coordinator {
             .map_err(v1::Error::from)?;
         let mut items = Vec::with_capacity(checks.len());
         for check in checks {
-            items.push(self.check_item(check).await?);
+            items.push(self.verify_item(check).await?);
         }
         Ok(items)
     }
 
-    async fn check_item(&self, check: Check) -> Result<CheckItem, v1::Error> {
+    async fn verify_item(&self, check: Check) -> Result<CheckItem, v1::Error> {
         let item = match check.claim {
             Claim::Plain { presented, grant_index } => {
                 // 0 means that the caller doesn't know the grant index. The token equals it, except for holders that
@@ -83,7 +85,7 @@ impl Coordinator {
                 let grant_index = if grant_index == 0 { presented.token.get() } else { grant_index };
                 CheckItem::Hold { hold: presented, grant_index, client: None, key: None }
             }
-            Claim::Sequencer(text) => self.verified(&text).await?,
+            Claim::Sequencer(text) => self.verify_sequencer(&text).await?,
         };
         Ok(match (item, check.expected) {
             (CheckItem::Hold { hold, key, .. }, Some(expected)) if hold.lock != expected => {
@@ -97,7 +99,8 @@ impl Coordinator {
         })
     }
 
-    async fn verified(&self, text: &str) -> Result<CheckItem, v1::Error> {
+    /// Verifies the signature of a sequencer, unless the result is cached. Fails if too many verifications are running.
+    async fn verify_sequencer(&self, text: &str) -> Result<CheckItem, v1::Error> {
         let keys = self.keyring.public_keys();
         let verified = match self.verifier.recall(text, &keys) {
             Some(verified) => Ok(verified),
@@ -127,11 +130,11 @@ impl Coordinator {
     }
 
     /// Returns the response if this node can give it without the leader, because each item is invalid or its hold has ended.
-    pub(crate) fn check_applied(&self, items: &[CheckItem]) -> Option<v1::CheckResponse> {
+    pub(crate) fn check_without_leader(&self, items: &[CheckItem]) -> Option<v1::CheckResponse> {
         let response = self.replica.read(|table| {
             let applied = table.header().token_base.at(table.header().applied);
             let certain = items.iter().all(|item| match item {
-                // Another node may have the key already.
+                // During a key rotation, the leader may already have a key that this node lacks.
                 CheckItem::Done(result) => result.state() != State::UnknownKey,
                 CheckItem::Hold { hold, grant_index, .. } => {
                     *grant_index <= applied && matches!(table.check(hold), CheckResult::Ended { .. })
@@ -139,11 +142,11 @@ impl Coordinator {
             });
             certain.then(|| respond(table, items))
         })?;
-        self.count(&response);
+        self.count_results(&response);
         Some(response)
     }
 
-    fn count(&self, response: &v1::CheckResponse) {
+    fn count_results(&self, response: &v1::CheckResponse) {
         for result in &response.results {
             self.metrics.sequencer_checked(result.state());
         }

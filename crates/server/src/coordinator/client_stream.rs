@@ -1,8 +1,8 @@
 //! The leader's state of a client stream: the sessions that it may use, and its open requests.
 //!
 //! There is one [`ClientStream`] for each stream or unary call of this node's clients, and for each one that a follower relays.
-//! It is used for one term of leadership. After a change of the leader, the stream gets a new one, and messages to the old one
-//! are dropped, because the client repeats its requests.
+//! It lasts for at most one term. When the leader changes, the old `ClientStream` is closed and drops all further messages. The
+//! new leader creates its own, and the client repeats its unanswered requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +19,15 @@ use crate::stream::Deliver;
 
 /// Maximum number of pending keepalives of one stream. A client normally waits for one at a time.
 const KEEPALIVES_MAX: u32 = 64;
-/// A stream can keep about this many sessions bound after their end, so that late requests learn the reason directly.
+/// A stream forgets its ended sessions only after it has bound at least this many more. Until then, a late request of an ended
+/// session gets the reason for the end, instead of an error that the session isn't bound.
 const ENDED_SESSIONS_KEPT: usize = 256;
 
 pub(crate) struct ClientStream {
-    to: Arc<dyn Deliver>,
+    /// Takes the messages for the client: its queue at this node, or the relay to its follower.
+    output: Arc<dyn Deliver>,
     pub(crate) caller: Caller,
+    /// The part of this node's limits that the caller's principal may use.
     pub(super) share: Arc<Share>,
     /// True for a unary call. It gets only the events of its own acquisition, not those of the session.
     pub(crate) unary: bool,
@@ -34,28 +37,29 @@ pub(crate) struct ClientStream {
 #[derive(Default)]
 struct State {
     closed: bool,
+    /// The sessions that this stream may use, because it has opened them or presented their keys.
     bound: BTreeSet<SessionId>,
     /// The size of `bound` after the last removal of ended sessions.
     bound_live: usize,
     /// The acquisitions for which a unary call waits.
     waits: BTreeSet<AcquisitionId>,
     /// Unanswered requests, by tag: the number with which the client matches a response to its request.
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenRequest>,
     /// Number of pending keepalives.
     keepalives: u32,
     /// Waiting acquisitions whose grant must include sequencers.
     want_sequencer: BTreeSet<AcquisitionId>,
 }
 
-struct Open {
+struct OpenRequest {
     session: SessionId,
-    since: Moment,
+    received: Moment,
 }
 
 impl ClientStream {
-    pub(crate) fn new(shares: &Shares, to: Arc<dyn Deliver>, caller: Caller, unary: bool) -> Arc<Self> {
+    pub(crate) fn new(shares: &Shares, output: Arc<dyn Deliver>, caller: Caller, unary: bool) -> Arc<Self> {
         Arc::new(Self {
-            to,
+            output,
             share: shares.of(Some(&caller.principal)),
             caller,
             unary,
@@ -73,7 +77,8 @@ impl ClientStream {
         self.state.lock().bound.insert(session);
     }
 
-    /// Returns whether it is time for [`Self::forget_ended_sessions`]. This is rare enough to take constant time per session.
+    /// Returns whether it is time for [`Self::forget_ended_sessions`]. That function looks at all bound sessions, so it runs
+    /// only after their number has doubled. On average, this takes constant time per session.
     pub(super) fn has_many_new_sessions(&self) -> bool {
         let state = self.state.lock();
         state.bound.len() > 2 * state.bound_live + ENDED_SESSIONS_KEPT
@@ -91,8 +96,8 @@ impl ClientStream {
         self.state.lock().waits.insert(acquisition);
     }
 
-    /// Adds sequencers to the later grant of an acquisition.
-    pub(crate) fn attach_sequencer_to(&self, acquisition: AcquisitionId) {
+    /// Notes that the grant of a waiting acquisition must include sequencers.
+    pub(crate) fn set_wants_sequencer(&self, acquisition: AcquisitionId) {
         self.state.lock().want_sequencer.insert(acquisition);
     }
 
@@ -106,7 +111,7 @@ impl ClientStream {
         self.state.lock().closed
     }
 
-    /// Counts a keepalive. Returns false if too many are pending.
+    /// Counts a keepalive as pending until `end_renew`. Returns false, and counts nothing, if too many are pending.
     pub(crate) fn begin_renew(&self) -> bool {
         let mut state = self.state.lock();
         let accepted = state.keepalives < KEEPALIVES_MAX;
@@ -120,8 +125,8 @@ impl ClientStream {
     }
 
     /// Notes an open request. Returns false if a request with this tag is open already.
-    pub(crate) fn begin_request(&self, tag: u64, session: SessionId, since: Moment) -> bool {
-        self.state.lock().open.insert(tag, Open { session, since }).is_none()
+    pub(crate) fn begin_request(&self, tag: u64, session: SessionId, received: Moment) -> bool {
+        self.state.lock().open.insert(tag, OpenRequest { session, received }).is_none()
     }
 
     /// Sends the response to an open request. Does nothing if the request already has one, for example `OUTCOME_UNKNOWN`.
@@ -132,14 +137,14 @@ impl ClientStream {
                 return;
             }
         }
-        self.to.item(v1::Item { item: Some(v1::item::Item::Response(response)) });
+        self.output.item(v1::Item { item: Some(v1::item::Item::Response(response)) });
     }
 
     /// Fails all open requests that were received before this time.
     pub(crate) fn answer_all_before(&self, before: Moment, error: &v1::Error) {
         let overdue: Vec<(u64, SessionId)> = {
             let state = self.state.lock();
-            let old = state.open.iter().filter(|(_, open)| open.since < before);
+            let old = state.open.iter().filter(|(_, open)| open.received < before);
             old.map(|(tag, open)| (*tag, open.session)).collect()
         };
         for (tag, session) in overdue {
@@ -151,26 +156,26 @@ impl ClientStream {
     /// Sends an event of a session.
     pub(crate) fn event(&self, event: v1::Event) {
         if !self.state.lock().closed {
-            self.to.item(v1::Item { item: Some(v1::item::Item::Event(event)) });
+            self.output.item(v1::Item { item: Some(v1::item::Item::Event(event)) });
         }
     }
 
     /// Sends an event that may be dropped if the client reads too slowly.
     pub(crate) fn hint(&self, event: v1::Event) {
         if !self.state.lock().closed {
-            self.to.hint(v1::Item { item: Some(v1::item::Item::Event(event)) });
+            self.output.hint(v1::Item { item: Some(v1::item::Item::Event(event)) });
         }
     }
 
     /// Sends the response to a keepalive.
     pub(crate) fn renewed(&self, renewed: v1::SessionsRenewed) {
         if !self.state.lock().closed {
-            self.to.renewed(renewed);
+            self.output.renewed(renewed);
         }
     }
 
     /// Closes the stream, so that it sends nothing more. Returns its sessions and the acquisitions that it waits for.
-    pub(crate) fn take_bindings(&self) -> (BTreeSet<SessionId>, BTreeSet<AcquisitionId>) {
+    pub(crate) fn close(&self) -> (BTreeSet<SessionId>, BTreeSet<AcquisitionId>) {
         let mut state = self.state.lock();
         state.closed = true;
         state.open.clear();

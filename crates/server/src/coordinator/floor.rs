@@ -1,6 +1,8 @@
-//! Signs token floors for resources (`docs/spec.md`, section 8).
+//! Signs token floors for resources. The floor of a slot is the lowest token that can still be valid (`docs/spec.md`, section
+//! 8).
 //!
-//! Any node can do this from the state that it has applied, because a floor never falls. So this needs no leader.
+//! Any node can do this without the leader. A floor never falls, so a node that lags behind signs one that is too low at worst.
+//! That never makes a resource reject a valid token.
 
 use palisade_core::floors::floor_of;
 use palisade_core::ids::{LockName, Slot};

@@ -1,4 +1,5 @@
-//! Lists holds that have ended: the history of one lock, and the incidents of all locks.
+//! Lists holds that have ended: the history of one lock, and the incidents of all locks. An incident is a hold that its holder
+//! lost instead of releasing it.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -20,7 +21,7 @@ impl Call<'_> {
             Ok(query) => query,
             Err(bad) => return self.fail(bad),
         };
-        self.read_all(move |_, table| {
+        self.read_list(move |_, table| {
             let header = table.header();
             let mut history = watch::history_page(table.history(), &query, header.token_base, header.applied);
             history.holds = page(history.holds, &mut history.more);
@@ -31,8 +32,9 @@ impl Call<'_> {
     pub(crate) fn list_incidents(&self, request: &v1::ListIncidentsRequest) -> Option<Proposal> {
         let rights = self.rights();
         match watch::list_incidents(request) {
-            Ok(query) => self
-                .read_all(move |_, table| response::Result::ListIncidents(incidents(table, &query, &rights))),
+            Ok(query) => self.read_list(move |_, table| {
+                response::Result::ListIncidents(incidents(table, &query, &rights))
+            }),
             Err(bad) => self.fail(bad),
         }
     }
@@ -51,7 +53,7 @@ pub(super) fn incidents(
             && rights.may_observe(hold.lock.as_str())
             && query.before.is_none_or(|before| hold.number < before)
     };
-    // `expired` also has the holds that were overdue, broken, or ended by an admin.
+    // Despite its name, `expired` also has the holds that were overdue, broken, or ended by an admin.
     let mut lost: Vec<&EndedHold> = history.expired().rev().filter(listed).take(query.limit + 1).collect();
     let mut more = lost.len() > query.limit;
     lost.truncate(query.limit);
@@ -71,7 +73,7 @@ pub(super) fn incidents(
 
 /// Finds the next holder after each incident on a page.
 struct NextHolders<'a> {
-    /// The ended holds of all slots on the page, by token.
+    /// For each slot that appears on the page: all its ended holds, by token.
     ended: HashMap<(&'a LockName, Slot), BTreeMap<Token, &'a EndedHold>>,
     table: &'a LockTable,
 }

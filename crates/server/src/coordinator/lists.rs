@@ -12,13 +12,14 @@ use crate::shares::Counted;
 
 /// Maximum size of a page as protobuf, unless its first element alone is larger.
 const PAGE_BYTES_MAX: usize = 256 << 10;
-/// Room in a page for its other fields, and for the key and the length of each element.
+/// The bytes that are reserved for the other fields of a page, and for the protobuf tag and length of each element.
 const PAGE_HEAD_BYTES: usize = 256;
 const ELEMENT_HEAD_BYTES: usize = 4;
-/// Maximum number of lists that wait for their turn.
+/// Limits the list requests that wait to be read. Each principal may use its share of this number, which is less than half
+/// except for `anonymous`.
 const LISTS_MAX: usize = 256;
-/// A list over more locks and sessions than this takes longer than a millisecond or so. Then it is read on another thread, so
-/// that grants and keepalives don't wait for it.
+/// If the table has more locks and sessions than this, reading a list takes longer than about a millisecond. The list is then
+/// read from a copy on another thread, so that grants and keepalives don't wait for it.
 const READ_INLINE_MAX: usize = 10_000;
 
 /// Returns the first elements that fit into a page. Sets `more` if it leaves out others.
@@ -36,15 +37,16 @@ pub(super) fn page<M: Message>(elements: impl IntoIterator<Item = M>, more: &mut
 }
 
 impl Call<'_> {
-    /// Like `read`, for a read that may look at the whole table and so take long.
-    pub(super) fn read_all(
+    /// Responds with the result of a linearizable read, like `Call::read`. This is for reads that may scan the whole table, so
+    /// they run one at a time, and on another thread if the table is large.
+    pub(super) fn read_list(
         &self,
         read: impl FnOnce(&Coordinator, &LockTable) -> response::Result + Send + 'static,
     ) -> Option<Proposal> {
         self.read_in_turn(|table| table.lock_count() + table.session_count() > READ_INLINE_MAX, read)
     }
 
-    /// Like `read_all`, for a read that can take long even if there are few locks and sessions.
+    /// Like `read_list`, but always on another thread. This is for a read that can take long even with few locks and sessions.
     pub(super) fn read_in_background(
         &self,
         read: impl FnOnce(&Coordinator, &LockTable) -> response::Result + Send + 'static,
@@ -57,32 +59,33 @@ impl Call<'_> {
         is_slow: fn(&LockTable) -> bool,
         read: impl FnOnce(&Coordinator, &LockTable) -> response::Result + Send + 'static,
     ) -> Option<Proposal> {
-        let (coordinator, to, tag) = (self.coordinator.clone(), self.to.clone(), self.tag);
-        let Some(permit) = to.share.take(Counted::List, LISTS_MAX) else {
+        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
+        let Some(permit) = stream.share.take(Counted::List, LISTS_MAX) else {
             return self.fail(error::overloaded());
         };
         tokio::spawn(async move {
             let index = match coordinator.leadership_checks.confirm().await {
                 Ok(index) => coordinator.public_index(index),
-                Err(why) => return to.answer(error::response(tag, 0, error::not_confirmed(why))),
+                Err(why) => return stream.answer(error::response(tag, 0, error::not_confirmed(why))),
             };
-            // Both mutexes are fair, so principals take turns.
+            // The first mutex lets only one request of each principal wait for the second. Both are first come, first served,
+            // so principals take turns, however many requests one of them sends.
             let _next = permit.share.next_list.lock().await;
             let _turn = coordinator.list_turn.lock().await;
-            if to.is_closed() {
+            if stream.is_closed() {
                 return;
             }
-            let answer = move |to: &ClientStream, result| {
-                to.answer(v1::Response { tag, session: 0, index, renewed: false, result: Some(result) });
+            let answer = move |stream: &ClientStream, result| {
+                stream.answer(v1::Response { tag, session: 0, index, renewed: false, result: Some(result) });
             };
             let replica = &coordinator.replica;
             if replica.read(is_slow) {
-                // The copy is cheap, because it shares its parts with the table until they change.
+                // The copy is cheap, because the table is copy-on-write.
                 let (copy, coordinator) = (replica.view(), coordinator.clone());
-                let _ = tokio::task::spawn_blocking(move || answer(&to, read(&coordinator, &copy))).await;
+                let _ = tokio::task::spawn_blocking(move || answer(&stream, read(&coordinator, &copy))).await;
             } else {
-                let result = coordinator.read_for(&to, |table| read(&coordinator, table));
-                answer(&to, result.unwrap_or_else(response::Result::Error));
+                let result = coordinator.read_for(&stream, |table| read(&coordinator, table));
+                answer(&stream, result.unwrap_or_else(response::Result::Error));
             }
             tokio::task::yield_now().await;
         });

@@ -1,9 +1,11 @@
 //! Handles the requests of clients on the leader, whatever transport they use. Followers have a `Coordinator`, too, because it
-//! holds the shared state of a node.
+//! holds the shared state of a node. Read `requests.rs` first: it checks each request, and runs it as a method of `Call`. Most
+//! other files add such methods.
 //!
 //! A *frame* is one message of a client stream, with any number of requests. All commands of a frame are proposed to the log
-//! together. Responses leave from the apply loop through the queue of the [`ClientStream`], so a client gets them in log order,
-//! together with the grants of later entries. Only the log decides who holds a lock.
+//! together. The *apply loop* applies committed entries to the *lock table* (the replicated state machine), and sends the
+//! responses to the [`ClientStream`]. So a client gets them in log order, together with the grants of later entries. Only the
+//! log decides who holds a lock.
 
 mod admin;
 mod authorize;
@@ -71,13 +73,14 @@ pub(crate) struct Serving {
 /// The state that all requests of a node share.
 ///
 /// Lock order: first the lock table (`replica.read`, and the whole apply loop), then `clock`, then any other mutex of this
-/// struct. Never wait for anything while one of them is locked, except for `list_turn`.
+/// struct. Never await anything while one of them is locked, except for the async mutexes `list_turn` and `version_turn`.
 pub(crate) struct Coordinator {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) host: Host,
     pub(crate) node: NodeId,
     pub(crate) replica: Replica,
-    /// Random for each process, so that a leader that restarts within its term counts as a new one.
+    /// A random number that identifies this process in its `LeaderReady` entry. A leader that restarts within its term has lost
+    /// its lease timers, and the new number makes it count as a new leader.
     pub(crate) nonce: u64,
     pub(crate) metrics: Metrics,
     pub(crate) keyring: Arc<Keyring>,
@@ -91,7 +94,8 @@ pub(crate) struct Coordinator {
     pub(crate) has_caught_up: AtomicBool,
     /// True once the node has begun to stop.
     pub(crate) is_stopping: AtomicBool,
-    /// Locked while the leader admits a node or raises the cluster version, so that neither overlooks the other.
+    /// Locked while the leader admits a node or raises the cluster version. If both happened at once, the new node could end up
+    /// in a cluster whose version it doesn't support.
     pub(crate) version_turn: tokio::sync::Mutex<()>,
     /// When this node last reached a leader with a majority. `None` if it hasn't since its start.
     pub(crate) last_quorum: Mutex<Option<Moment>>,
@@ -99,21 +103,22 @@ pub(crate) struct Coordinator {
     pub(crate) last_seen: Mutex<BTreeMap<Principal, Moment>>,
     pub(crate) process_health: ProcessHealth,
     pub(crate) rejections: Rejections,
+    /// The leader's timers for leases, lock-delays and waits. The current time comes from `host.clock`.
     pub(crate) clock: Mutex<LeaseClock>,
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
     pub(crate) member_progress: Mutex<Progress>,
-    /// Locked while a list is read. Only other lists wait for it.
+    /// Locked while the leader reads a page of a list, so that it reads one at a time (see `lists.rs`).
     list_turn: tokio::sync::Mutex<()>,
-    /// Limits the signatures that are verified, or created for resources, at the same time.
+    /// Limits how many sequencers are verified and floors are signed at the same time.
     verifying: Arc<Semaphore>,
     serving: watch::Sender<Option<Serving>>,
     /// The token base of the cluster. 0 until this node serves for the first time.
     token_base: AtomicU64,
     /// True if no majority has responded for an election timeout.
     without_quorum: AtomicBool,
-    /// The client streams that this node serves as the leader.
-    attachments: Mutex<Vec<Weak<ClientStream>>>,
+    /// The client streams that this node serves as the leader, including those that followers relay.
+    streams: Mutex<Vec<Weak<ClientStream>>>,
     started: Moment,
 }
 
@@ -160,7 +165,7 @@ impl Coordinator {
             serving: watch::Sender::new(None),
             token_base: AtomicU64::new(0),
             without_quorum: AtomicBool::new(false),
-            attachments: Mutex::default(),
+            streams: Mutex::default(),
             started,
         })
     }
@@ -174,23 +179,28 @@ impl Coordinator {
         *self.serving.borrow()
     }
 
-    /// Returns whether this node serves as the leader of the table's lease epoch. A node that has just lost the leadership may
-    /// still serve, although it has applied entries of the next leader. It must not show these to its clients, because the next
-    /// leader relies on being the only one that does (`docs/spec.md`, section 5).
+    /// Returns whether this node serves as the leader of the table's lease epoch.
+    ///
+    /// A node that has just lost the leadership can still serve for a moment, while it already applies entries of the next
+    /// leader. It must not tell its clients about grants in these entries. The next leader skips the lock-delay for a grant
+    /// that it has sent to nobody, which is only safe if no other node has sent it (`docs/spec.md`, section 5).
     pub(crate) fn leads(&self, table: &LockTable) -> bool {
         let epoch = table.header().lease.map(|lease| lease.epoch);
         self.serving().is_some_and(|serving| Some(serving.epoch) == epoch)
     }
 
-    /// Notes that a client is about to learn what its session holds. A lock that its client never learned of needs no
-    /// lock-delay. So this fails if the session is already expiring on that assumption (see `lease/unnotified.rs`).
+    /// Records that the caller of this function is about to tell a client which locks its session holds.
+    ///
+    /// If a client never learned of a grant, it can't have used the lock. So this lock gets no lock-delay when the session
+    /// expires (see `lease/unnotified.rs`). If the leader has already proposed such an expiry, the client must not learn of the
+    /// grant anymore, and this function fails.
     ///
     /// Call it with the table locked, and read the holds under the same lock.
-    fn notify_client(&self, table: &LockTable, session: SessionId) -> Result<(), v1::Error> {
+    fn note_client_learns_holds(&self, table: &LockTable, session: SessionId) -> Result<(), v1::Error> {
         if !self.leads(table) {
             return Err(error::not_leader());
         }
-        // The session is about to expire. When the client repeats its request, it gets the reason.
+        // `overloaded` makes the client retry. Once the expiry is applied, the retry gets the real reason.
         if self.clock.lock().notify(session) { Ok(()) } else { Err(error::overloaded()) }
     }
 
@@ -254,18 +264,18 @@ impl Coordinator {
     }
 
     /// Remembers a stream, so that its open requests fail if the quorum is lost.
-    pub(crate) fn attach(&self, attachment: &Arc<ClientStream>) {
-        let mut attachments = self.attachments.lock();
-        // Remove closed streams before the list would grow.
-        if attachments.len() == attachments.capacity() {
-            attachments.retain(|attachment| attachment.strong_count() > 0);
+    pub(crate) fn attach(&self, stream: &Arc<ClientStream>) {
+        let mut streams = self.streams.lock();
+        // Remove dropped streams only when the list is full, which takes constant time per stream on average.
+        if streams.len() == streams.capacity() {
+            streams.retain(|stream| stream.strong_count() > 0);
         }
-        attachments.push(Arc::downgrade(attachment));
+        streams.push(Arc::downgrade(stream));
     }
 
-    /// Ends the events for a stream that was closed or rerouted.
-    pub(crate) fn detach(&self, attachment: &Arc<ClientStream>) {
-        self.event_routes.detach(attachment);
+    /// Closes a stream and stops sending events to it, because the client has disconnected or the leader has changed.
+    pub(crate) fn detach(&self, stream: &Arc<ClientStream>) {
+        self.event_routes.detach(stream);
     }
 
     pub(crate) fn has_quorum(&self) -> bool {
@@ -277,17 +287,17 @@ impl Coordinator {
     pub(crate) fn watch_quorum(&self) {
         let limit = self.config.timing.election_timeout();
         let age = self.replica.quorum_age();
-        let without = self.serving().is_some() && age.is_some_and(|age| age > limit);
-        let before = self.without_quorum.swap(without, Ordering::Relaxed);
-        if without && !before {
+        let is_lost = self.serving().is_some() && age.is_some_and(|age| age > limit);
+        let was_lost = self.without_quorum.swap(is_lost, Ordering::Relaxed);
+        if is_lost && !was_lost {
             tracing::warn!(node = %self.config.name, "no majority has responded for an election timeout, so this leader refuses requests");
         }
-        if without {
-            // This time is in the future, so all open requests are older.
-            let all = self.host.clock.now() + limit;
-            let attachments: Vec<_> = self.attachments.lock().iter().filter_map(Weak::upgrade).collect();
-            for attachment in attachments {
-                attachment.answer_all_before(all, &error::outcome_unknown());
+        if is_lost {
+            // `after_now` is in the future, so all open requests were received before it.
+            let after_now = self.host.clock.now() + limit;
+            let streams: Vec<_> = self.streams.lock().iter().filter_map(Weak::upgrade).collect();
+            for stream in streams {
+                stream.answer_all_before(after_now, &error::outcome_unknown());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Handles the requests of admins that remove nodes or move the leader. `members` does the work.
+//! Handles the requests of admins that remove nodes or move the leader. The module `members` makes the changes.
 
 use palisade_core::ids::NodeName;
 use palisade_proto::convert::BadArgument;
@@ -25,7 +25,8 @@ impl Call<'_> {
         })
     }
 
-    /// Runs `change` in its own task, because it takes several log entries.
+    /// Validates the node names, and runs `change` in its own task, because it can take several log entries. The task sends the
+    /// response. If this node stops leading first, the outcome is unknown.
     fn change_nodes(
         &self,
         operation: &str,
@@ -40,15 +41,15 @@ impl Call<'_> {
             return self.fail(BadArgument::from(bad));
         }
         let Some(serving) = self.coordinator.serving() else { return self.fail(error::not_leader()) };
-        self.coordinator.audit.node_change(&self.to.caller, operation, &names.join(" "));
-        let (coordinator, to, tag) = (self.coordinator.clone(), self.to.clone(), self.tag);
+        self.coordinator.audit.node_change(&self.stream.caller, operation, &names.join(" "));
+        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
         tokio::spawn(async move {
             let result = tokio::select! {
                 result = change => result,
                 () = coordinator.stopped_serving(serving) => Err(error::outcome_unknown()),
             };
             let result = Some(result.unwrap_or_else(response::Result::Error));
-            to.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result });
+            stream.answer(v1::Response { tag, session: 0, index: 0, renewed: false, result });
         });
         None
     }

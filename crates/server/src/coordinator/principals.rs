@@ -1,4 +1,7 @@
-//! Lists principals, and issues their access tokens. The log has only the generation of an access token.
+//! Lists principals, and issues their access tokens.
+//!
+//! An access token is a secret, so it never enters the log. The log entry only determines its generation. After the entry is
+//! committed, the leader computes the token from the cluster key, and sends it in the response.
 
 use palisade_core::access::Caller;
 use palisade_core::command::{ChangeAccess, Command};
@@ -19,7 +22,8 @@ const PAGE_BYTES: usize = 128 << 10;
 const PRINCIPAL_BYTES: usize = 256;
 
 impl Coordinator {
-    /// Returns the name and the rights of a caller. They don't depend on whether the lock is in use, so they reveal nothing.
+    /// Returns the caller's principal, its rights, and the verbs that they allow for `request.lock`, or for at least one lock
+    /// if that is empty. The response doesn't depend on whether the lock is in use, so it reveals nothing about other clients.
     pub(crate) fn me(&self, caller: &Caller, request: &v1::MeRequest) -> v1::MeResponse {
         let rights = self.rights_of(caller);
         let is_allowed = |verb: &Verb| match request.lock.as_str() {
@@ -50,6 +54,8 @@ impl Call<'_> {
         self.issue(request.certificate, |key| access::renew(request, key), respond)
     }
 
+    /// Proposes the command that adds or renews a principal, and responds with its new access token. With `has_certificate`,
+    /// the principal authenticates with a client certificate, and the access token is empty.
     fn issue(
         &self,
         has_certificate: bool,
@@ -57,11 +63,13 @@ impl Call<'_> {
         respond: fn(v1::AddPrincipalResponse) -> response::Result,
     ) -> Option<Proposal> {
         let (config, keyring) = (&self.coordinator.config, &self.coordinator.keyring);
-        // Anybody could add an admin here, whose access token would still work after the cluster was secured.
+        // Refuse this on an insecure node, where every caller is an admin. Anybody could otherwise create an access token that
+        // still works after the cluster was secured.
         let Some(key) = keyring.key().filter(|_| !config.insecure) else {
             return self.fail(convert::refusal::refusal(&Refusal::BadArgument(reply::BadArgument::Insecure)));
         };
-        // Keep this key until the response. The file can change meanwhile, and the log must name the key that issues.
+        // Keep this key until the response is sent. The key file can change meanwhile, and the access token must come from the
+        // key whose ID is in the log entry.
         let key = (!has_certificate).then_some(key);
         let key_id = key.as_ref().and_then(|key| KeyId::new(key.key_ids().first()?).ok());
         let change = match command(key_id) {

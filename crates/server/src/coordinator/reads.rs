@@ -1,4 +1,4 @@
-//! Linearizable reads, and the signed sequencers of a session's locks.
+//! Handles the linearizable reads of locks and sessions, and signs sequencers for the locks that a session holds.
 
 use std::cmp::Reverse;
 
@@ -16,9 +16,10 @@ use super::{Call, Coordinator};
 use crate::error;
 use crate::signer;
 
-/// A lock with more slots, holders and waiters than this takes as long to read as a list.
+/// A lock with more slots, holders and waiters than this is slow to read, so it is treated like a list (see `lists.rs`).
 const SMALL_LOCK_MAX: usize = 16;
-/// The list of the busiest locks shows this many waiters of each, so that a few long queues don't fill its page.
+/// A list of the locks with the most waiters shows at most this many waiters of each, so that a few long queues don't fill its
+/// page.
 const BUSIEST_WAITERS_MAX: usize = 10;
 
 impl Call<'_> {
@@ -28,16 +29,16 @@ impl Call<'_> {
         &self,
         read: impl FnOnce(&Coordinator, &LockTable) -> response::Result + Send + 'static,
     ) -> Option<Proposal> {
-        let (coordinator, to, tag) = (self.coordinator.clone(), self.to.clone(), self.tag);
+        let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
         self.coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
             let answer = |index, result| {
-                to.answer(v1::Response { tag, session: 0, index, renewed: false, result: Some(result) });
+                stream.answer(v1::Response { tag, session: 0, index, renewed: false, result: Some(result) });
             };
             let index = match confirmed {
                 Err(why) => return answer(0, response::Result::Error(error::not_confirmed(why))),
                 Ok(index) => coordinator.public_index(index),
             };
-            let result = coordinator.read_for(&to, |table| read(&coordinator, table));
+            let result = coordinator.read_for(&stream, |table| read(&coordinator, table));
             answer(index, result.unwrap_or_else(response::Result::Error));
         }));
         None
@@ -55,7 +56,7 @@ impl Call<'_> {
                 lock: Some(coordinator.lock_view(table, &name, &rights)),
             })
         };
-        if is_large { self.read_all(read) } else { self.read(read) }
+        if is_large { self.read_list(read) } else { self.read(read) }
     }
 
     pub(crate) fn list_locks(&self, request: &v1::ListLocksRequest) -> Option<Proposal> {
@@ -64,7 +65,7 @@ impl Call<'_> {
             Ok(list) => list,
             Err(bad) => return self.fail(bad),
         };
-        self.read_all(move |coordinator, table| {
+        self.read_list(move |coordinator, table| {
             let listed = |(name, lock): &(&LockName, &Lock)| {
                 !(list.is_busiest && lock.queue.is_empty())
                     && name.as_str().starts_with(&list.prefix)
@@ -94,7 +95,7 @@ impl Call<'_> {
             Ok(list) => list,
             Err(bad) => return self.fail(bad),
         };
-        self.read_all(move |coordinator, table| {
+        self.read_list(move |coordinator, table| {
             let listed = |(id, session): &(SessionId, &Session)| {
                 *id > list.after
                     && session.client.as_str().starts_with(&list.client)
@@ -111,17 +112,18 @@ impl Call<'_> {
         })
     }
 
-    /// Signs what an acquisition of the session holds. This needs no confirmed leadership: the statement stays true, and
-    /// resources reject it once a newer holder has written.
+    /// Responds with a sequencer for one lock that an acquisition of the session holds. The leader doesn't confirm its
+    /// leadership for this. A sequencer only says that the token was granted, which stays true. Resources reject it once a
+    /// newer holder has written.
     pub(crate) fn get_sequencer(&self, request: &v1::GetSequencerRequest) -> Option<Proposal> {
         let (acquisition, part) = match convert::lock::get_sequencer(self.session, request) {
             Ok(wanted) => wanted,
             Err(bad) => return self.fail(bad),
         };
         let Some(key) = self.coordinator.keyring.key() else { return self.fail(error::no_cluster_key()) };
-        let found = self.coordinator.read_for(self.to, |table| {
+        let found = self.coordinator.read_for(self.stream, |table| {
             // The client learns of its grant here. If it dies from now on, the lock-delay applies.
-            self.coordinator.notify_client(table, self.session)?;
+            self.coordinator.note_client_learns_holds(table, self.session)?;
             // A request that names no lock gets the sequencer of the first one.
             let held = signer::sequencers(table, acquisition).into_iter().find(|held| {
                 part.as_ref().is_none_or(|(lock, slot)| held.lock == *lock && held.slot == *slot)
@@ -145,6 +147,7 @@ impl Call<'_> {
 }
 
 impl Coordinator {
+    /// Returns a session as the API shows it, with what only the leader knows: its remaining lease and its process health.
     fn session_view(&self, id: SessionId, session: &Session) -> v1::Session {
         let now = self.host.clock.now();
         let deadline = self.clock.lock().deadline(id);
@@ -155,10 +158,12 @@ impl Coordinator {
         }
     }
 
+    /// Returns a lock as the API shows it to a caller with these rights. It adds what the lock table doesn't have, such as the
+    /// remaining time of leases and lock-delays.
     fn lock_view(&self, table: &LockTable, name: &LockName, rights: &Rights) -> v1::Lock {
         let mut view = crate::lock_view::limited(table, name);
         let now = self.host.clock.now();
-        view.rejections = self.rejections.of(name, self.wall());
+        view.rejections = self.rejections.of(name, self.wall_time());
         let clock = self.clock.lock();
         for slot in &mut view.slots {
             if let Some(held) = &mut slot.held {

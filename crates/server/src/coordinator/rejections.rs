@@ -1,5 +1,8 @@
-//! Collects the reports of resources about their writes, and records them for the next leader. No decision depends on these
-//! reports, so they need no confirmed leadership.
+//! Handles the reports in which resources say which writes they have accepted and rejected, and the requests that list these
+//! writes.
+//!
+//! The leader sums up the reports in memory, and copies the sums to the log from time to time, so that the next leader has
+//! them. The reports are only for display and alerts, so the leader accepts them without confirming its leadership.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +20,8 @@ use crate::rejections::Now;
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Copies the changed sums of reported writes to the log, forever. What fails or doesn't fit follows with the next entry.
+    /// Copies the changed sums to the log, and never returns. If a proposal fails, the log is overloaded, or not all changes
+    /// fit into one entry, the remaining changes go into the next entry.
     pub(crate) async fn record_reports(self: Arc<Self>) {
         loop {
             self.rejections.reported.notified().await;
@@ -36,18 +40,18 @@ impl Coordinator {
         Some(RecordReports { epoch, changes })
     }
 
-    pub(super) fn wall(&self) -> WallTime {
+    pub(super) fn wall_time(&self) -> WallTime {
         WallTime(self.host.clock.wall_micros())
     }
 }
 
 impl Call<'_> {
     pub(crate) fn report_rejections(&self, request: &v1::ReportRejectionsRequest) -> Option<Proposal> {
-        let report = match convert::report_from(request, self.coordinator.wall()) {
+        let report = match convert::report_from(request, self.coordinator.wall_time()) {
             Ok(report) => report,
             Err(bad) => return self.fail(bad),
         };
-        let now = Now { moment: self.coordinator.host.clock.now(), wall: self.coordinator.wall() };
+        let now = Now { moment: self.coordinator.host.clock.now(), wall: self.coordinator.wall_time() };
         self.coordinator.rejections.report(now, report, &self.coordinator.metrics);
         self.answer(response::Result::ReportRejections(v1::ReportRejectionsResponse {}))
     }
@@ -55,7 +59,7 @@ impl Call<'_> {
     pub(crate) fn list_writes(&self, request: &v1::ListWritesRequest) -> Option<Proposal> {
         let (since, limit) = (WallTime(request.since_us), convert::list_limit(request.limit));
         match LockName::new(&request.lock) {
-            Ok(lock) => self.read_all(move |coordinator, _| {
+            Ok(lock) => self.read_list(move |coordinator, _| {
                 let mut list = coordinator.rejections.list_writes(&lock, since, limit);
                 list.writes = super::lists::page(list.writes, &mut list.more);
                 response::Result::ListWrites(list)
@@ -67,8 +71,8 @@ impl Call<'_> {
     pub(crate) fn list_rejections(&self, request: &v1::ListRejectionsRequest) -> Option<Proposal> {
         let rights = self.rights();
         match convert::list_rejections(request) {
-            Ok(list) => self.read_all(move |coordinator, _| {
-                let mut list = coordinator.rejections.list(&list, &rights, coordinator.wall());
+            Ok(list) => self.read_list(move |coordinator, _| {
+                let mut list = coordinator.rejections.list(&list, &rights, coordinator.wall_time());
                 list.rejections = super::lists::page(list.rejections, &mut list.more);
                 response::Result::ListRejections(list)
             }),

@@ -1,8 +1,12 @@
-//! Renews leases. The leader confirms its leadership after it received a keepalive, and never relies on a clock for this.
-//! Keepalives of long leases (a TTL above 60 s) also go through the log, so that the next leader knows them.
+//! Handles keepalives, which renew the leases of sessions.
 //!
-//! A client stream carries frames, and a frame can have one keepalive for many sessions. A unary request renews only the
-//! session of its caller.
+//! The leader responds to a keepalive only after a majority has confirmed its leadership, in a check that began after the
+//! keepalive arrived. Otherwise a leader that was already replaced could extend a lease that its successor lets expire.
+//! Keepalives of *long* leases (a TTL above 60 s) also go through the log, so that the next leader knows of them. `Renewing`
+//! collects the results of the check and of these log entries.
+//!
+//! A keepalive arrives in one of two forms. A frame (one message of a client stream) can have a keepalive for many sessions.
+//! The request `keep_alive`, which unary calls use, renews only the session of its caller.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,14 +32,15 @@ use crate::process_health::SessionReport;
 /// Maximum number of sessions in one keepalive.
 const SESSIONS_MAX: usize = 65_536;
 
-/// Sessions that one leadership check or log entry renews. The activity keeps a session from expiring meanwhile. `None` means that
-/// the session can't be renewed.
+/// The sessions that one leadership check or log entry renews. The `PendingActivity` keeps its session from expiring until the
+/// result is known. It is `None` if the session can't be renewed, because it has ended, is about to expire, or isn't bound to
+/// the stream.
 type Renewals = Vec<(SessionId, Option<PendingActivity>)>;
 
 /// A keepalive whose response waits for a leadership check and for its log entries.
 struct Renewing {
     coordinator: Arc<Coordinator>,
-    to: Arc<ClientStream>,
+    stream: Arc<ClientStream>,
     /// The unary request that gets the response. `None` for the keepalive of a frame.
     request: Option<UnaryRenewal>,
     renew: v1::RenewSessions,
@@ -47,7 +52,7 @@ struct Renewing {
 struct UnaryRenewal {
     tag: u64,
     session: SessionId,
-    /// The acquisition that must still hold its locks. 0 means none.
+    /// The request number of an acquisition that must still hold its locks, or else the call fails. 0 turns this check off.
     number: u64,
 }
 
@@ -64,7 +69,7 @@ impl Call<'_> {
     pub(crate) fn keep_alive(&self, request: &v1::KeepAliveRequest) -> Option<Proposal> {
         let unary = UnaryRenewal { tag: self.tag, session: self.session, number: request.number };
         let renew = v1::RenewSessions { sessions: vec![self.session.0], ..v1::RenewSessions::default() };
-        self.coordinator.renew_for(self.to, renew, self.received, Some(unary)).pop()
+        self.coordinator.renew_for(self.stream, renew, self.received, Some(unary)).pop()
     }
 }
 
@@ -73,17 +78,19 @@ impl Coordinator {
     /// same term. Returns the proposals that renew long leases.
     pub(super) fn renew(
         self: &Arc<Self>,
-        to: &Arc<ClientStream>,
+        stream: &Arc<ClientStream>,
         renew: v1::RenewSessions,
         received: Moment,
     ) -> Vec<Proposal> {
         self.metrics.request("keep_alive");
-        self.renew_for(to, renew, received, None)
+        self.renew_for(stream, renew, received, None)
     }
 
+    /// Starts the renewal for both forms of keepalive, and returns the proposals for long leases. The response follows later,
+    /// unless the keepalive is refused at once.
     fn renew_for(
         self: &Arc<Self>,
-        to: &Arc<ClientStream>,
+        stream: &Arc<ClientStream>,
         renew: v1::RenewSessions,
         received: Moment,
         request: Option<UnaryRenewal>,
@@ -91,7 +98,7 @@ impl Coordinator {
         let number = renew.number;
         let refuse = |error| {
             self.respond_renewed(
-                to,
+                stream,
                 request,
                 v1::SessionsRenewed { number, ended: Vec::new(), error: Some(error) },
             );
@@ -101,8 +108,8 @@ impl Coordinator {
         if !self.has_quorum() {
             return refuse(error::no_quorum());
         }
-        if !self.accepts(&to.caller) {
-            return refuse(to.revoked_error());
+        if !self.accepts(&stream.caller) {
+            return refuse(stream.revoked_error());
         }
         if renew.sessions.len() > SESSIONS_MAX {
             let text = format!(
@@ -111,19 +118,20 @@ impl Coordinator {
             );
             return refuse(error::bad_argument(text));
         }
-        if !to.begin_renew() {
+        if !stream.begin_renew() {
             return refuse(error::overloaded());
         }
-        // A unary keepalive has no report about pauses, so its lateness stands for them.
+        // A client on a stream reports the pauses of its process with each keepalive. A unary keepalive has no such report, so
+        // the metric uses the time by which it is late as an estimate.
         if let Some(late) = request.and_then(|unary| self.clock.lock().lateness(unary.session, received)) {
             self.metrics.holder_pause_ratio.observe(late);
         }
-        let (short, long) = self.begin_renewals(to, &renew, received);
+        let (short, long) = self.begin_renewals(stream, &renew, received);
         let entries = split_into_entries(long);
         let results = Results { missing: 1 + entries.len(), not_renewed: Vec::new(), error: None };
         let renewing = Arc::new(Renewing {
             coordinator: self.clone(),
-            to: to.clone(),
+            stream: stream.clone(),
             request,
             renew,
             serving,
@@ -141,13 +149,14 @@ impl Coordinator {
         proposals
     }
 
+    /// Sends the response to a keepalive, in the form in which the keepalive arrived.
     fn respond_renewed(
         &self,
-        to: &ClientStream,
+        stream: &ClientStream,
         request: Option<UnaryRenewal>,
         renewed: v1::SessionsRenewed,
     ) {
-        let Some(UnaryRenewal { tag, session, number }) = request else { return to.renewed(renewed) };
+        let Some(UnaryRenewal { tag, session, number }) = request else { return stream.renewed(renewed) };
         let result = match renewed.error {
             Some(error) => Err(error),
             None => self.replica.read(|table| {
@@ -160,12 +169,12 @@ impl Coordinator {
                     return Err(if expiring() { error::overloaded() } else { ended() });
                 };
                 if number != 0 {
-                    // A successful response tells the client that it holds these locks. So `notify_client` first checks
-                    // that the session isn't expiring already.
-                    self.notify_client(table, session)?;
+                    // A successful response tells the client that it holds these locks. So this must fail if the leader has
+                    // already proposed to end them without a lock-delay.
+                    self.note_client_learns_holds(table, session)?;
                     let acquisition = AcquisitionId { session, number: RequestNumber(number) };
                     table.check_held(acquisition).map_err(|mut refusal| {
-                        table.redact(&to.caller, None, &mut refusal);
+                        table.redact(&stream.caller, None, &mut refusal);
                         convert::refusal::refusal(&refusal)
                     })?;
                 }
@@ -180,21 +189,21 @@ impl Coordinator {
             }),
             Err(error) => v1::response::Result::Error(error),
         };
-        to.answer(v1::Response { tag, session: session.0, index: 0, renewed, result: Some(result) });
+        stream.answer(v1::Response { tag, session: session.0, index: 0, renewed, result: Some(result) });
     }
 
     /// Keeps the sessions from expiring until the outcome is known. Returns short and long leases separately, because
     /// only long ones go through the log.
     fn begin_renewals(
         &self,
-        to: &ClientStream,
+        stream: &ClientStream,
         renew: &v1::RenewSessions,
         received: Moment,
     ) -> (Renewals, Renewals) {
         let mut clock = self.clock.lock();
         let sessions = renew.sessions.iter().map(|id| SessionId(*id));
         let renewals = sessions.map(|session| {
-            let known = to.is_bound_to(session) && clock.deadline(session).is_some();
+            let known = stream.is_bound_to(session) && clock.deadline(session).is_some();
             let activity = if known { clock.begin_activity(session, received) } else { None };
             (activity.is_some() && clock.is_kept_in_log(session), (session, activity))
         });
@@ -224,11 +233,12 @@ impl Coordinator {
         let Some(report) = &renew.health else { return };
         let working: BTreeSet<u64> = report.working.iter().copied().take(renew.sessions.len()).collect();
         let not_renewed: BTreeSet<SessionId> = not_renewed.iter().copied().collect();
-        // The client reports a value for each session, in the same order. Ignore a list of another length.
+        // `remaining_ms` has one value for each session, in the same order. Ignore it if it has a different length.
         let left =
             |at: usize| (report.remaining_ms.len() == renew.sessions.len()).then(|| report.remaining_ms[at]);
         let now = self.host.clock.now();
-        // With the table locked, no session can end here. Otherwise its summary would never be removed.
+        // Keep the table locked, so that no session ends meanwhile. The health of a session is removed when the session ends,
+        // so a report that is stored just after that would never be removed.
         self.replica.read(|table| {
             let sessions = renew.sessions.iter().map(|id| SessionId(*id)).enumerate();
             let renewed = sessions.filter(|(_, session)| !not_renewed.contains(session));
@@ -241,7 +251,9 @@ impl Coordinator {
         });
     }
 
-    fn why_not_renewed(&self, to: &ClientStream, sessions: &[SessionId]) -> Vec<v1::EndedSession> {
+    /// Returns how each of these sessions has ended. The reason is `Unspecified` if the session hasn't ended, is unknown, or
+    /// belongs to another principal.
+    fn why_not_renewed(&self, stream: &ClientStream, sessions: &[SessionId]) -> Vec<v1::EndedSession> {
         if sessions.is_empty() {
             return Vec::new();
         }
@@ -249,7 +261,7 @@ impl Coordinator {
             let ended = sessions.iter().map(|session| {
                 let how = table
                     .ended_session(*session)
-                    .filter(|ended| ended.principal == to.caller.principal)
+                    .filter(|ended| ended.principal == stream.caller.principal)
                     .map_or(v1::EndReason::Unspecified, |e| convert::common::ended(e.ended));
                 v1::EndedSession { session: session.0, ended: how.into() }
             });
@@ -258,7 +270,7 @@ impl Coordinator {
     }
 }
 
-/// Splits the sessions by the maximum of one log entry.
+/// Splits the sessions into groups that each fit into one log entry.
 fn split_into_entries(mut renewals: Renewals) -> Vec<Renewals> {
     let mut entries = Vec::new();
     while !renewals.is_empty() {
@@ -269,20 +281,20 @@ fn split_into_entries(mut renewals: Renewals) -> Vec<Renewals> {
 }
 
 impl Renewing {
-    /// Returns an error if this node no longer serves in the same term, because its timers have been started again
-    /// since.
+    /// Returns an error if this node has stopped serving in the term in which the keepalive arrived. The lease timers that the
+    /// keepalive was meant to extend are gone then.
     fn leadership_error(&self) -> Option<v1::Error> {
         (self.coordinator.serving() != Some(self.serving)).then(error::not_leader)
     }
 
     fn proposal(self: Arc<Self>, renewals: Renewals) -> Proposal {
         let sessions = renewals.iter().map(|(session, _)| *session).collect();
-        let caller = Some(self.to.caller.clone());
+        let caller = Some(self.stream.caller.clone());
         let sink = Sink::new(move |outcome| {
             let error = match outcome {
                 Outcome::Committed(committed) => match committed.reply {
                     Reply::KeepalivesRecorded { .. } => self.leadership_error(),
-                    Reply::Refused(Refusal::Unauthenticated) => Some(self.to.revoked_error()),
+                    Reply::Refused(Refusal::Unauthenticated) => Some(self.stream.revoked_error()),
                     Reply::Refused(why) => Some(convert::refusal::refusal(&why)),
                     _ => Some(error::internal("the lock table sent a reply of another operation")),
                 },
@@ -312,11 +324,11 @@ impl Renewing {
             Some(_) => Vec::new(),
             None => {
                 self.coordinator.record_health(&self.renew, &not_renewed);
-                self.coordinator.why_not_renewed(&self.to, &not_renewed)
+                self.coordinator.why_not_renewed(&self.stream, &not_renewed)
             }
         };
-        self.to.end_renew();
+        self.stream.end_renew();
         let renewed = v1::SessionsRenewed { number: self.renew.number, ended, error };
-        self.coordinator.respond_renewed(&self.to, self.request, renewed);
+        self.coordinator.respond_renewed(&self.stream, self.request, renewed);
     }
 }

@@ -1,10 +1,7 @@
-//! Handles the requests of a frame, which is one message of a client stream.
+//! Handles the requests of a *frame*, which is one message of a client stream.
 //!
-//! The leader checks each request and runs its method of `Call`. The method returns a proposal for the log, or `None` if it sends
-//! the response without one.
-//!
-//! A frame is one message of a client, with a batch of requests and keepalives. A key is the secret with which a client
-//! proves that it owns a session.
+//! The leader checks each request, and runs the method of `Call` that `api/operations.rs` names. The method returns a proposal
+//! for the log, or `None` if it responds without one. The `Sink` of a proposal is the callback that sends the response later.
 
 use std::sync::Arc;
 
@@ -25,10 +22,9 @@ use crate::lease::PendingActivity;
 /// A request that this leader handles. The operations are its methods.
 pub(crate) struct Call<'a> {
     pub(super) coordinator: &'a Arc<Coordinator>,
-    pub(super) to: &'a Arc<ClientStream>,
+    pub(super) stream: &'a Arc<ClientStream>,
     pub(super) tag: u64,
-    /// The session that the caller has proved to own. If the operation needs none, the value is only copied to the
-    /// response.
+    /// The session that the caller has proved to own. For operations without a session, it is only copied to the response.
     pub(crate) session: SessionId,
     pub(super) received: Moment,
 }
@@ -47,18 +43,18 @@ impl Coordinator {
     /// Handles a frame that arrived at the time `received`. All its commands go to the log in order, in one batch.
     pub(crate) async fn handle(
         self: &Arc<Self>,
-        to: &Arc<ClientStream>,
+        stream: &Arc<ClientStream>,
         frame: ClientFrame,
         received: Moment,
     ) {
-        self.last_seen.lock().insert(to.caller.principal.clone(), received);
-        if to.has_many_new_sessions() {
-            self.replica.read(|table| to.forget_ended_sessions(table));
+        self.last_seen.lock().insert(stream.caller.principal.clone(), received);
+        if stream.has_many_new_sessions() {
+            self.replica.read(|table| stream.forget_ended_sessions(table));
         }
-        let mut proposals = frame.renew.map_or_else(Vec::new, |renew| self.renew(to, renew, received));
+        let mut proposals = frame.renew.map_or_else(Vec::new, |renew| self.renew(stream, renew, received));
         proposals.reserve(frame.requests.len());
         for request in frame.requests {
-            proposals.extend(self.dispatch(to, request, received));
+            proposals.extend(self.dispatch(stream, request, received));
         }
         if !proposals.is_empty() {
             // If the replica has stopped, the sink of each proposal sends an error to the client.
@@ -68,24 +64,24 @@ impl Coordinator {
 
     fn dispatch(
         self: &Arc<Self>,
-        to: &Arc<ClientStream>,
+        stream: &Arc<ClientStream>,
         request: v1::Request,
         received: Moment,
     ) -> Option<Proposal> {
         let v1::Request { tag, session, op } = request;
         let session = SessionId(session);
-        if !to.begin_request(tag, session, received) {
+        if !stream.begin_request(tag, session, received) {
             // The client sent this request before, and still waits for the response.
             return None;
         }
-        let call = Call { coordinator: self, to, tag, session, received };
+        let call = Call { coordinator: self, stream, tag, session, received };
         let checked = op.ok_or_else(|| error::bad_argument("the request has no operation")).and_then(|op| {
             let session = call.check_request(&op)?;
             Ok((op, session))
         });
         match checked {
             Ok((op, Some(session))) => operations::run(Call { session, ..call }, &op),
-            // The response follows once this node has confirmed that it still leads.
+            // The session key is unknown. `refuse_unknown_key` sends the response after it has confirmed the leadership.
             Ok((_, None)) => None,
             Err(error) => call.fail(error),
         }
@@ -94,13 +90,13 @@ impl Coordinator {
 
 impl Call<'_> {
     pub(crate) fn principal(&self) -> Principal {
-        self.to.caller.principal.clone()
+        self.stream.caller.principal.clone()
     }
 
     /// Sends the response of an operation that needs no command. Returns `None`, because nothing is proposed.
     pub(super) fn answer(&self, result: response::Result) -> Option<Proposal> {
         let (tag, session) = (self.tag, self.session.0);
-        self.to.answer(v1::Response { tag, session, index: 0, renewed: false, result: Some(result) });
+        self.stream.answer(v1::Response { tag, session, index: 0, renewed: false, result: Some(result) });
         None
     }
 
@@ -109,7 +105,7 @@ impl Call<'_> {
     }
 
     /// Makes all checks that are the same for every operation. Returns the session for `Call::session`.
-    /// Returns `None` if this node doesn't have the session. [`Self::unknown_key`] sends the response then.
+    /// Returns `None` if this node doesn't have the session. `refuse_unknown_key` then sends the response.
     fn check_request(&self, op: &Op) -> Result<Option<SessionId>, v1::Error> {
         let Self { coordinator, session, .. } = self;
         if coordinator.serving().is_none() {
@@ -132,8 +128,8 @@ impl Call<'_> {
     fn find_session(&self, access: &Access<'_>, session: SessionId) -> Result<Option<SessionId>, v1::Error> {
         match access.session_key() {
             None => Ok(Some(session)),
-            Some("") if self.to.is_bound_to(session) => Ok(Some(session)),
-            Some("") if self.to.unary => Err(error::unauthenticated("`key` is missing")),
+            Some("") if self.stream.is_bound_to(session) => Ok(Some(session)),
+            Some("") if self.stream.unary => Err(error::unauthenticated("`key` is missing")),
             Some("") => Err(error::unauthenticated(
                 "this stream isn't bound to the session; bind it with the session's key",
             )),
@@ -141,28 +137,30 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the session of a key, and allows the stream to use it. If it has ended, the lock table refuses its commands and
-    /// gives the reason. Returns `None` if there is no such session here. [`Self::unknown_key`] sends the response then.
+    /// Returns the session of a secret session key, and lets the stream use it. The session may have ended, in which case its
+    /// commands fail with the reason. Returns `None` for an unknown key, and `refuse_unknown_key` then sends the response.
     pub(super) fn session_of_key(&self, key: &str) -> Result<Option<SessionId>, v1::Error> {
         let key = hash_key(key)?;
         let found = self.coordinator.replica.read(|table| {
             if let Some(id) = table.session_of_key(&key) {
-                let is_own =
-                    table.session(id).is_some_and(|session| session.principal == self.to.caller.principal);
+                let is_own = table
+                    .session(id)
+                    .is_some_and(|session| session.principal == self.stream.caller.principal);
                 return Some((id, is_own));
             }
             let id = table.ended_session_of_key(&key)?;
-            let is_own =
-                table.ended_session(id).is_some_and(|session| session.principal == self.to.caller.principal);
+            let is_own = table
+                .ended_session(id)
+                .is_some_and(|session| session.principal == self.stream.caller.principal);
             Some((id, is_own))
         });
         match found {
             Some((id, true)) => {
-                self.to.bind(id);
+                self.stream.bind(id);
                 Ok(Some(id))
             }
             Some((_, false)) => {
-                let caller = &self.to.caller;
+                let caller = &self.stream.caller;
                 self.coordinator.audit.unauthenticated(
                     Some(&caller.principal),
                     caller.address,
@@ -171,16 +169,16 @@ impl Call<'_> {
                 Err(error::unauthenticated("the session belongs to another principal"))
             }
             None => {
-                self.unknown_key(key);
+                self.refuse_unknown_key(key);
                 Ok(None)
             }
         }
     }
 
-    /// Responds to a request whose key this node doesn't have. A leader that was replaced may miss the newest sessions, so it
-    /// first confirms that it still leads.
-    fn unknown_key(&self, key: KeyHash) {
-        let (coordinator, to) = (self.coordinator.clone(), self.to.clone());
+    /// Refuses a request whose session key this node doesn't know. The node first confirms that it still leads, because a
+    /// leader that was replaced may lack the newest sessions.
+    fn refuse_unknown_key(&self, key: KeyHash) {
+        let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let (tag, session) = (self.tag, self.session.0);
         self.coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
             let error = match confirmed {
@@ -194,7 +192,7 @@ impl Call<'_> {
                     convert::refusal::session_unknown()
                 }
             };
-            to.answer(error::response(tag, session, error));
+            stream.answer(error::response(tag, session, error));
         }));
     }
 
@@ -267,7 +265,7 @@ impl Call<'_> {
         self.propose_for_session(command, respond, false)
     }
 
-    /// Proposes a command, and delays the session's expiry while it is pending, for at most `PENDING_MAX`. Responds with an
+    /// Proposes a command, and delays the session's expiry until the command has a result, for at most 10 s. Responds with an
     /// error instead if the expiry has already been proposed (`docs/spec.md`, section 3).
     fn propose_for_session(
         &self,
@@ -288,18 +286,18 @@ impl Call<'_> {
         };
         match activity {
             Some(activity) => Some(self.propose(command, respond, want_sequencer, Some(activity))),
-            None => self.fail(self.why_no_activity(&command)),
+            None => self.fail(self.expiry_error(&command)),
         }
     }
 
-    /// Returns why the session can't propose a command. While its expiry is pending, the error is `OVERLOADED`.
-    /// The client then retries, and learns that the session has expired.
-    fn why_no_activity(&self, command: &Command) -> v1::Error {
+    /// Returns the error for a command whose session is expiring or has ended. While the expiry is pending, it is `OVERLOADED`,
+    /// so that the client retries and then learns that the session has expired.
+    fn expiry_error(&self, command: &Command) -> v1::Error {
         let refusal: Option<Refusal> = self.coordinator.replica.read(|table| match command {
             _ if table.session(self.session).is_some() => None,
             Command::Release(release) => {
                 let mut refusal = table.late_release(release);
-                table.redact(&self.to.caller, command.own_lock(), &mut refusal);
+                table.redact(&self.stream.caller, command.own_lock(), &mut refusal);
                 Some(refusal)
             }
             _ => Some(table.session_error(self.session)),
@@ -315,7 +313,7 @@ impl Call<'_> {
         activity: Option<PendingActivity>,
     ) -> Proposal {
         let pending = PendingRequest { tag: self.tag, session: self.session, want_sequencer };
-        let (coordinator, to) = (self.coordinator.clone(), self.to.clone());
+        let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let sink = Sink::new(move |outcome| {
             if let Some(activity) = activity {
                 let renewed =
@@ -329,30 +327,32 @@ impl Call<'_> {
             }
             match outcome {
                 Outcome::Committed(Committed { reply: Reply::Refused(Refusal::Unauthenticated), .. }) => {
-                    to.answer(error::response(pending.tag, pending.session.0, to.revoked_error()))
+                    stream.answer(error::response(pending.tag, pending.session.0, stream.revoked_error()))
                 }
                 Outcome::Committed(committed) => {
-                    coordinator.respond_committed(&to, &pending, &committed, respond(&committed.reply))
+                    coordinator.respond_committed(&stream, &pending, &committed, respond(&committed.reply))
                 }
-                Outcome::NotAppended { .. } => coordinator.respond_failed(&to, &pending, error::not_leader()),
-                Outcome::Unknown => coordinator.respond_failed(&to, &pending, error::outcome_unknown()),
+                Outcome::NotAppended { .. } => {
+                    coordinator.respond_failed(&stream, &pending, error::not_leader())
+                }
+                Outcome::Unknown => coordinator.respond_failed(&stream, &pending, error::outcome_unknown()),
             }
         });
-        Proposal { command, caller: Some(self.to.caller.clone()), sink }
+        Proposal { command, caller: Some(self.stream.caller.clone()), sink }
     }
 }
 
 impl Coordinator {
-    fn respond_failed(&self, to: &ClientStream, pending: &PendingRequest, error: v1::Error) {
+    fn respond_failed(&self, stream: &ClientStream, pending: &PendingRequest, error: v1::Error) {
         self.metrics.proposal_failed(&error.name);
-        to.answer(error::response(pending.tag, pending.session.0, error));
+        stream.answer(error::response(pending.tag, pending.session.0, error));
     }
 
     /// Sends the response to a committed command. The apply loop calls this right after it has handled the entry's events.
     /// So a stream that this function adds to `event_routes` gets every later event.
     fn respond_committed(
         &self,
-        to: &Arc<ClientStream>,
+        stream: &Arc<ClientStream>,
         pending: &PendingRequest,
         committed: &Committed,
         result: Option<response::Result>,
@@ -362,18 +362,18 @@ impl Coordinator {
         match reply {
             Reply::SessionOpened { session: opened, .. } => {
                 session = *opened;
-                to.bind(*opened);
-                if !to.unary {
-                    self.event_routes.bind(*opened, to);
+                stream.bind(*opened);
+                if !stream.unary {
+                    self.event_routes.bind(*opened, stream);
                 }
             }
             Reply::Queued { acquisition, .. } => {
-                if to.unary {
-                    to.add_wait(*acquisition);
-                    self.event_routes.wait(*acquisition, to);
+                if stream.unary {
+                    stream.add_wait(*acquisition);
+                    self.event_routes.wait(*acquisition, stream);
                 }
                 if pending.want_sequencer {
-                    to.attach_sequencer_to(*acquisition);
+                    stream.set_wants_sequencer(*acquisition);
                 }
             }
             _ => {}
@@ -386,7 +386,7 @@ impl Coordinator {
         {
             self.replica.read(|table| self.add_sequencers(wire, table, grant.acquisition));
         }
-        to.answer(v1::Response {
+        stream.answer(v1::Response {
             tag: pending.tag,
             session: session.0,
             index: self.public_index(*index),

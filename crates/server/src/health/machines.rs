@@ -2,17 +2,19 @@
 
 use palisade_proto::v1::Problem;
 
-use super::{Code, Member, Survey, names};
+use super::{Code, Member, Survey, join_names};
 
-/// A vote must be flushed, so with slower flushes an election often takes longer than its timeout.
+/// A disk with slower flushes is reported. A node must flush its vote before it responds, so elections would often time out.
 const FLUSH_MAX_US: u64 = 100_000;
-/// With fewer flushes, one or two slow ones decide the 99th percentile. The median is checked instead.
+/// Minimum number of flushes for judging a disk by the 99th percentile. With fewer, one or two slow flushes would decide the
+/// result, so the median is used.
 const FLUSHES_MIN: u64 = 200;
-/// Leaves room for the log to grow, and for the next snapshot of a large table.
+/// Less free disk space is reported. This leaves room for the log to grow, and for the next snapshot of a large table.
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
-/// Above the common defaults of 1,024 and 4,096. This is enough for about 7,000 connections of clients.
+/// A lower limit of open files is reported, such as the common defaults of 1,024 and 4,096. This limit is enough for about
+/// 7,000 client connections.
 const OPEN_FILES_MIN: u64 = 8_192;
-/// Synchronized clocks differ by far less.
+/// A larger offset between two clocks is reported. Clocks that are synchronized with NTP differ by far less.
 const CLOCK_OFFSET_MAX_US: i128 = 1_000_000;
 
 impl Survey {
@@ -29,24 +31,25 @@ impl Survey {
         self.reachable().flat_map(checks).chain([self.keys_differ(), self.insecure()]).flatten().collect()
     }
 
-    /// Compares with the median clock, so that the result doesn't depend on the node that asks.
+    /// Reports a member whose clock differs from the median of all clocks. A comparison with this node's clock would blame all
+    /// other nodes if this node's clock were wrong.
     fn clock_offset(&self, member: &Member) -> Option<Problem> {
         let mut sorted: Vec<_> = self.reachable().collect();
         sorted.sort_by_key(|member| member.clock_offset_us);
         let median = sorted.get(sorted.len() / 2)?;
         let offset = member.clock_offset_us - median.clock_offset_us;
-        // A slow response must not look like a wrong clock.
+        // Subtract the errors of both measurements, so that a slow response doesn't look like a wrong clock.
         (offset.abs() - member.clock_error_us - median.clock_error_us > CLOCK_OFFSET_MAX_US).then(|| {
             let (name, other, seconds) = (&member.node.name, &median.node.name, offset.abs() as f64 / 1e6);
             let direction = if offset > 0 { "ahead of" } else { "behind" };
             let text = format!("{name}: its clock is {seconds:.1} s {direction} that of {other}.");
-            Code::ClockOffset.of(member, text, "Synchronize the clocks with NTP.")
+            Code::ClockOffset.of_member(member, text, "Synchronize the clocks with NTP.")
         })
     }
 
     fn keys_differ(&self) -> Option<Problem> {
         let first = &self.reachable().next()?.node;
-        let others = names(self.reachable().filter(|member| member.node.key_ids != first.key_ids));
+        let others = join_names(self.reachable().filter(|member| member.node.key_ids != first.key_ids));
         (!others.is_empty()).then(|| {
             let text = format!("The cluster key of {} differs from that of {others}.", first.name);
             Code::KeysDiffer.of_cluster(text, "Copy the newest cluster.key to all nodes.")
@@ -69,7 +72,7 @@ fn slow_disk(member: &Member) -> Option<Problem> {
             node.name,
             micros / 1_000
         );
-        Code::SlowDisk.of(member, text, "Move its data to a faster disk.")
+        Code::SlowDisk.of_member(member, text, "Move its data to a faster disk.")
     })
 }
 
@@ -80,13 +83,17 @@ fn disk_space(member: &Member) -> Option<Problem> {
         member.node.name,
         free >> 20
     );
-    Some(Code::DiskSpace.of(member, text, "Enlarge the disk, or delete files outside the data directory."))
+    Some(Code::DiskSpace.of_member(
+        member,
+        text,
+        "Enlarge the disk, or delete files outside the data directory.",
+    ))
 }
 
 fn log_restarted(member: &Member) -> Option<Problem> {
     (member.node.log_restarts > 0).then(|| {
         let text = format!("{}: its replicated log panicked and was restarted.", member.node.name);
-        Code::LogRestarted.of(member, text, "Report the panic that the node has logged.")
+        Code::LogRestarted.of_member(member, text, "Report the panic that the node has logged.")
     })
 }
 
@@ -95,6 +102,6 @@ fn open_files(member: &Member) -> Option<Problem> {
     (max < OPEN_FILES_MIN).then(|| {
         let text =
             format!("{}: it can open at most {max} files, and each client needs one.", member.node.name);
-        Code::OpenFiles.of(member, text, "Set LimitNOFILE=65536 or ulimit -n 65536, and restart it.")
+        Code::OpenFiles.of_member(member, text, "Set LimitNOFILE=65536 or ulimit -n 65536, and restart it.")
     })
 }

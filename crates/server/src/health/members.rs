@@ -2,9 +2,9 @@
 
 use palisade_proto::v1::Problem;
 
-use super::{Code, Member, Survey, names, span};
+use super::{Code, Member, Survey, format_seconds, join_names};
 
-const CATCH_UP: &str = "If this lasts, check its log, its disk and its connection to the leader.";
+const CATCH_UP_ADVICE: &str = "If this lasts, check its log, its disk and its connection to the leader.";
 
 impl Survey {
     pub(super) fn member_problems(&self) -> Vec<Problem> {
@@ -14,15 +14,17 @@ impl Survey {
         let failed = self.voting().filter(|voter| !voter.node.ready);
         let mut problems: Vec<_> = failed.map(|voter| self.voter_problem(voter)).collect();
         if let Some(first) = problems.first_mut().filter(|_| !self.is_local) {
-            first.text = format!("{} {}", first.text, self.margin());
+            first.text = format!("{} {}", first.text, self.failure_tolerance());
         }
         if self.voting().any(|voter| voter.report.changing_voters) {
-            // The voter that leaves already counts as a learner, but needs no advice.
+            // Don't report learners now. A voter that is being removed already counts as a learner, and nobody should be
+            // advised to start it.
             problems.push(
                 Code::ChangingVoters.of_cluster("The voters are changing.", "Wait before you stop a node."),
             );
         } else {
             let learners = self.members.iter().filter(|member| !member.node.votes && !member.node.ready);
+            // A learner with the name of a voter is about to replace this voter. The advice for the voter mentions it.
             problems.extend(learners.filter(|learner| !self.has_name_of_voter(learner)).map(learner_problem));
         }
         problems
@@ -36,14 +38,15 @@ impl Survey {
             return Code::Starting.of_cluster(format!("{own} is not a member of a cluster yet."), fix);
         }
         let seconds = self.since_quorum.map(|time| time.as_secs()).filter(|seconds| *seconds > 0);
-        let since =
-            seconds.map(|seconds| format!(" The last quorum was {} ago.", span(seconds))).unwrap_or_default();
+        let since = seconds
+            .map(|seconds| format!(" The last quorum was {} ago.", format_seconds(seconds)))
+            .unwrap_or_default();
         if !self.lacks_majority() {
             let fix = "An election takes about a second. If this lasts, check that the nodes run and reach each other's peer ports.";
             return Code::NoLeader
                 .of_cluster(format!("{own} reaches no leader with a majority.{since}"), fix);
         }
-        let missing = names(self.voting().filter(|voter| !voter.is_reachable()));
+        let missing = join_names(self.voting().filter(|voter| !voter.is_reachable()));
         Code::NoQuorum.of_cluster(
             format!("{own} could not reach {missing}, and {} of {} voters are needed.{since}", self.majority(), self.voters),
             "If these nodes run, check the network. Otherwise start them with their old disks: nothing is lost, and holders that \
@@ -51,7 +54,8 @@ impl Survey {
         )
     }
 
-    fn margin(&self) -> String {
+    /// Returns a sentence that says how many more voters may fail.
+    fn failure_tolerance(&self) -> String {
         match self.voting().filter(|voter| voter.node.ready).count().saturating_sub(self.majority()) {
             0 => "If one more voter fails, the cluster stops.".to_owned(),
             spare => format!("The cluster survives the loss of {spare} more."),
@@ -61,24 +65,28 @@ impl Survey {
     fn voter_problem(&self, voter: &Member) -> Problem {
         let name = &voter.node.name;
         if voter.is_reachable() {
-            return Code::VoterBehind.of(voter, format!("{name} {}.", voter.report.not_ready), CATCH_UP);
+            return Code::VoterBehind.of_member(
+                voter,
+                format!("{name} {}.", voter.report.not_ready),
+                CATCH_UP_ADVICE,
+            );
         }
         let text = match self.silence(voter) {
             None | Some(0) => format!("{name} is unreachable."),
-            Some(seconds) => format!("{name} has been unreachable for {}.", span(seconds)),
+            Some(seconds) => format!("{name} has been unreachable for {}.", format_seconds(seconds)),
         };
-        Code::VoterUnreachable.of(voter, text, self.replacement(voter))
+        Code::VoterUnreachable.of_member(voter, text, self.replacement_advice(voter))
     }
 
     /// Returns the advice for an unreachable voter: how and when it gets replaced.
-    fn replacement(&self, voter: &Member) -> String {
+    fn replacement_advice(&self, voter: &Member) -> String {
         let name = &voter.node.name;
         let learners = || self.reachable().filter(|member| !member.node.votes);
         let has_successor = |voter: &Member| learners().any(|learner| learner.node.name == voter.node.name);
         if has_successor(voter) {
             return format!("A new {name} has joined, and replaces it as soon as it has caught up.");
         }
-        // Each learner replaces only one voter.
+        // Each learner replaces only one voter, so pair the unreachable voters with the ready learners in order.
         let missing = self.voting().filter(|other| !other.is_reachable() && !has_successor(other));
         let mut pairs = missing.zip(learners().filter(|learner| learner.node.ready));
         let Some((_, learner)) = pairs.find(|(other, _)| other.node.id == voter.node.id) else {
@@ -88,7 +96,7 @@ impl Survey {
         };
         let when = match self.leader().zip(self.silence(voter)) {
             Some((leader, silence)) => {
-                format!("in {}", span(leader.report.replace_after_s.saturating_sub(silence)))
+                format!("in {}", format_seconds(leader.report.replace_after_s.saturating_sub(silence)))
             }
             None => "later".to_owned(),
         };
@@ -112,12 +120,12 @@ impl Survey {
 fn learner_problem(learner: &Member) -> Problem {
     let name = &learner.node.name;
     if learner.is_reachable() {
-        return Code::LearnerBehind.of(
+        return Code::LearnerBehind.of_member(
             learner,
             format!("The learner {name} {}.", learner.report.not_ready),
-            CATCH_UP,
+            CATCH_UP_ADVICE,
         );
     }
     let fix = format!("Start it, or remove it: palisade admin remove-node {name}");
-    Code::LearnerUnreachable.of(learner, format!("The learner {name} is unreachable."), fix)
+    Code::LearnerUnreachable.of_member(learner, format!("The learner {name} is unreachable."), fix)
 }

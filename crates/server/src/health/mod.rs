@@ -1,7 +1,8 @@
 //! Derives the state of the cluster and its problems from the status of all members.
 //!
-//! `palisade status`, `palisade doctor` and the metric `palisade_problems` all use [`Survey::problems`]. Everything here is a pure
-//! function of the [`Survey`], which `status` collects. `docs/doctor.md` has a row for each [`Code`].
+//! A [`Survey`] is what one node got when it asked all members for their status. `status.rs` collects it, and everything here
+//! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
+//! [`Survey::problems`]. `docs/doctor.md` has a row for each [`Code`].
 
 mod machines;
 mod members;
@@ -53,6 +54,7 @@ codes! {
 }
 
 impl Code {
+    /// Creates a problem of the whole cluster. `text` says what is wrong, and `fix` what the admin should do.
     fn of_cluster(self, text: impl Into<String>, fix: impl Into<String>) -> Problem {
         let (code, topic, severity) = self.row();
         Problem {
@@ -65,7 +67,8 @@ impl Code {
         }
     }
 
-    fn of(self, member: &Member, text: String, fix: impl Into<String>) -> Problem {
+    /// Creates a problem of one member.
+    fn of_member(self, member: &Member, text: String, fix: impl Into<String>) -> Problem {
         Problem { node: member.node.name.clone(), ..self.of_cluster(text, fix) }
     }
 }
@@ -79,6 +82,7 @@ pub(crate) struct Survey {
     pub(crate) voters: usize,
     /// True if the peers weren't asked, so that `members` has only this node.
     pub(crate) is_local: bool,
+    /// True if this node is or reaches a leader that has a majority.
     pub(crate) reaches_leader: bool,
     /// The time since this node last reached a leader. `None` if it hasn't since its start.
     pub(crate) since_quorum: Option<Duration>,
@@ -92,7 +96,7 @@ pub(crate) struct Survey {
 pub(crate) struct Member {
     pub(crate) node: v1::Node,
     pub(crate) report: NodeStatusResponse,
-    /// How far its clock is ahead of this node's.
+    /// How far the member's wall clock is ahead of this node's, in microseconds. It is negative if that clock is behind.
     pub(crate) clock_offset_us: i128,
     /// The offset can be wrong by this much, which is half of the time that the call took.
     pub(crate) clock_error_us: i128,
@@ -105,6 +109,7 @@ impl Member {
 }
 
 impl Survey {
+    /// Returns whether the cluster can serve clients, as far as this node knows.
     pub(crate) fn is_serving(&self) -> bool {
         self.reaches_leader && !self.lacks_majority()
     }
@@ -154,7 +159,7 @@ impl Survey {
 }
 
 /// Returns `n1`, `n1 and n2`, or `n1, n2 and n3`.
-fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
+fn join_names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
     let names: Vec<_> = members.map(|member| member.node.name.as_str()).collect();
     match names.split_last() {
         Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
@@ -162,8 +167,8 @@ fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
     }
 }
 
-/// Returns a time in one unit, for example `52m`.
-fn span(seconds: u64) -> String {
+/// Formats a duration in one unit, rounded down, for example `52m`.
+fn format_seconds(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds}s"),
         120..7_200 => format!("{}m", seconds / 60),

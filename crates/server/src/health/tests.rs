@@ -1,3 +1,5 @@
+//! Tests which state and which problems are derived from a survey.
+
 use palisade_proto::raft::v1::Silence;
 
 use super::*;
@@ -25,11 +27,13 @@ fn cluster(voters: usize, learners: usize) -> Survey {
     Survey { members, voters, reaches_leader: true, version: 1, ..Survey::default() }
 }
 
+/// Makes a member unreachable. `at` counts from 0, so 1 is n2.
 fn kill(survey: &mut Survey, at: usize) {
     let node = &mut survey.members[at].node;
     (node.role, node.ready, node.newest_version) = (Role::Unreachable.into(), false, 0);
 }
 
+/// Asserts the state and the problems. Each problem is written as its code, followed by its node if it has one.
 #[track_caller]
 fn expect(survey: &Survey, state: State, problems: &[&str]) {
     let found = survey.problems().into_iter().map(|problem| format!("{} {}", problem.code, problem.node));
@@ -48,7 +52,7 @@ fn learners_do_not_count_for_the_state() {
 }
 
 #[test]
-fn a_late_voter_or_a_joint_configuration_degrades() {
+fn lagging_voter_or_joint_configuration_degrades_the_cluster() {
     let mut survey = cluster(3, 0);
     survey.members[1].report.changing_voters = true;
     expect(&survey, State::Degraded, &["changing_voters"]);
@@ -59,7 +63,7 @@ fn a_late_voter_or_a_joint_configuration_degrades() {
 }
 
 #[test]
-fn a_learner_is_offered_for_one_dead_voter() {
+fn a_learner_is_offered_for_only_one_of_two_dead_voters() {
     let mut survey = cluster(5, 1);
     kill(&mut survey, 2);
     kill(&mut survey, 3);
@@ -76,6 +80,8 @@ fn a_learner_is_offered_for_one_dead_voter() {
     assert!(problems[1].fix.starts_with("Start n4 again."));
 }
 
+/// From n1, both other clocks seem 1.4 s behind, so n1's own clock is the wrong one. If each measurement can be off by 0.5 s,
+/// the offset may be below the limit of 1 s, and nothing is reported.
 #[test]
 fn the_clock_that_differs_from_the_others_is_named() {
     let mut survey = cluster(3, 0);
@@ -88,6 +94,7 @@ fn the_clock_that_differs_from_the_others_is_named() {
 #[test]
 fn problems_of_machines_leave_the_cluster_healthy() {
     let mut survey = cluster(3, 0);
+    // A slow 99th percentile doesn't count until the node has flushed often enough.
     survey.members[1].node.flush_p99_us = 180_000;
     expect(&survey, State::Healthy, &[]);
     let Member { node, report, .. } = &mut survey.members[1];
@@ -107,6 +114,7 @@ fn an_upgrade_counts_from_the_last_start_of_any_member() {
         (member.node.newest_version, member.node.uptime_s) = (2, uptime_s);
     }
     survey.members[2].report.upgrade_after_s = 100;
+    // The longest `--upgrade-after` is 100 s, and the shortest uptime is 30 s.
     assert_eq!(survey.upgrade(), Some(versions::Upgrade { version: 2, due_in: Duration::from_secs(70) }));
     kill(&mut survey, 3);
     assert_eq!(survey.upgrade(), None);

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use palisade_proto::v1::Problem;
 
-use super::{Code, Member, Survey, names, span};
+use super::{Code, Member, Survey, format_seconds, join_names};
 
 /// A newer cluster version that all members support.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Upgrade {
     pub(crate) version: u32,
-    /// The time until each member has run for the longest `--upgrade-after`. Before its start, it may have had an older program.
+    /// The time until the leader raises the version. That happens when every member has been running for `--upgrade-after` (the
+    /// longest one, if they differ). The uptime counts because a member may have run an older release before its last start.
     pub(crate) due_in: Duration,
 }
 
@@ -44,7 +45,7 @@ impl Survey {
             format!("The nodes run different releases: {}.", each.collect::<Vec<_>>().join(", "))
         };
         if let Some(Upgrade { version, due_in }) = self.upgrade() {
-            let left = span(due_in.as_secs());
+            let left = format_seconds(due_in.as_secs());
             let text = format!(
                 "{releases} Cluster version {current} becomes {version} in {left}; after that no node can return to the older release."
             );
@@ -57,7 +58,7 @@ impl Survey {
             ));
         }
         (first.newest_version > current).then(|| {
-            let missing = names(self.members.iter().filter(|member| !member.is_reachable()));
+            let missing = join_names(self.members.iter().filter(|member| !member.is_reachable()));
             Code::UpgradeBlocked.of_cluster(
                 format!("The cluster version stays {current}, because {missing} could not be reached."),
                 format!("Start {missing} with {}, or use palisade admin remove-node.", first.version),

@@ -20,7 +20,7 @@ use clap::Parser;
 use self::nodes::{BINARY, Nodes};
 
 #[derive(Parser)]
-enum Workload {
+pub(crate) enum Workload {
     /// Run `palisade bench` on a new cluster, for example `speed grant --tasks 64`
     Speed {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]

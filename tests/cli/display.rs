@@ -29,6 +29,25 @@ async fn top_filters_by_prefix_and_restores_the_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn arrow_keys_scroll_the_locks_of_top() {
+    const DOWN: &str = "\x1b[B";
+    const UP: &str = "\x1b[A";
+    let live = Live::start(1).await;
+    let client = live.client(Duration::from_secs(60));
+    let session = client.open_session().await.unwrap();
+    let _guards = (hold(&session, "jobs").await, hold(&session, "orders").await);
+    // The page has room for only one of the two locks.
+    let terminal = Terminal::palisade(&live, &["top", "--limit", "1"]);
+    for (key, shown, hidden) in
+        [("", "jobs ", "orders "), (DOWN, "orders ", "jobs "), (UP, "jobs ", "orders ")]
+    {
+        terminal.type_text(key);
+        terminal.page(|page| page.contains(shown) && !page.contains(hidden)).await;
+    }
+    client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tables_fit_the_terminal_and_are_complete_in_a_pipe() {
     let live = Live::start(1).await;
     let client = live.client(Duration::from_secs(60));

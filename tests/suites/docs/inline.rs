@@ -15,11 +15,13 @@ fn help(command: &[&str]) -> Option<String> {
 
 /// Returns the first subcommand or long option that the program doesn't have. `arguments` is the text after `palisade`.
 fn unknown_word(arguments: &str) -> Option<&str> {
-    let words: Vec<&str> = arguments.split_whitespace().take_while(|word| !["--", "|"].contains(word)).collect();
+    let words: Vec<&str> =
+        arguments.split_whitespace().take_while(|word| !["--", "|"].contains(word)).collect();
     let top_help = help(&[]).unwrap();
     let mut command_help = top_help.clone();
     for (index, word) in words.iter().enumerate() {
-        let has_subcommands = command_help.lines().any(|line| line.starts_with("Usage:") && line.ends_with("<COMMAND>"));
+        let has_subcommands =
+            command_help.lines().any(|line| line.starts_with("Usage:") && line.ends_with("<COMMAND>"));
         if !has_subcommands || *word == "help" || !word.starts_with(|c: char| c.is_ascii_lowercase()) {
             break;
         }
@@ -28,7 +30,8 @@ fn unknown_word(arguments: &str) -> Option<&str> {
     }
     let both = top_help + &command_help;
     let known: Vec<&str> = both.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').collect();
-    let mut options = words.into_iter().filter(|word| word.starts_with("--")).filter_map(|word| word.split('=').next());
+    let mut options =
+        words.into_iter().filter(|word| word.starts_with("--")).filter_map(|word| word.split('=').next());
     options.find(|option| !known.contains(option))
 }
 
@@ -41,7 +44,8 @@ fn mentioned_commands_and_options_exist() {
         let code = outside_of_blocks.flat_map(|prose| prose.split('`').skip(1).step_by(2));
         for arguments in code.filter_map(|code| code.strip_prefix("palisade ")) {
             if let Some(word) = unknown_word(arguments) {
-                problems.push(format!("{}: `palisade {arguments}`: the program has no {word}", path.display()));
+                problems
+                    .push(format!("{}: `palisade {arguments}`: the program has no {word}", path.display()));
             }
         }
     }

@@ -68,7 +68,8 @@ fn check(path: &Path) -> Result<(), String> {
     if steps.is_empty() {
         return Ok(());
     }
-    let setup = if setup.exists() { format!("source '{}'", setup.display()) } else { DEFAULT_SETUP.to_owned() };
+    let setup =
+        if setup.exists() { format!("source '{}'", setup.display()) } else { DEFAULT_SETUP.to_owned() };
     let mut terminal = Terminal::open(&setup).map_err(|problem| format!("{name}: the setup {problem}"))?;
     steps
         .iter()
@@ -107,7 +108,10 @@ fn skipped_blocks_name_a_test_of_their_page() {
         let name = path.strip_prefix(root()).unwrap().to_str().unwrap();
         for test in page::other_tests(&fs::read_to_string(&path).unwrap()) {
             let code = fs::read_to_string(root().join(test)).unwrap_or_default();
-            assert!(code.contains(name), "{name} says that {test} runs its commands, but that file doesn't mention the page");
+            assert!(
+                code.contains(name),
+                "{name} says that {test} runs its commands, but that file doesn't mention the page"
+            );
         }
     }
 }

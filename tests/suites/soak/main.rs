@@ -7,10 +7,24 @@
 #[path = "../../../benches/cluster/main.rs"]
 mod cluster;
 
-use cluster::{replace, scale, security, soak};
+use clap::Parser;
+use cluster::{Workload, replace, scale, security, soak};
 
 /// Only one benchmark runs at a time, because each uses all cores.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+/// The commands in the docs take minutes, so the tests below use smaller numbers. This test checks their arguments.
+#[test]
+fn benchmarks_accept_the_commands_in_the_docs() {
+    for page in [include_str!("../../../docs/performance.md"), include_str!("../../../docs/scale.md")] {
+        let commands: Vec<&str> = page.split("cargo bench --bench cluster -- ").skip(1).collect();
+        assert!(!commands.is_empty());
+        for arguments in commands.iter().filter_map(|rest| rest.split(['`', '\n']).next()) {
+            let parsed = Workload::try_parse_from(["cluster"].into_iter().chain(arguments.split(' ')));
+            parsed.unwrap_or_else(|error| panic!("{arguments}: {error}"));
+        }
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_minute_of_load_with_failing_followers_loses_nothing() {

@@ -22,26 +22,27 @@ use crate::leadership_transfer;
 use crate::stream::{Route, Router};
 use crate::upgrade;
 
-/// Pause after the first failed proposal. It doubles with each one.
+/// The pause after the first failed proposal of `Bootstrap` or `LeaderReady`. It doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_millis(5);
-/// The longest pause.
+/// The longest pause between two such proposals.
 const RETRY_MAX: Duration = Duration::from_millis(50);
 
-/// Follows the changes of the leader, forever.
+/// Acts as the leader or as a follower, and starts over whenever the leadership changes. Runs until this node stops.
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
     let mut changes = coordinator.replica.leadership();
     let mut last_transfer = None;
     let mut counted_term = None;
     loop {
         let leadership = *changes.borrow_and_update();
-        // One election changes the leadership several times, so count only new terms that have a leader.
+        // `Leadership` changes several times during one election. The metric should count the election once, so count only new
+        // terms that have a leader.
         if leadership.leader.is_some() {
             let before = counted_term.replace(leadership.term);
             if before.is_some_and(|term| term != leadership.term) {
                 coordinator.metrics.leader_changes.inc();
             }
         }
-        let act = async {
+        let run_role = async {
             if leadership.leads {
                 lead(&coordinator, &router, leadership.term).await;
                 leadership_transfer::run(&coordinator, &mut last_transfer).await;
@@ -57,7 +58,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
                     return;
                 }
             }
-            () = act => {}
+            () = run_role => {}
         }
         coordinator.stop_serving();
         router.set(&coordinator, Route::NoLeader, v1::Leader::default());
@@ -79,19 +80,23 @@ async fn changed(changes: &mut watch::Receiver<Leadership>, from: Leadership) ->
 /// Begins to lead: bootstraps a new cluster, applies everything that earlier leaders committed, and then serves.
 async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) {
     let replica = &coordinator.replica;
-    // `Replica::bootstrap` only gave the log its members. The first leader also gives the cluster its ID and its token
-    // base.
+    // In a new cluster, `Replica::bootstrap` has only set the Raft members. The first leader must also propose `Bootstrap`, which
+    // sets the cluster ID and the token base. The base comes from the latest wall clock among the initial members.
     if replica.read(|table| table.header().identity.is_none()) {
         let clocks = replica.members().into_iter().map(|(_, peer, _)| peer.bootstrap_clock);
         let latest = clocks.max().unwrap_or_default();
         let base = TokenBase::at_bootstrap(latest);
-        // Wait until the clock has passed the base, so that no later bootstrap takes the same one.
+        // The base is that time, rounded up to the next 0.1 s. Wait for the difference. Otherwise a cluster that is bootstrapped
+        // again right away could get the same base, and issue the same tokens.
         tokio::time::sleep(Duration::from_micros(base.get().saturating_sub(latest.0))).await;
         let version = upgrade::initial_version(coordinator, router).await;
-        insist(replica, || Command::Bootstrap(found(coordinator, base, version))).await;
+        propose_until_committed(replica, || {
+            Command::Bootstrap(bootstrap_command(coordinator, base, version))
+        })
+        .await;
     }
     let ready = LeaderReady { term, node: coordinator.node, nonce: coordinator.nonce };
-    insist(replica, || Command::LeaderReady(ready.clone())).await;
+    propose_until_committed(replica, || Command::LeaderReady(ready.clone())).await;
     if !coordinator.serve(term) {
         // Another leader has taken over since.
         return;
@@ -111,21 +116,21 @@ async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) 
 }
 
 /// Repeats a proposal until it is committed. The caller drops this future when the leader changes.
-async fn insist(replica: &Replica, command: impl Fn() -> Command) {
-    let mut rest = RETRY_MIN;
+async fn propose_until_committed(replica: &Replica, command: impl Fn() -> Command) {
+    let mut pause = RETRY_MIN;
     loop {
         match replica.propose(command()).await {
             Ok(_) => return,
             Err(ProposeError::Stopped(_)) => std::future::pending().await,
-            Err(why) => tracing::debug!(%why, "proposed again"),
+            Err(why) => tracing::debug!(%why, "could not commit a proposal; retrying"),
         }
-        tokio::time::sleep(rest).await;
-        rest = (rest * 2).min(RETRY_MAX);
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(RETRY_MAX);
     }
 }
 
 /// Returns the command that creates the cluster.
-fn found(coordinator: &Coordinator, token_base: TokenBase, version: ClusterVersion) -> Bootstrap {
+fn bootstrap_command(coordinator: &Coordinator, token_base: TokenBase, version: ClusterVersion) -> Bootstrap {
     let (mut cluster, mut incarnation) = ([0; 16], [0; 16]);
     coordinator.host.entropy.fill(&mut cluster);
     coordinator.host.entropy.fill(&mut incarnation);
@@ -134,7 +139,8 @@ fn found(coordinator: &Coordinator, token_base: TokenBase, version: ClusterVersi
         Some(Member { node, name })
     });
     Bootstrap {
-        // Resources recognize a cluster that was created again with the same key.
+        // Use the cluster ID of the key, if there is one. A cluster that is created again with the same key then keeps its ID, so
+        // resources still recognize it.
         cluster: coordinator.keyring.key().map_or(ClusterId(cluster), |key| key.cluster_id()),
         name: coordinator.config.cluster.clone(),
         incarnation: Incarnation(incarnation),
@@ -151,7 +157,8 @@ pub(crate) fn member(replica: &Replica, node: NodeId) -> PeerNode {
     members.into_iter().find(|(id, _, _)| *id == node).map(|(_, peer, _)| peer).unwrap_or_default()
 }
 
-/// Confirms the leadership for all requests that wait for it, forever.
+/// Runs one leadership check after another, forever, and passes each result to the requests that waited for it (see
+/// `leadership_checks`).
 pub(crate) async fn run_checks(coordinator: Arc<Coordinator>) {
     loop {
         let waiting = coordinator.leadership_checks.requests().await;
@@ -162,7 +169,8 @@ pub(crate) async fn run_checks(coordinator: Arc<Coordinator>) {
     }
 }
 
-/// Checks a second time after a timeout, because two followers with stalled disks look like a lost quorum.
+/// Asks a majority whether this node still leads, and returns the read index. Tries a second time after a timeout, because
+/// followers whose disks stall for a moment look like a lost quorum.
 async fn check(coordinator: &Coordinator) -> Result<LogIndex, NotConfirmed> {
     for _ in 0..2 {
         let began = Instant::now();

@@ -1,8 +1,10 @@
 //! Confirms with a majority that this node still leads, like ReadIndex in etcd.
 //!
-//! The leader responds to a keepalive or a linearizable read only after a check that began when the request had been
-//! received (docs/spec.md, section 3). One check runs at a time, and all requests that arrive meanwhile share the next
-//! one.
+//! The leader responds to a keepalive or a linearizable read only after a check that began *after* the request arrived
+//! (docs/spec.md, section 3). An earlier check isn't enough, because another node may have become the leader in between. One
+//! check runs at a time, and all requests that arrive meanwhile share the next one.
+//!
+//! This module only collects the waiting requests. `leadership::run_checks` performs the checks.
 
 use palisade_core::ids::LogIndex;
 use parking_lot::Mutex;
@@ -16,7 +18,7 @@ pub(crate) enum NotConfirmed {
     NoQuorum,
 }
 
-/// Called with the read index, up to which this node has applied the log.
+/// Receives the result of a check. On success, that is the read index: this node has applied the log at least up to there.
 pub(crate) type OnConfirmed = Box<dyn FnOnce(Result<LogIndex, NotConfirmed>) + Send>;
 
 /// The requests that wait for the next check.
@@ -27,14 +29,14 @@ pub(crate) struct LeadershipChecks {
 }
 
 impl LeadershipChecks {
-    /// Calls `callback` with the result of the next check to begin. All checks wait for the callback, so it must not
-    /// block.
+    /// Calls `callback` with the result of the next check that begins. The callback must not block, because it runs in the task
+    /// that performs all checks.
     pub(crate) fn on_confirmed(&self, callback: OnConfirmed) {
         self.waiting.lock().push(callback);
         self.arrived.notify_one();
     }
 
-    /// Waits for requests, and returns all that the next check is for.
+    /// Waits until at least one request needs a check. Removes and returns the callbacks of all waiting requests.
     pub(crate) async fn requests(&self) -> Vec<OnConfirmed> {
         loop {
             let waiting = std::mem::take(&mut *self.waiting.lock());
@@ -45,7 +47,7 @@ impl LeadershipChecks {
         }
     }
 
-    /// Waits for the next check to begin and end.
+    /// Returns the result of the next check that begins.
     pub(crate) async fn confirm(&self) -> Result<LogIndex, NotConfirmed> {
         let (sender, receiver) = oneshot::channel();
         self.on_confirmed(Box::new(move |result| {

@@ -1,11 +1,11 @@
 //! Transfers the leadership to another node if this one is too slow to lead (docs/spec.md, section 3).
 //!
-//! A node that gets little CPU time, or is paused again and again, can stay the leader: it wakes up often enough to
-//! send heartbeats. But each request waits until it wakes up. So a leader measures how long it is paused. If it is paused
-//! half of the time, it transfers the leadership to a node that responds *evenly*: with nearly constant latency.
+//! A node that gets little CPU time, or is paused again and again, can stay the leader: it wakes up often enough to send
+//! heartbeats. But each request waits until it wakes up. So a leader measures how long it is paused. If it is paused at least
+//! half of the time, it transfers the leadership to a node that responds *evenly*, that is, with nearly constant latency.
 //!
 //! Nodes that are equally slow must not pass the leadership back and forth. Such nodes respond unevenly, so they don't
-//! get it. Also, each node transfers the leadership at most once within [`KEEP_TIME`].
+//! get it. Also, each node transfers the leadership at most once within [`TRANSFER_INTERVAL_MIN`].
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use palisade_host::{Moment, PauseMeter};
 use crate::coordinator::Coordinator;
 use crate::status;
 
-/// The leader checks this often whether it runs on time. A CPU quota usually stops a process for up to 100 ms at a
-/// time, which longer sleeps would hide.
+/// The leader sleeps for this time, again and again, and measures how late it wakes up. A CPU quota usually stops a process for
+/// up to 100 ms at a time, so longer sleeps would hide such pauses.
 const TICK: Duration = Duration::from_millis(25);
-/// The lost time is added up over this time.
+/// The leader adds up its pauses over a window of this length, and then decides whether it is too slow.
 const WINDOW: Duration = Duration::from_secs(10);
-/// The shortest time between two transfers by the same node. If it becomes the leader again earlier, it keeps the
-/// leadership until then.
-const KEEP_TIME: Duration = Duration::from_secs(300);
+/// The shortest time between two transfers by the same node. If the node is elected again during this time, it stays the leader
+/// even if it is slow.
+const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(300);
 /// The number of status requests that show how evenly another node responds.
 const PROBES: usize = 10;
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,9 +34,9 @@ const DELAY_MAX: Duration = Duration::from_millis(25);
 /// The transfer is given up after this time.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
-/// Watches this node while it leads. Never returns: the caller drops the future when the leadership changes.
+/// Monitors this node's pauses while it leads. Never returns: the caller drops the future when the leadership changes.
 ///
-/// `last_transfer` is the time of this node's last transfer. It must outlive the leadership.
+/// `last_transfer` is the time of this node's last transfer. The caller stores it, because it is needed again in later terms.
 pub(crate) async fn run(coordinator: &Coordinator, last_transfer: &mut Option<Moment>) {
     let clock = &coordinator.host.clock;
     loop {
@@ -73,9 +73,10 @@ async fn measure_lost_time(coordinator: &Coordinator) -> Duration {
 
 /// Returns whether a leader that lost this time within one [`WINDOW`] should transfer the leadership.
 fn is_too_slow(lost: Duration, since_transfer: Option<Duration>) -> bool {
-    lost >= WINDOW / 2 && since_transfer.is_none_or(|since| since >= KEEP_TIME)
+    lost >= WINDOW / 2 && since_transfer.is_none_or(|since| since >= TRANSFER_INTERVAL_MIN)
 }
 
+/// Sends status requests to the other voters, and returns the voters that respond evenly.
 async fn find_responsive_nodes(coordinator: &Coordinator) -> Vec<NodeId> {
     let members = coordinator.replica.members().into_iter();
     let others = members.filter(|(id, _, votes)| *votes && *id != coordinator.node);
@@ -95,8 +96,9 @@ async fn find_responsive_nodes(coordinator: &Coordinator) -> Vec<NodeId> {
 
 /// Returns whether most responses of a node took about as long as the fastest one. A `None` is a missing response.
 ///
-/// The fastest response contains the delay of the network. A node that is paused most of the time responds quickly only
-/// between its pauses. The pauses of the leader itself delay few responses, because it sends its requests when it wakes up.
+/// Comparing with the fastest response cancels out the network delay, so a distant node passes. A node that is paused most of the
+/// time fails, because it responds quickly only between its pauses. The leader's own pauses distort few measurements, because it
+/// sends each request right after it has woken up.
 fn responds_evenly(times: &[Option<Duration>]) -> bool {
     let Some(fastest) = times.iter().flatten().min() else { return false };
     let on_time = times.iter().flatten().filter(|time| **time <= *fastest + DELAY_MAX).count();
@@ -117,13 +119,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_keeps_a_leadership_that_came_back() {
+    fn a_node_waits_before_it_transfers_again() {
         assert!(!is_too_slow(WINDOW, Some(MINUTE)));
-        assert!(is_too_slow(WINDOW, Some(KEEP_TIME)));
+        assert!(is_too_slow(WINDOW, Some(TRANSFER_INTERVAL_MIN)));
     }
 
     #[test]
     fn a_distant_node_responds_evenly_and_a_throttled_one_does_not() {
+        // 0 stands for a missing response.
         let times = |millis: &[u64]| -> Vec<_> {
             millis.iter().map(|millis| (*millis > 0).then(|| Duration::from_millis(*millis))).collect()
         };

@@ -1,10 +1,19 @@
 //! One Palisade node.
 //!
-//! [`Node`] builds and runs it from a [`ServerConfig`]. `api` receives the requests of clients. `stream` passes them to the
-//! leader, through `forward` if another node leads. On the leader, `coordinator` proposes them to the log. The
-//! *apply loop* applies committed entries to the *lock table*, the replicated state machine, and sends the responses (`observer`,
-//! `event_routes`). `lease` measures time, `leadership_checks` confirms that this node still leads, and `watches` reports what
-//! happens to locks, on every node. `members` creates the cluster, and adds and removes nodes.
+//! Start with [`Node`], which builds and runs a node from a [`ServerConfig`]. A client's request passes through these modules:
+//!
+//! 1. `api` receives it.
+//! 2. `stream` passes it to the leader, through `forward` if another node leads.
+//! 3. On the leader, `coordinator` proposes it to the Raft log.
+//! 4. The *apply loop* applies the committed entry to the *lock table*, which is the replicated state machine. It sends the
+//! response and any events to the clients (`observer`, `event_routes`).
+//!
+//! Other important modules:
+//!
+//! - `lease` measures time on the leader, and proposes the end of sessions and lock-delays.
+//! - `leadership_checks` confirms with a majority that this node still leads.
+//! - `watches` reports what happens to locks. It runs on every node.
+//! - `members` creates the cluster, and adds and removes nodes.
 
 mod api;
 mod audit;

@@ -1,4 +1,8 @@
 //! Builds, runs and stops a node.
+//!
+//! `Node::start_with_storage` creates the parts in order: the listeners, the Raft replica, and the coordinator, which has the
+//! state that all tasks share. It then starts the servers for peers, clients and metrics. `Node::run_tasks` starts the background
+//! tasks. A task that finds a fatal problem reports a `Failure`, which `Node::failed` returns.
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,8 +46,8 @@ const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// When the node stops, pending responses may take this long to be sent.
 const DRAIN_WAIT: Duration = Duration::from_millis(300);
-/// How long a restart in the same process waits for its own data directory and ports. A child process inherits both
-/// when it is forked, and keeps them until it calls `exec`.
+/// How long a restart in the same process waits for its data directory and ports to become free. They can stay in use for a
+/// moment if this process has just forked a child, which keeps all file descriptors until it calls `exec`.
 const RELEASE_WAIT: Duration = Duration::from_secs(3);
 const RELEASE_RETRY: Duration = Duration::from_millis(20);
 
@@ -65,8 +69,8 @@ impl Node {
         Box::pin(Self::open_and_start(config, host, Extras::default()))
     }
 
-    /// Restarts the node from its disk at the same addresses after its log panicked, like `kill -9` and a new start,
-    /// but in the same process. All streams end, and clients repeat their requests here or at another node.
+    /// Restarts the node after a panic in the Raft log. The effect is that of `kill -9` and a new start from the disk, but the
+    /// process and the addresses stay the same. All streams end, and clients repeat their requests here or at another node.
     pub async fn start_again(self) -> Result<Self, NodeError> {
         let Self { client_address, peer_address, coordinator, router, mut tasks, listeners, .. } = self;
         router.end_all(&tonic::Status::unavailable("this node restarts; connect to another one"));
@@ -91,10 +95,10 @@ impl Node {
     }
 
     async fn open_and_start(config: ServerConfig, host: Host, extras: Extras) -> Result<Self, NodeError> {
-        // Mistakes in the settings or the key must not leave a data directory behind.
+        // Check the settings and the key first, so that a mistake in them doesn't leave a new data directory behind.
         let keyring = open_keyring(config)?;
         let storage = NodeStorage::open(&keyring.config.storage)?;
-        Self::start_watched(keyring, host, storage, extras).await
+        Self::start_with_storage(keyring, host, storage, extras).await
     }
 
     /// Starts a node that also passes every applied entry to `tap`. Simulations check the history with it.
@@ -104,11 +108,16 @@ impl Node {
         storage: NodeStorage,
         tap: Box<dyn Observer>,
     ) -> Result<Self, NodeError> {
-        Self::start_watched(open_keyring(config)?, host, storage, Extras { tap: Some(tap), log_restarts: 0 })
-            .await
+        Self::start_with_storage(
+            open_keyring(config)?,
+            host,
+            storage,
+            Extras { tap: Some(tap), log_restarts: 0 },
+        )
+        .await
     }
 
-    async fn start_watched(
+    async fn start_with_storage(
         keyring: Arc<Keyring>,
         host: Host,
         storage: NodeStorage,
@@ -119,8 +128,8 @@ impl Node {
         keyring.check_cluster(storage.engine.identity().and_then(|identity| identity.cluster_id))?;
         let client_listener = listen(&host, &config.listen).await?;
         let peer_listener = listen(&host, &config.peer_listen).await?;
-        let client_address = local(&config.listen, client_listener.local_addr())?;
-        let peer_address = local(&config.peer_listen, peer_listener.local_addr())?;
+        let client_address = bound_address(&config.listen, client_listener.local_addr())?;
+        let peer_address = bound_address(&config.peer_listen, peer_listener.local_addr())?;
         let advertised = config.advertise.clone().unwrap_or_else(|| client_address.to_string());
 
         let replica_config = ReplicaConfig {
@@ -149,7 +158,8 @@ impl Node {
         let coordinator =
             Coordinator::new(config.clone(), host.clone(), node, replica, watches, audit, keyring);
         coordinator.metrics.log_restarts.inc_by(log_restarts);
-        // The observer was created first, because the replica needs it, and the coordinator needs the replica.
+        // The observer needs the coordinator, but had to be created before it: the coordinator needs the replica, and the replica
+        // needs the observer. So the observer gets the coordinator only now.
         let _ = coordinator_slot.set(coordinator.clone());
 
         let (failed, failure) = watch::channel(None);
@@ -167,13 +177,13 @@ impl Node {
         node.serve_clients(client_listener, failed.clone())?;
         if let Some(address) = &config.metrics_listen {
             let listener = listen(&host, address).await?;
-            node.serve_metrics(local(address, listener.local_addr())?, listener, failed.clone());
+            node.serve_metrics(bound_address(address, listener.local_addr())?, listener, failed.clone());
         }
         node.run_tasks(failed);
         Ok(node)
     }
 
-    fn serve_peers(&mut self, listener: Box<dyn palisade_host::Listener>, failed: Failed) {
+    fn serve_peers(&mut self, listener: Box<dyn palisade_host::Listener>, failed: FailureSender) {
         let relay = RelayService { coordinator: self.coordinator.clone(), router: self.router.clone() };
         let relay = RelayServer::new(relay)
             .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
@@ -188,13 +198,13 @@ impl Node {
                     .with_tls(self.coordinator.keyring.peer_port.clone()),
                 self.listeners.clone().cancelled_owned(),
             );
-        self.tasks.spawn(report(server, failed, "peers"));
+        self.tasks.spawn(report_failure(server, failed, "peers"));
     }
 
     fn serve_clients(
         &mut self,
         listener: Box<dyn palisade_host::Listener>,
-        failed: Failed,
+        failed: FailureSender,
     ) -> Result<(), NodeError> {
         let api = Api::new(self.coordinator.clone(), self.router.clone());
         let (health, health_service) = tonic_health::server::health_reporter();
@@ -208,7 +218,7 @@ impl Node {
                     .with_tls(self.coordinator.keyring.client_port.clone()),
                 self.listeners.clone().cancelled_owned(),
             );
-        self.tasks.spawn(report(server, failed, "clients"));
+        self.tasks.spawn(report_failure(server, failed, "clients"));
         self.tasks.spawn(api.clone().catch_up_after_start());
         self.tasks.spawn(api.report_health(health));
         Ok(())
@@ -218,7 +228,7 @@ impl Node {
         &mut self,
         address: SocketAddr,
         listener: Box<dyn palisade_host::Listener>,
-        failed: Failed,
+        failed: FailureSender,
     ) {
         let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
@@ -227,10 +237,10 @@ impl Node {
                 Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
                 self.listeners.clone().cancelled_owned(),
             );
-        self.tasks.spawn(report(server, failed, "metrics"));
+        self.tasks.spawn(report_failure(server, failed, "metrics"));
     }
 
-    fn run_tasks(&mut self, failed: Failed) {
+    fn run_tasks(&mut self, failed: FailureSender) {
         let coordinator = &self.coordinator;
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
         self.tasks.spawn(coordinator.keyring.clone().follow_files());
@@ -244,22 +254,23 @@ impl Node {
         self.tasks.spawn(async move { audit.run().await });
         self.tasks.spawn(coordinator.watches.clone().run());
         self.tasks.spawn(leadership::run(coordinator.clone(), self.router.clone()));
-        let (joining, rejected) = (coordinator.clone(), failed.clone());
+        let (join_coordinator, join_failed) = (coordinator.clone(), failed.clone());
         self.tasks.spawn(async move {
-            let Err(why) = members::stay_member(&joining).await;
-            rejected.send_replace(Some(Failure::Join(why)));
+            let Err(why) = members::stay_member(&join_coordinator).await;
+            join_failed.send_replace(Some(Failure::Join(why)));
         });
         self.tasks.spawn(members::manage_voters(coordinator.clone()));
-        let (check, own, differs) = (self.state_check.clone(), coordinator.clone(), failed.clone());
+        let (check, check_coordinator, check_failed) =
+            (self.state_check.clone(), coordinator.clone(), failed.clone());
         self.tasks.spawn(async move {
-            let failure = check.run(&own.replica, own.node).await;
-            storage::mark_as_different(&own.config.storage, &failure);
-            differs.send_replace(Some(failure));
+            let failure = check.run(&check_coordinator.replica, check_coordinator.node).await;
+            storage::mark_as_different(&check_coordinator.config.storage, &failure);
+            check_failed.send_replace(Some(failure));
         });
-        let mut broken = coordinator.replica.failed();
+        let mut replica_failure = coordinator.replica.failed();
         self.tasks.spawn(async move {
-            while broken.changed().await.is_ok() {
-                if let Some(why) = broken.borrow().clone() {
+            while replica_failure.changed().await.is_ok() {
+                if let Some(why) = replica_failure.borrow().clone() {
                     failed.send_replace(Some(Failure::Replica(why)));
                 }
             }
@@ -340,17 +351,19 @@ struct Extras {
     log_restarts: u64,
 }
 
-type Failed = watch::Sender<Option<Failure>>;
+type FailureSender = watch::Sender<Option<Failure>>;
 
+/// Validates the configuration, fits the connection limit to the limit of open files, and loads the key and the certificates.
 fn open_keyring(mut config: ServerConfig) -> Result<Arc<Keyring>, NodeError> {
     config.check()?;
     port::fit_connections(&mut config, palisade_host::open_files_max());
     Ok(Arc::new(Keyring::open(Arc::new(config))?))
 }
 
-async fn report(
+/// Runs a server, and reports its error as a failure of the node. `what` names the port.
+async fn report_failure(
     server: impl Future<Output = Result<(), tonic::transport::Error>>,
-    failed: Failed,
+    failed: FailureSender,
     what: &'static str,
 ) {
     if let Err(why) = server.await {
@@ -363,6 +376,7 @@ async fn listen(host: &Host, address: &str) -> Result<Box<dyn palisade_host::Lis
     listener.map_err(|source| NodeError::Listen { address: address.to_owned(), source })
 }
 
-fn local(address: &str, found: io::Result<SocketAddr>) -> Result<SocketAddr, NodeError> {
+/// Converts the result of a listener's `local_addr`. `address` is the configured address, for the error message.
+fn bound_address(address: &str, found: io::Result<SocketAddr>) -> Result<SocketAddr, NodeError> {
     found.map_err(|source| NodeError::Listen { address: address.to_owned(), source })
 }

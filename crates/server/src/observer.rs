@@ -1,4 +1,7 @@
-//! Receives each entry that the replica applies, in log order, before the entry's own response is sent.
+//! Passes each applied log entry to the parts of the node that react to it, and notifies clients of the entry's events.
+//!
+//! The replica calls `ApplyObserver` for each entry, in log order. It does so before it responds to the request that proposed the
+//! entry.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,17 +23,18 @@ use crate::watches::Watches;
 
 /// Passes each applied entry on, in this order:
 ///
-/// 1. the audit log, the watches and the comparison of states, on every node
-/// 2. the lease clock, which only records the time on followers
-/// 3. the clients of the leader, for example a waiter that was granted
+/// 1. to the audit log, the watches, and `state_check`, which compares the lock tables of the nodes
+/// 2. to the lease clock; on a follower, the clock only records when the entry was applied
+/// 3. on the leader only, to the affected clients, for example a waiter that was granted its lock
 ///
-/// Afterwards the replica sends the response to the entry itself. The lock table is locked during all three steps. So a client
-/// that binds a session misses nothing: the response lists earlier grants, and later ones follow as events.
+/// The lock table is locked during all three steps. So a client that binds a session to a stream misses no grant: the response to
+/// the bind lists all earlier grants, and later ones follow as events.
 pub(crate) struct ApplyObserver {
     watches: Arc<Watches>,
     audit: Arc<Audit>,
     state_check: Arc<StateCheck>,
-    /// Empty while the replica starts. A node can't serve before, so only `watches` needs the entries applied until then.
+    /// Empty while the replica starts, because the coordinator is created afterwards. The node has no clients and no timers yet,
+    /// so entries that are applied until then skip steps 2 and 3.
     coordinator: Arc<OnceLock<Arc<Coordinator>>>,
     /// Receives each entry before everything else; for tests.
     tap: Option<Box<dyn Observer>>,
@@ -103,14 +107,16 @@ impl Observer for ApplyObserver {
     }
 }
 
-/// Sends an event to the client that it concerns. Only the leader does this.
+/// Sends an event to the client that it concerns. Only the leader does this. `index` is the entry's log index plus the token
+/// base.
 fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &LockTable) {
     let routes = &coordinator.event_routes;
     match event {
         Event::Lock(LockEvent::Granted { grant, waited: true }) => {
             let streams = routes.take_acquisition(grant.acquisition);
             if streams.is_empty() {
-                // The client doesn't know of its grant. If it never learns of it, the lock needs no lock-delay.
+                // No stream or call waits for this grant, so the client doesn't know that it holds the lock. If the session
+                // expires before the client finds out, the lock needs no lock-delay (see `lease/unnotified.rs`).
                 coordinator.clock.lock().grant_unsent(grant.acquisition);
             }
             for to in streams {
@@ -138,7 +144,8 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
                 to.event(wire);
             }
         }
-        // After any other end of a hold, the client gets the response to its own request, or the end of its session.
+        // Only these two end reasons need an event. Otherwise the client has ended the hold itself and gets a response, or it
+        // gets the event that its whole session has ended.
         Event::Lock(LockEvent::HoldEnded {
             acquisition,
             ended: EndReason::Overdue | EndReason::Broken,
@@ -168,6 +175,7 @@ fn wait_error(
     table: &LockTable,
 ) -> v1::Error {
     let rights = table.rights_of(caller).cloned();
+    // If the caller has lost its credential or its right to acquire one of the locks, report that as the reason.
     if ended == EndReason::Refused {
         let Some(rights) = rights.clone() else { return convert::access::unauthenticated() };
         if let Some(lock) = locks.iter().find(|lock| rights.for_lock(Verb::Acquire, lock.as_str()).is_none())

@@ -1,7 +1,10 @@
 //! Ends overlaps. After an admin renews the credential of a principal, the previous one stays valid for a time: the *overlap*.
 //!
-//! Every node measures each overlap with its monotonic clock, so neither a new leader nor a wrong date changes its length.
-//! The leader proposes the end. A node uses the wall clock only for overlaps that began before it started.
+//! The leader proposes the end of each overlap. Followers measure overlaps too, so that a new leader doesn't start them again.
+//! Nodes use their monotonic clocks, so a wrong date doesn't change the length.
+//!
+//! The exception is an overlap that is already running when a node has started and caught up with the log. The node then uses the
+//! wall clock to estimate how much of it has passed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use crate::coordinator::Coordinator;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// The end of each overlap, by principal and previous generation.
+/// The end of each overlap, by the principal and the generation of its previous credential.
 type Deadlines = BTreeMap<(Principal, u64), Moment>;
 
 /// Runs forever.
@@ -43,7 +46,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     }
 }
 
-/// Returns the ends of the current overlaps. `known` is the previous result, and `None` after the start.
+/// Returns the ends of the current overlaps. `known` is the result of the previous call, or `None` for the first call.
 fn deadlines(coordinator: &Coordinator, known: Option<&Deadlines>) -> Deadlines {
     let clock = &coordinator.host.clock;
     coordinator.replica.read(|table| {

@@ -22,6 +22,7 @@ pub(crate) struct SessionReport {
     pub(crate) left_ms: Option<u64>,
 }
 
+/// All reports of one session that this leader has received, combined: the worst values, the sums and the latest values.
 struct HealthSummary {
     reported_at: Moment,
     health: v1::ProcessHealth,
@@ -97,11 +98,11 @@ mod tests {
         };
         health.report(start, &report(900), session(5_000, true), &metrics);
         health.report(start + Duration::from_secs(3), &report(0), session(7_000, true), &metrics);
-        let seen = health.of(SessionId(7), start + Duration::from_secs(4)).expect("it was reported");
+        let seen = health.of(SessionId(7), start + Duration::from_secs(4)).expect("the session has a report");
         assert_eq!((seen.pause_longest_ms, seen.pause_last_ms, seen.throttled_ms), (900, 0, 80));
         assert_eq!((seen.remaining_min_ms, seen.reported_ago_ms, seen.working), (Some(5_000), 1_000, true));
         assert_eq!(health.of(SessionId(8), start), None);
-        assert!(health.forget(SessionId(7)), "it was working");
+        assert!(health.forget(SessionId(7)), "the last report said that the client was working");
         assert!(!health.forget(SessionId(7)));
     }
 }

@@ -1,7 +1,7 @@
 //! Limits the requests per second of each client address.
 //!
-//! Each address has a bucket. A request takes one unit from it, and time refills it. A full bucket holds the requests
-//! of one second.
+//! This is the token bucket algorithm, with one bucket per address. A request takes one unit from the bucket, and time refills
+//! it. A full bucket holds the requests of one second.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,7 +10,8 @@ use std::time::Duration;
 use palisade_host::Moment;
 use parking_lot::Mutex;
 
-/// Maximum number of addresses in memory. Full buckets are removed first. If none is full, all are removed.
+/// Maximum number of addresses in memory. At this limit, full buckets are removed, which loses nothing because a new bucket
+/// starts full. If none is full, all are removed.
 const CLIENTS_MAX: usize = 16_384;
 
 struct Bucket {
@@ -32,8 +33,9 @@ impl Rates {
         Self { rate, buckets: Mutex::default() }
     }
 
-    /// Counts `count` requests of a client. If they exceed its limit, none is counted, and the error is the time after which
-    /// they can succeed. A full bucket accepts any number, because the requests could never succeed otherwise.
+    /// Counts `count` requests of a client. If they exceed its limit, none is counted, and the error is the time after which they
+    /// can succeed. A full bucket accepts any number, because a batch that is larger than the bucket could never succeed
+    /// otherwise.
     pub(crate) fn take(&self, client: IpAddr, count: usize, now: Moment) -> Result<(), Duration> {
         let Some(rate) = self.rate else { return Ok(()) };
         let mut buckets = self.buckets.lock();
@@ -82,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_bucket_accepts_a_large_frame() {
+    fn a_full_bucket_accepts_a_batch_above_the_limit() {
         let rates = Rates::new(10);
         let start = Moment::from_nanos(1);
         assert_eq!(rates.take(CLIENT, 4_096, start), Ok(()));

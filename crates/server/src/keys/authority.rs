@@ -1,7 +1,7 @@
 //! A certificate authority whose key is derived from the cluster key.
 //!
-//! Its signatures are deterministic (RFC 6979), so all nodes compute the same certificate for it. It uses P-256, because some
-//! TLS libraries reject Ed25519 certificates.
+//! Its signatures are deterministic (RFC 6979), so every node computes the same CA certificate, byte for byte. The authority uses
+//! P-256, because some TLS libraries reject Ed25519 certificates.
 
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
@@ -37,12 +37,14 @@ impl Authority {
         self.certificate_signed_by(self)
     }
 
+    /// Returns a certificate for this authority that `issuer` has signed, in PEM format.
     pub(super) fn certificate_signed_by(&self, issuer: &Self) -> String {
         let signed = self.params.signed_by(self, &Issuer::from_params(&issuer.params, issuer));
         signed.expect("the parameters of an authority are valid").pem()
     }
 
-    /// Issues a certificate for a node, with a new random key. `intermediates` are in PEM format.
+    /// Issues a certificate for a node, with a new random key. `intermediates` is appended to the certificate chain. It is in PEM
+    /// format, and may be empty.
     pub(super) fn issue(&self, names: Vec<SanType>, intermediates: &str) -> Result<Certificate, KeyError> {
         let mut params = params("Palisade node");
         params.subject_alt_names = names;

@@ -26,7 +26,8 @@ const TOKEN_PREFIX: &str = "pal1.";
 #[derive(Clone)]
 pub struct ClusterKey {
     pub(super) cluster: ClusterId,
-    /// The time when the file was created, for people.
+    /// The time when the key was created, in the format of `wall_time`. A bootstrap fails if the clocks of all nodes are more
+    /// than a minute behind it.
     pub(super) created: String,
     /// This secret issues all new certificates, access tokens and sequencers.
     pub(super) issuing: Arc<Secret>,
@@ -46,7 +47,7 @@ pub struct TokenClaims {
 /// The steps of a rotation. Two nodes can work together as long as their files are at most one step apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RotationStep {
-    /// Adds a new key, which is accepted but issues nothing yet.
+    /// Adds a new key. Nodes accept what it issues, but still issue everything with the old key.
     Add,
     /// Lets the new key issue everything. The old key is still accepted.
     Switch,
@@ -81,7 +82,7 @@ impl ClusterKey {
         std::iter::once(&*self.issuing).chain(self.other.as_deref())
     }
 
-    /// Returns the old secret after the second step of a rotation.
+    /// Returns the old secret between the steps `Switch` and `Drop` of a rotation, and `None` at all other times.
     fn replaced(&self) -> Option<&Arc<Secret>> {
         self.other.as_ref().filter(|other| other.number < self.issuing.number)
     }
@@ -148,10 +149,11 @@ impl ClusterKey {
     /// Issues a certificate for a client port with these DNS names and IP addresses.
     pub fn client_port_certificate(&self, hosts: Vec<String>) -> Result<Certificate, KeyError> {
         let authority = &self.issuing.client_authority;
-        // The old authority signs the new one, so that old contexts work until the rotation ends. The new one must never sign
-        // the old one: with that certificate, a stolen old key would stay useful forever.
-        let link = self.replaced().map(|old| authority.certificate_signed_by(&old.client_authority));
-        authority.issue(CertificateParams::new(hosts)?.subject_alt_names, &link.unwrap_or_default())
+        // During a rotation, clients may still have a context that trusts only the old authority. So the chain includes a
+        // certificate in which the old authority signs the new one. The reverse must never happen: if the new authority signed
+        // the old one, a thief of the old key could use that certificate to impersonate nodes even after the rotation.
+        let cross_signed = self.replaced().map(|old| authority.certificate_signed_by(&old.client_authority));
+        authority.issue(CertificateParams::new(hosts)?.subject_alt_names, &cross_signed.unwrap_or_default())
     }
 
     /// Returns the certificate authorities that nodes trust among each other, in PEM format.
@@ -167,7 +169,8 @@ impl ClusterKey {
         self.issuing.peer_authority.issue(names, "")
     }
 
-    /// Returns a text with which a node proves that it has this key. A certificate of another PKI doesn't prove that.
+    /// Returns a MAC of the node's name, with which the node proves to its peers that it has the cluster key. Its TLS certificate
+    /// doesn't prove that if the admin supplies certificates from an external PKI.
     pub(crate) fn node_proof(&self, node: &str) -> String {
         URL_SAFE_NO_PAD.encode(hmac::sign(&self.issuing.node_proofs, node.as_bytes()))
     }

@@ -16,7 +16,7 @@ use super::cluster_key::ClusterKey;
 use super::error::KeyError;
 use super::secret::{Secret, SecretBytes};
 
-/// At most this many bytes of a file are read. A bundle of all public authorities is smaller.
+/// At most this many bytes of a key or certificate file are read. Even a bundle of all public certificate authorities fits.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -31,8 +31,9 @@ struct Document {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
-    /// It is derived from the secret and the cluster ID, so it also serves as their checksum.
+    /// The key ID. It is derived from the secret and the cluster ID, so it also serves as their checksum.
     id: String,
+    /// 1 for the first key of a cluster. Each rotation adds 1.
     number: u32,
     /// 32 bytes in base64url.
     secret: String,
@@ -45,7 +46,7 @@ impl Drop for Entry {
 }
 
 impl ClusterKey {
-    /// Fails if users other than the owner and the group have access to the file.
+    /// Reads a key file. Fails if users other than the owner and the group have access to it.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         Self::parse(&read_private(path)?, path)
     }
@@ -113,7 +114,8 @@ impl ClusterKey {
     }
 }
 
-/// Reads a file with a secret. Its group may have access, because Kubernetes mounts secrets that way.
+/// Reads a file with a secret. Fails if all users have access to it. The file's group may have access, because Kubernetes mounts
+/// secrets that way.
 pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let text = Zeroizing::new(read_public(path)?);
     let metadata = fs::metadata(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;
@@ -124,6 +126,7 @@ pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     Ok(text)
 }
 
+/// Reads a file without checking its permissions.
 pub(crate) fn read_public(path: &Path) -> Result<String, KeyError> {
     let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
     text.map_err(|source| KeyError::Read { path: path.to_owned(), source })

@@ -1,9 +1,15 @@
 //! The cluster key, and everything that a node derives from it (`docs/security.md`).
 //!
-//! Read [`ClusterKey`] first: it is the content of the file `cluster.key`, which is the same on all nodes. Each secret in the
-//! file yields two certificate authorities, the key that signs sequencers, the key for access tokens, and a key with which nodes
-//! prove that they have the file. The `Keyring` of a running node has the current key and the certificates of both ports, and
-//! follows changes of their files.
+//! Read [`ClusterKey`] first: it is the content of the file `cluster.key`, which is the same on all nodes. The file has one
+//! secret, or two during a rotation. From each secret, a node derives:
+//!
+//! - two certificate authorities, one for the client port and one for the peer port
+//! - the key that signs sequencers
+//! - the key for the MACs of access tokens
+//! - a key with which nodes prove to each other that they have the file
+//!
+//! A running node keeps the cluster key and its certificates in a `Keyring` (`keyring.rs`), which reloads them when their files
+//! change.
 
 mod authority;
 mod cluster_key;

@@ -36,10 +36,10 @@ impl Secret {
         };
         let id: String = derive("id")[..4].iter().map(|byte| format!("{byte:02x}")).collect();
         let authority = |port: &str| {
-            // One in 4 billion values is too large for a P-256 key.
+            // One in 4 billion derived values is too large for a P-256 key. In that case, derive another one.
             let mut attempts = (0..).map(|attempt| derive(&format!("{port} authority {attempt}")));
             let name = format!("Palisade {port} authority {id}");
-            attempts.find_map(|key| Authority::new(&name, &key)).expect("the attempts never end")
+            attempts.find_map(|key| Authority::new(&name, &key)).expect("an endless search finds a valid key")
         };
         Self {
             number,

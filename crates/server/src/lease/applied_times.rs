@@ -9,13 +9,13 @@ use std::time::Duration;
 use palisade_core::ids::LogIndex;
 use palisade_host::Moment;
 
-/// An entry may count as applied this much later than it was. Its timers then end later, which is always safe. A longer
-/// time saves memory.
+/// To save memory, entries that are applied within this time can share one sample. So an entry may count as applied up to this
+/// much later than it was. Its timers then end later, which is always safe.
 const PRECISION: Duration = Duration::from_millis(100);
 /// Maximum number of samples. They cover at least three minutes, which is longer than any lock-delay.
 const SAMPLES_MAX: usize = 4_096;
 
-/// Samples of the log index that this node had applied, from the oldest to the newest.
+/// Pairs of a log index and a time by which this node had applied it, from the oldest to the newest.
 #[derive(Debug, Default)]
 pub(super) struct AppliedTimes {
     samples: VecDeque<(LogIndex, Moment)>,
@@ -24,8 +24,8 @@ pub(super) struct AppliedTimes {
 impl AppliedTimes {
     /// Records that this node has applied all entries up to `index`.
     pub(super) fn record(&mut self, index: LogIndex, now: Moment) {
-        // Replace the last sample if the one before it is recent. Its entries then count as applied now, which is at most
-        // `PRECISION` too late.
+        // Replace the last sample if the one before it is less than `PRECISION` old. The entries of the replaced sample then
+        // count as applied now, which is at most `PRECISION` too late.
         let before_last = self.samples.len().checked_sub(2).and_then(|at| self.samples.get(at));
         if before_last.is_some_and(|(_, at)| now.since(*at) < PRECISION) {
             self.samples.pop_back();
@@ -36,7 +36,8 @@ impl AppliedTimes {
         self.samples.push_back((index, now));
     }
 
-    /// Returns a time at which this node had certainly applied an entry: `now` if it isn't known.
+    /// Returns the earliest recorded time by which this node had applied the entry, or `now` if there is none. The result may be
+    /// later than the true time, but is never earlier.
     pub(super) fn applied_by(&self, index: LogIndex, now: Moment) -> Moment {
         let first = self.samples.partition_point(|(sample, _)| *sample < index);
         self.samples.get(first).map_or(now, |(_, at)| *at)

@@ -1,7 +1,13 @@
 //! The lease clock: decides when sessions expire, and when lock-delays, waits and overdue holds end.
 //!
-//! It never reads a clock; the caller passes the time, so that tests control it. The commands that
-//! [`LeaseClock::due`] returns take effect only once the log has committed them.
+//! Three kinds of input drive it:
+//!
+//! - `applied` starts and stops timers for each applied log entry.
+//! - `begin_activity` and `end_activity` surround each request and keepalive of a session, and renew its lease.
+//! - `due` returns a command for each timer that has run out. The command takes effect only once it is committed. `committed` and
+//!   `failed` report the result of the proposal.
+//!
+//! The lease clock never reads the time itself. The caller passes it, so that tests can control it.
 
 use std::time::Duration;
 
@@ -21,36 +27,38 @@ use super::timers::{Key, Timers};
 const COMMANDS_MAX: usize = 1_024;
 /// A command that wasn't committed is due again after this time.
 pub(super) const RETRY_FAILED: Duration = Duration::from_millis(50);
-/// A pending request or keepalive can delay the expiry of its session for this time. Afterwards, the expiry is
-/// proposed anyway. It has no effect if the request comes first in the log.
+/// A pending request or keepalive delays the expiry of its session for at most this time. Afterwards, the expiry is proposed
+/// anyway. If the request still gets into the log before the expiry, the lock table ignores the expiry.
 pub(super) const PENDING_MAX: Duration = Duration::from_secs(10);
-/// A command without a result is due again after this time. Repeating is safe, because each command names the state that it
-/// ends.
+/// A proposed command that has neither been committed nor failed is due again after this time. Repeating is safe, because each
+/// command identifies exactly what it ends. For example, `EndLockDelay` names the entry that began the delay, so a second copy
+/// can't end a later delay of the same lock.
 const RETRY_PENDING: Duration = Duration::from_secs(5);
 
 /// The leader's timers for sessions, lock-delays, waits with a timeout, and deadlines that holders set themselves.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseClock {
-    /// The lease epoch while this node leads.
+    /// The lease epoch: the log index of this leader's `LeaderReady`. `None` while this node doesn't lead.
     pub(super) epoch: Option<LogIndex>,
     pub(super) timers: Timers,
-    /// Recorded on every node, whether it leads or not.
+    /// When this node applied recent entries. Followers record this too, because they need it if they become the leader.
     pub(super) applied_times: AppliedTimes,
-    /// `None` while this node doesn't lead.
+    /// The schedule of the `Tick` entries that the leader writes every minute. `None` while this node doesn't lead.
     pub(super) minutes: Option<Minutes>,
 }
 
-/// A request or keepalive whose outcome is open. It delays the expiry of its session until `end_activity`.
+/// A request or keepalive that the leader has received, but not yet committed or confirmed. It delays the expiry of its session
+/// until `end_activity`.
 #[derive(Debug)]
 #[must_use = "the session expires late if end_activity is never called"]
 pub(crate) struct PendingActivity {
     session: SessionId,
     pub(super) received: Moment,
-    /// The epoch in which the activity began. A new leader starts all timers again, so they don't count activity of
-    /// earlier epochs as pending.
+    /// The lease epoch in which the activity began. If this node is elected again, it creates new timers, whose counts of pending
+    /// activity don't include this one. `end_activity` must not decrement them then.
     epoch: Option<LogIndex>,
-    /// The holder, if this is a progress report.
-    pub(super) reports: Option<AcquisitionId>,
+    /// If the request is a progress report: the acquisition that it is for.
+    pub(super) report_for: Option<AcquisitionId>,
 }
 
 impl LeaseClock {
@@ -80,18 +88,18 @@ impl LeaseClock {
         if self.epoch.is_none() {
             return;
         }
-        let mut opened = false;
+        let mut created_session = false;
         for event in &applied.events {
             match event {
                 Event::Session(SessionEvent::Opened { session, ttl, .. }) => {
-                    opened = true;
-                    // The client may have died while it opened the session. So the lease is at most a minute until the
-                    // first keepalive.
+                    created_session = true;
+                    // The client may have died while it opened the session. With a TTL of 24 h, the session would then stay for a
+                    // day. So the lease is at most a minute until the first renewal.
                     self.start_session(*session, now, *ttl, (*ttl).min(FIRST_LEASE_MAX), at.index);
                 }
                 Event::Session(SessionEvent::Ended { session, .. }) => self.timers.forget_session(*session),
-                Event::Lock(LockEvent::Queued { acquisition, wait: Wait::Timeout(bound), .. }) => {
-                    self.start_wait(*acquisition, now, *bound);
+                Event::Lock(LockEvent::Queued { acquisition, wait: Wait::Timeout(timeout), .. }) => {
+                    self.start_wait(*acquisition, now, *timeout);
                 }
                 Event::Lock(LockEvent::Granted { grant, waited }) => {
                     if *waited {
@@ -141,24 +149,26 @@ impl LeaseClock {
             }
         }
         if let Some(session) = applied.renewed {
-            let open = matches!(applied.reply, Reply::SessionOpened { .. });
-            self.command_applied(now, session, at.index, open && !opened);
+            let is_repeated_open = matches!(applied.reply, Reply::SessionOpened { .. }) && !created_session;
+            self.command_applied(now, session, at.index, is_repeated_open);
         }
     }
 
     /// Notes that a command or logged keepalive of a session was applied.
     ///
-    /// Two cases also renew the lease from now: a repeated open, which couldn't name its session when it was received, and a
-    /// command that was applied before an expiry and so cancels it. The exact time of receipt is unknown, but a lease that is
-    /// too long is always safe.
-    fn command_applied(&mut self, now: Moment, session: SessionId, index: LogIndex, reopened: bool) {
+    /// Normally `end_activity` renews the lease, from the time at which the request was received. In two cases, this function
+    /// renews it from now instead. That makes the lease a little too long, which is always safe.
+    ///
+    /// - The client has repeated its request to open the session. That request has no session ID, so it had no `PendingActivity`.
+    /// - The session's expiry has been proposed, but this command came first in the log. The expiry then has no effect.
+    fn command_applied(&mut self, now: Moment, session: SessionId, index: LogIndex, is_repeated_open: bool) {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return };
         lease.last_command = index;
-        // The request that opens a session has no `PendingActivity`.
-        lease.last_heard.get_or_insert(now);
-        // The reply to the command can show the client what it holds.
+        // Count the opening of a session as its first renewal. That request has no `PendingActivity`, so nothing else records it.
+        lease.last_renewal.get_or_insert(now);
+        // The reply can tell the client which locks it holds, so all its grants need their lock-delay from now on.
         lease.unnotified.clear();
-        if reopened || lease.expiring.is_some() {
+        if is_repeated_open || lease.expiring.is_some() {
             lease.renew(now);
         }
     }
@@ -174,12 +184,13 @@ impl LeaseClock {
             lease.unnotified.clear();
             lease.pending.add(received + PENDING_MAX);
         }
-        Some(PendingActivity { session, received, epoch: self.epoch, reports: None })
+        Some(PendingActivity { session, received, epoch: self.epoch, report_for: None })
     }
 
-    /// Ends the delay that `begin_activity` began. If the activity renewed the session, the lease counts from its receipt.
+    /// Notes that a request or keepalive is no longer pending. If it `renewed` the session, the new lease counts from the time at
+    /// which it was received.
     pub(crate) fn end_activity(&mut self, activity: PendingActivity, renewed: bool) {
-        if let Some(acquisition) = activity.reports.filter(|_| activity.epoch == self.epoch) {
+        if let Some(acquisition) = activity.report_for.filter(|_| activity.epoch == self.epoch) {
             self.end_report(acquisition);
         }
         let Some(lease) = self.timers.sessions.get_mut(&activity.session) else { return };
@@ -190,7 +201,8 @@ impl LeaseClock {
             return;
         }
         lease.pending.remove();
-        // The pending activity may have moved the next check past the deadline. Move it back.
+        // If the deadline passed while activity was pending, `due` has postponed the session's timer by up to `PENDING_MAX`.
+        // Nothing is pending any more, so move the timer back to the deadline.
         if lease.pending.is_zero() && lease.expiring.is_none() && lease.check_at > lease.deadline.at {
             let deadline = lease.deadline.at;
             self.timers.move_to(Key::Session(activity.session), deadline);
@@ -203,10 +215,10 @@ impl LeaseClock {
         let Some(epoch) = self.epoch else { return Vec::new() };
         let mut commands: Vec<Command> = self.due_tick(now, epoch).into_iter().collect();
         let mut expired = Vec::new();
-        let again = now + RETRY_PENDING;
+        let retry_at = now + RETRY_PENDING;
         while commands.len() < COMMANDS_MAX {
             let Some(key) = self.timers.take_due(now) else { break };
-            let mut check_at = again;
+            let mut check_at = retry_at;
             match &key {
                 Key::Session(id) => {
                     let Some(lease) = self.timers.sessions.get_mut(id) else { continue };
@@ -262,8 +274,10 @@ impl LeaseClock {
         self.timers.sessions.get(&session).map(|lease| lease.deadline.at)
     }
 
-    /// Returns how late a keepalive is that arrives `now`, as a part of the TTL. Returns `None` if it is on time, and for
-    /// long leases, which don't always start in full.
+    /// Returns how much later than scheduled a keepalive arrives `now`, as a fraction of the TTL. Only a metric uses this.
+    ///
+    /// Returns `None` if the keepalive is on time, and for leases above a minute. The calculation assumes that the lease began
+    /// with its full TTL. A long lease can begin with less, in a new session or under a new leader.
     pub(crate) fn lateness(&self, session: SessionId, now: Moment) -> Option<f64> {
         let deadline = &self.timers.sessions.get(&session)?.deadline;
         let used = deadline.length.saturating_sub(deadline.at.since(now));

@@ -4,8 +4,11 @@
 //! The client sends a first progress report as soon as it has the grant. `hold_max` counts from the receipt of this report,
 //! and the progress timeout from that of the last one. Before the first report, the shorter of the two counts from the grant.
 //!
-//! The holder itself counts from when it sent its reports, so its own deadline always ends earlier. A pause of the leader
-//! extends only the time for the next report, because it could not receive one meanwhile.
+//! The holder counts the same deadlines from the time at which it *sent* the reports. So it considers its hold ended before the
+//! leader does.
+//!
+//! A pause of the leader extends the time for the next report, because the leader could not receive one meanwhile. It doesn't
+//! extend `hold_max`.
 
 use std::time::Duration;
 
@@ -24,17 +27,21 @@ use super::{LeaseClock, PendingActivity};
 pub(super) struct Holder {
     /// The log entry that granted the acquisition.
     pub(super) grant: LogIndex,
+    /// The maximum hold time, including the maximum clock drift. `None` if the holder has set none.
     hold_max: Option<Duration>,
+    /// The log entries of the first and the last report, as copied from the lock table.
     reports: ProgressReports,
     /// The end of `hold_max`. `None` before the first progress report.
-    maximum: Option<Moment>,
-    /// The time until the next report is due. `None` if the holder has reported and has no progress timeout.
+    hold_max_end: Option<Moment>,
+    /// The deadline for the next report. `None` if the holder has reported and has no progress timeout.
     report: Option<Deadline>,
-    /// The deadline of `report` before the last report was applied. `update_holder` counts that report from when it was
-    /// applied, which is later than its receipt. Renewing never shortens a deadline, so `report_committed` renews this earlier
-    /// one instead.
-    before: Moment,
-    /// The reports that aren't in the log yet. They delay the deadline of `report`, but not `maximum`.
+    /// The value that `report.at` had before the last report was applied.
+    ///
+    /// `update_holder` doesn't know when a report was received, so it counts the new deadline from the time of applying, which is
+    /// too late. `report_committed` corrects this. `Deadline::renew` never moves a deadline back, so `report_committed` first
+    /// restores this value, and then renews from the time of receipt.
+    previous_deadline: Moment,
+    /// The reports that aren't in the log yet. They delay the deadline of `report`, but not `hold_max_end`.
     pending: PendingCount,
     /// The time of this holder's entry in the queue of timers.
     pub(super) check_at: Moment,
@@ -44,19 +51,19 @@ impl Holder {
     /// Returns the earlier deadline. There is always at least one.
     fn next(&self) -> Option<Moment> {
         let report = self.report.as_ref().map(|deadline| deadline.at);
-        [self.maximum, report].into_iter().flatten().min()
+        [self.hold_max_end, report].into_iter().flatten().min()
     }
 
     /// Returns when the holder must be checked next. While a report is pending, this can be later than its deadline.
     fn next_check(&self, now: Moment) -> Moment {
         let report = self.report.as_ref().map(|deadline| self.pending.next_check(deadline.at, now));
-        [self.maximum, report].into_iter().flatten().min().unwrap_or(now)
+        [self.hold_max_end, report].into_iter().flatten().min().unwrap_or(now)
     }
 
-    /// Returns the deadline that has passed, if any. It names the last report, because the hold continues if the log
-    /// has a later one.
+    /// Returns the deadline that has passed, if any. A missed progress deadline names the last applied report. If a newer report
+    /// gets into the log before the `EndOverdue` command, the lock table sees the difference and lets the hold continue.
     fn overdue(&self, now: Moment) -> Option<MissedDeadline> {
-        if self.maximum.is_some_and(|at| at <= now) {
+        if self.hold_max_end.is_some_and(|at| at <= now) {
             return Some(MissedDeadline::HoldMax);
         }
         let report = self.report.as_ref().map(|deadline| self.pending.next_check(deadline.at, now));
@@ -71,21 +78,30 @@ impl LeaseClock {
     pub(super) fn start_holder(&mut self, now: Moment, id: AcquisitionId, table: &LockTable) {
         let Some((acquisition, grant, reports)) = holding(table, id) else { return };
         let options = &acquisition.options;
-        let length = |bound: Option<_>| bound.map(Self::with_drift);
-        let (hold_max, every) = (length(options.hold_max), length(options.progress_timeout));
+        let with_drift = |time: Option<_>| time.map(Self::with_drift);
+        let (hold_max, progress_timeout) =
+            (with_drift(options.hold_max), with_drift(options.progress_timeout));
         let report = match reports.last {
-            Some(_) => every,
-            None => hold_max.into_iter().chain(every).min(),
+            Some(_) => progress_timeout,
+            None => hold_max.into_iter().chain(progress_timeout).min(),
         };
         let first_report = reports.first.map(|index| self.applied_times.applied_by(index, now));
-        let maximum = first_report.zip(hold_max).map(|(started, length)| started + length);
+        let hold_max_end = first_report.zip(hold_max).map(|(started, length)| started + length);
         let report = report.map(|length| Deadline::new(now, length));
-        if maximum.is_none() && report.is_none() {
+        if hold_max_end.is_none() && report.is_none() {
             return;
         }
         let pending = PendingCount::default();
-        let mut holder =
-            Holder { grant, hold_max, reports, maximum, report, before: now, pending, check_at: now };
+        let mut holder = Holder {
+            grant,
+            hold_max,
+            reports,
+            hold_max_end,
+            report,
+            previous_deadline: now,
+            pending,
+            check_at: now,
+        };
         holder.check_at = holder.next_check(now);
         self.timers.insert_holder(id, holder);
     }
@@ -99,15 +115,15 @@ impl LeaseClock {
         let Some((acquisition, _, reports)) = holding(table, id) else {
             return self.timers.forget_holder(id);
         };
-        let every = acquisition.options.progress_timeout.map(Self::with_drift);
+        let progress_timeout = acquisition.options.progress_timeout.map(Self::with_drift);
         let Some(holder) = self.timers.holders.get_mut(&id) else { return };
         if reports == holder.reports {
             return;
         }
-        holder.before = holder.report.as_ref().map_or(now, |deadline| deadline.at);
-        holder.report = every.map(|every| Deadline::new(now, every));
+        holder.previous_deadline = holder.report.as_ref().map_or(now, |deadline| deadline.at);
+        holder.report = progress_timeout.map(|length| Deadline::new(now, length));
         if holder.reports.first.is_none() {
-            holder.maximum = holder.hold_max.map(|length| now + length);
+            holder.hold_max_end = holder.hold_max.map(|length| now + length);
         }
         holder.reports = reports;
     }
@@ -117,25 +133,25 @@ impl LeaseClock {
         let mut activity = self.begin_activity(id.session, received)?;
         if let Some(holder) = self.timers.holders.get_mut(&id) {
             holder.pending.add(received + PENDING_MAX);
-            activity.reports = Some(id);
+            activity.report_for = Some(id);
         }
         Some(activity)
     }
 
-    /// Counts the holder's deadlines from the receipt of its report, which is the entry `index`, unless a later report has been
-    /// applied.
+    /// Corrects the holder's deadlines after its report was committed as the entry `index`, so that they count from the receipt
+    /// of the report. Does nothing if `activity` isn't a progress report, or if that entry isn't the holder's last report.
     pub(crate) fn report_committed(&mut self, activity: &PendingActivity, index: LogIndex) {
-        let (Some(id), received) = (activity.reports, activity.received) else { return };
+        let (Some(id), received) = (activity.report_for, activity.received) else { return };
         let Some(holder) = self.timers.holders.get_mut(&id) else { return };
         if holder.reports.last != Some(index) {
             return;
         }
         if let Some(deadline) = &mut holder.report {
-            deadline.at = holder.before;
+            deadline.at = holder.previous_deadline;
             deadline.renew(received);
         }
         if holder.reports.first == Some(index) {
-            holder.maximum = holder.hold_max.map(|length| received + length);
+            holder.hold_max_end = holder.hold_max.map(|length| received + length);
         }
     }
 
@@ -151,7 +167,8 @@ impl LeaseClock {
         }
     }
 
-    /// Returns the command that ends an overdue holder. The error says when to check again, if ever.
+    /// Returns the command that ends the hold, if the holder has missed a deadline. Otherwise returns `Err` with the time of the
+    /// next check, or `Err(None)` if the acquisition has no timer.
     pub(super) fn overdue(
         &self,
         now: Moment,

@@ -1,5 +1,8 @@
-//! The leader adds a tick to the log every minute, so that the next leader knows how much of a long lease has passed. A lease is
-//! long if its TTL is above 60 s.
+//! Writes a `Tick` entry to the log every minute, so that the next leader knows how much of a long lease has passed.
+//!
+//! A lease is *long* if its TTL is above 60 s. A new leader starts short leases again in full. With a TTL of 24 h, that would
+//! keep the locks of a dead holder for another day. So the keepalives of long leases go through the log, and a new leader counts
+//! the ticks since a session's last entry (see `start_timers`).
 
 use palisade_core::command::{Command, Tick};
 use palisade_core::ids::{LogIndex, Millis, SessionId};
@@ -12,16 +15,17 @@ use super::LeaseClock;
 /// Time between two ticks. The maximum clock drift is added to it, so that a minute has passed even by the slowest clock.
 pub(super) const MINUTE: Millis = Millis(60_000);
 
+/// The schedule of the current leader's ticks.
 #[derive(Debug)]
 pub(super) struct Minutes {
-    /// The current leader's last tick.
+    /// The log index of the current leader's last tick. `None` before its first one.
     last: Option<LogIndex>,
     /// The time when the next tick is due.
     next: Moment,
 }
 
 impl LeaseClock {
-    /// Starts the first minute, if none is counted yet.
+    /// Schedules this leader's first tick for a minute from now, unless a tick is scheduled already.
     pub(super) fn start_minutes(&mut self, now: Moment, table: &LockTable) {
         if self.minutes.is_none() {
             self.minutes = Some(Minutes { last: table.ticks().last, next: now + Self::with_drift(MINUTE) });
@@ -30,13 +34,13 @@ impl LeaseClock {
 
     /// Returns the tick if it is due. It names the previous one, so that a repeated tick doesn't count twice.
     pub(super) fn due_tick(&mut self, now: Moment, epoch: LogIndex) -> Option<Command> {
-        let again = now + Self::with_drift(MINUTE);
+        let next = now + Self::with_drift(MINUTE);
         let minutes = self.minutes.as_mut().filter(|minutes| minutes.next <= now)?;
-        minutes.next = again;
+        minutes.next = next;
         Some(Command::Tick(Tick { epoch, previous: minutes.last }))
     }
 
-    /// Repeats a tick that wasn't committed.
+    /// Makes a tick that wasn't committed due again at `at`.
     pub(super) fn retry_tick(&mut self, at: Moment) {
         if let Some(minutes) = &mut self.minutes {
             minutes.next = at;

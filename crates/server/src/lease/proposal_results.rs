@@ -14,13 +14,14 @@ impl LeaseClock {
         self.retry(now, command, false);
     }
 
-    /// Handles a command that was applied. If a session still exists after its expiry, one of its own commands was applied first.
-    /// The session then lives on and can renew again.
+    /// Handles a command of the lease clock that was committed and applied. An expiry has no effect if a command of the session
+    /// came before it in the log. The session then still exists, and this function allows it to renew again.
     pub(crate) fn committed(&mut self, now: Moment, command: &Command) {
         self.retry(now, command, true);
     }
 
-    /// Makes the timers of a command due again if they still exist. A command that took effect has removed them.
+    /// Reschedules the timers that a command was meant to end. If the command took effect, `applied` has removed them already,
+    /// and nothing happens.
     fn retry(&mut self, now: Moment, command: &Command, committed: bool) {
         let Some(epoch) = self.epoch else { return };
         let soon = now + RETRY_FAILED;
@@ -50,14 +51,16 @@ impl LeaseClock {
                 }
             }
             Command::Tick(tick) if tick.epoch == epoch && !committed => self.retry_tick(soon),
-            // A committed tick, or a command of an earlier epoch. All timers have been started again since that epoch.
+            // A committed tick needs no retry. A command of an earlier lease epoch needs none either, because all timers have
+            // been started again since.
             _ => {}
         }
     }
 
-    /// Proposes an expiry again at `retry`, or withdraws it if `retry` is `None`.
+    /// Makes an expiry due again at `retry`. If `retry` is `None`, withdraws the expiry, so that the session can renew again.
     fn retry_expiry(&mut self, Expiry { session, last_command, .. }: Expiry, retry: Option<Moment>) {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return };
+        // Ignore the late result of an expiry that was withdrawn, or replaced by a newer one.
         if lease.expiring != Some(last_command) {
             return;
         }

@@ -1,4 +1,7 @@
-//! The task that drives the lease clock: it reads the time, and proposes what is due until it is committed.
+//! The task that drives the lease clock: it regularly asks the clock which commands are due, and proposes them.
+//!
+//! The task also notices pauses of this process, because it then wakes up late. It extends the leases after a pause, so that
+//! sessions don't expire only because the leader could not read their keepalives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +12,10 @@ use palisade_raft::{Outcome, Proposal, Sink};
 
 use crate::coordinator::Coordinator;
 
-/// A serving leader checks its timers this often.
-const TICK: Duration = Duration::from_millis(50);
+/// A leader checks its timers this often, once it *serves*, that is, accepts requests.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A node that doesn't serve wakes up this often. It has no timers.
-const TICK_FOLLOWING: Duration = Duration::from_millis(250);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// If a check is late by more than this, the node was paused, and all leases are extended. Shorter pauses are ignored.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
@@ -22,13 +25,13 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut skipped_last = false;
     loop {
         let serving = coordinator.serving().is_some();
-        let rest = if serving { TICK } else { TICK_FOLLOWING };
+        let interval = if serving { CHECK_INTERVAL } else { IDLE_INTERVAL };
         tokio::select! {
-            () = tokio::time::sleep(rest) => {}
+            () = tokio::time::sleep(interval) => {}
             _ = coordinator.starts_serving(), if !serving => {}
         }
         let now = coordinator.host.clock.now();
-        let late = meter.tick(now, rest);
+        let late = meter.tick(now, interval);
         coordinator.watch_quorum();
         coordinator.rejections.end_storms(now, &coordinator.metrics);
         if late >= PAUSE_MIN {
@@ -37,8 +40,8 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
             if coordinator.serving().is_some() {
                 tracing::warn!(?late, "this node was paused; extended all leases by the same time");
             }
-            // After a pause, first read the keepalives that wait in the sockets. But never skip two checks in a row, so
-            // that sessions still expire if this node is always late.
+            // Skip this check, so that other tasks can first read the keepalives that arrived during the pause. But never skip
+            // two checks in a row, so that sessions still expire if this node is always late.
             skipped_last = !skipped_last;
             if skipped_last {
                 continue;
@@ -60,9 +63,10 @@ async fn propose_due(coordinator: &Arc<Coordinator>) {
         return;
     }
     let proposals = due.into_iter().map(|command| proposal(coordinator, command));
-    // The clock repeats commands that don't fit into the log. Don't wait for space: only a quorum can free it, and this
-    // task also checks the quorum.
-    let _ = tokio::time::timeout(TICK, coordinator.replica.submit(proposals.collect())).await;
+    // `submit` waits while too many proposals are pending, which lasts forever if the quorum is lost. This task must keep running
+    // then, because it is the one that detects the loss (`watch_quorum`). So give up after a short time. The lease clock returns
+    // the dropped commands again later.
+    let _ = tokio::time::timeout(CHECK_INTERVAL, coordinator.replica.submit(proposals.collect())).await;
 }
 
 fn proposal(coordinator: &Arc<Coordinator>, command: Command) -> Proposal {

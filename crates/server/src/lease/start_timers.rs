@@ -18,13 +18,14 @@ use super::timers::{Deadline, Lease, PendingCount};
 const DRIFT_PER_MILLE: u32 = 10;
 
 impl LeaseClock {
-    /// Starts all timers when this node begins to lead. `docs/spec.md`, section 3, explains what it knows of the time that has
-    /// passed.
+    /// Starts all timers when this node begins to lead. A timer may end late, but never early. So each one is shortened only by
+    /// time that has certainly passed (`docs/spec.md`, section 3):
     ///
-    /// - Lock-delays, waits with a timeout and `hold_max` continue from the time at which this node applied their first entry.
+    /// - Lock-delays, waits with a timeout and `hold_max` count from the time at which this node applied the entry that started
+    ///   them.
     /// - Short leases (up to 60 s) start again in full, because earlier leaders may have renewed them without a log entry.
-    /// - Long leases are shorter by the minutes that leaders have logged since the session's last entry. The first of these
-    ///   minutes doesn't count, because it may have begun before that entry.
+    /// - Long leases lose one minute for each `Tick` in the log since the session's last entry (see `leader_minutes`). The first
+    ///   of these ticks doesn't count, because most of its minute may have passed before that entry.
     pub(super) fn start_all(&mut self, now: Moment, table: &LockTable) {
         for (id, session) in table.sessions() {
             let left = match session.ttl {
@@ -35,7 +36,7 @@ impl LeaseClock {
                 ttl => ttl,
             };
             self.start_session(id, now, session.ttl, left, session.last_command);
-            // Acquisitions without any deadline are stored in a compact form, which this skips.
+            // The lock table stores simple acquisitions in a compact form. These have no timeout or deadline, so skip them.
             let full = session.acquisitions.iter_full().filter_map(|(number, full)| Some((number, full?)));
             for (number, acquisition) in full {
                 let id = AcquisitionId { session: id, number };
@@ -61,7 +62,7 @@ impl LeaseClock {
         }
     }
 
-    /// Starts the lease of a session with the given remaining time.
+    /// Starts the lease of a session. It ends after `left`, and each renewal gives it the full `ttl`.
     pub(super) fn start_session(
         &mut self,
         id: SessionId,
@@ -77,7 +78,7 @@ impl LeaseClock {
         let lease = Lease {
             deadline,
             last_command,
-            last_heard: None,
+            last_renewal: None,
             pending,
             expiring: None,
             unnotified: Vec::new(),

@@ -1,7 +1,11 @@
 //! The timers of the lease clock, in a queue sorted by time.
 //!
-//! Keepalives are frequent, so they change only the deadline in a map. The queue still has the session at its earlier time. When
-//! this time comes, the session is put back with its new deadline.
+//! Each timer is in a map with its state, and in the queue with the time at which it must be checked (`check_at`). That time can
+//! differ from the timer's deadline.
+//!
+//! For example, keepalives are frequent, so they change only the deadline in the map. The session stays in the queue at its old
+//! deadline. When that time comes, the lease clock finds that the lease was renewed, and queues the session again at its new
+//! deadline.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -31,26 +35,30 @@ pub(super) struct Deadline {
     extended: Duration,
 }
 
-/// Counts pending requests. They delay an expiry, but at most until `until`.
+/// Counts the requests that were received, but have no result yet. While there are any, a missed deadline has no effect, but only
+/// up to the time `until`.
 #[derive(Debug, Default)]
 pub(super) struct PendingCount {
     count: u32,
     until: Moment,
 }
 
+/// The timer of a session.
 #[derive(Debug)]
 pub(super) struct Lease {
     pub(super) deadline: Deadline,
-    /// The session's last applied command.
+    /// The log index of the session's last applied command. An expiry names it, and the lock table ignores the expiry if the
+    /// session has a newer command by then.
     pub(super) last_command: LogIndex,
     /// When this leader received the last renewal. `None` if it has received none.
-    pub(super) last_heard: Option<Moment>,
+    pub(super) last_renewal: Option<Moment>,
     /// Pending requests and keepalives.
     pub(super) pending: PendingCount,
-    /// The value of `last_command` in the proposed expiry. While there is one, the session can't renew. `None` if no expiry is
-    /// proposed.
+    /// `Some` while an expiry of the session is proposed, with the `last_command` that the expiry names. The session can't renew
+    /// during this time.
     pub(super) expiring: Option<LogIndex>,
-    /// Acquisitions whose grant was sent to nobody. Empty once this node has received anything from the client.
+    /// The acquisitions whose grant could not be sent to the client. If the session expires, their locks need no lock-delay (see
+    /// `unnotified.rs`). The list is cleared whenever the client could learn of its grants.
     pub(super) unnotified: Vec<RequestNumber>,
     /// The time of the session's entry in the queue.
     pub(super) check_at: Moment,
@@ -154,7 +162,7 @@ impl Timers {
         }
     }
 
-    /// Returns the previous time, or `None` if there is no such timer.
+    /// Sets a timer's `check_at` without changing the queue. Returns the previous value, or `None` if there is no such timer.
     fn set_check_time(&mut self, key: &Key, check_at: Moment) -> Option<Moment> {
         let current = match key {
             Key::Session(id) => self.sessions.get_mut(id).map(|lease| &mut lease.check_at),
@@ -174,16 +182,16 @@ impl Deadline {
         Self { length, at: now + length, extended: Duration::ZERO }
     }
 
-    /// Counts again from the receipt of a renewal. Never shortens the time. If a pause has moved the deadline further,
-    /// it stays there, and the difference still counts as `extended`.
+    /// Sets the deadline to `length` after the receipt of a renewal, unless it is later already, for example after a pause. In
+    /// that case, the excess counts as `extended`, so it reduces what further pauses can add.
     pub(super) fn renew(&mut self, received: Moment) {
         let renewed = received + self.length;
         self.at = self.at.max(renewed);
         self.extended = self.at.since(renewed);
     }
 
-    /// Moves the deadline after this node was paused for `gap`. It never ends later than a full length from now, and
-    /// moves by at most one length between two renewals. Returns the extension.
+    /// Moves the deadline by up to `gap`, after this node was paused for that time, and returns the extension. Two limits apply:
+    /// the deadline is at most `length` from now, and all extensions between two renewals add up to at most `length`.
     pub(super) fn extend(&mut self, now: Moment, gap: Duration) -> Duration {
         let max = (now + self.length).since(self.at);
         let extension = gap.min(max).min(self.length.saturating_sub(self.extended));
@@ -207,7 +215,8 @@ impl PendingCount {
         self.count == 0
     }
 
-    /// Returns when a deadline must be checked: later if it has passed and activity is pending.
+    /// Returns when `deadline` must be checked: at the deadline itself, or at `until` if it has passed while requests are
+    /// pending.
     pub(super) fn next_check(&self, deadline: Moment, now: Moment) -> Moment {
         if self.count > 0 && deadline <= now { self.until } else { deadline }
     }
@@ -216,7 +225,7 @@ impl PendingCount {
 impl Lease {
     pub(super) fn renew(&mut self, received: Moment) {
         self.deadline.renew(received);
-        self.last_heard = self.last_heard.max(Some(received));
+        self.last_renewal = self.last_renewal.max(Some(received));
     }
 
     /// Returns the expiry to propose if the lease has ended. From then on, the session can't renew.
@@ -224,8 +233,8 @@ impl Lease {
         if self.expiring.is_none() && now >= self.next_check(now) {
             self.expiring = Some(self.last_command);
         }
-        let since = |heard| Millis(u64::try_from(now.since(heard).as_millis()).unwrap_or(u64::MAX));
-        Some(Expiry { session, last_command: self.expiring?, silence: self.last_heard.map(since) })
+        let since = |renewed| Millis(u64::try_from(now.since(renewed).as_millis()).unwrap_or(u64::MAX));
+        Some(Expiry { session, last_command: self.expiring?, silence: self.last_renewal.map(since) })
     }
 
     /// Returns when the session must be checked next.

@@ -1,8 +1,10 @@
 //! Remembers grants that the client can't know of, so that they leave no lock-delay (`docs/spec.md`, section 5).
 //!
-//! A waiter can die and be granted its lock before its lease ends. If the leader sent this grant to nobody, and has received
-//! nothing from the client since, nobody can have used the lock. Only the leader that applied the grant can prove this, so the
-//! next leader begins without this memory.
+//! A client can die while it waits for a lock. Its session lives until the lease ends, so it can still be granted the lock. When
+//! the session then expires, a lock-delay would normally block the lock. But if the leader could not send the grant, and has
+//! received nothing from the client since, the client can't have used the lock. So the next waiter can have it immediately.
+//!
+//! Only the leader that applied the grant knows this. After a change of leader, such a lock gets its normal lock-delay.
 
 use palisade_core::ids::{AcquisitionId, SessionId};
 
@@ -16,8 +18,9 @@ impl LeaseClock {
         }
     }
 
-    /// Notes that the client is about to learn what its session holds. Returns false if it must not learn this any more: the
-    /// leader has already proposed to end these holds without a lock-delay.
+    /// Notes that the caller is about to tell the client which locks its session holds, so that these need their lock-delay.
+    /// Returns false if the caller must not tell it, because the leader has already proposed to end some of the holds without a
+    /// lock-delay.
     ///
     /// Call it with the lock table locked, and read the holds under the same lock. Otherwise a grant could come in between.
     pub(crate) fn notify(&mut self, session: SessionId) -> bool {

@@ -1,4 +1,8 @@
 //! Answers `Join` at the leader: adds a new node as a learner, or records the new addresses of a member.
+//!
+//! A node has a name, which the admin chooses, and a node ID, which belongs to its data directory. A node that lost its disk
+//! returns with its old name and a new ID. Before the leader accepts it, the leader checks that the earlier node with this name
+//! is gone.
 
 use std::time::Duration;
 
@@ -32,14 +36,14 @@ pub(crate) async fn admit(
     node: NodeId,
     request: &JoinRequest,
 ) -> Result<JoinResponse, Status> {
-    match record(coordinator, node, request).await {
+    match add_or_update(coordinator, node, request).await {
         Ok(()) => Ok(JoinResponse::default()),
         Err(Denial::Never(refusal)) => Ok(JoinResponse { refusal }),
         Err(Denial::NotYet(why)) => Err(Status::unavailable(why)),
     }
 }
 
-async fn record(coordinator: &Coordinator, node: NodeId, request: &JoinRequest) -> Result<(), Denial> {
+async fn add_or_update(coordinator: &Coordinator, node: NodeId, request: &JoinRequest) -> Result<(), Denial> {
     let JoinRequest { name, peer_address, client_address, .. } = request;
     check_request(coordinator, request)?;
     let mut members = stable_members(coordinator).await?;
@@ -51,7 +55,9 @@ async fn record(coordinator: &Coordinator, node: NodeId, request: &JoinRequest) 
                 member.name
             )));
         }
-        Some(member) if !member.is_leaving => check_copy(coordinator, node, member, peer_address).await?,
+        Some(member) if !member.is_leaving => {
+            check_not_a_copy(coordinator, node, member, peer_address).await?
+        }
         None if !request.has_joined => free_name(coordinator, &mut members, name).await?,
         Some(_) | None => {
             return Err(Denial::Never(format!(
@@ -76,8 +82,9 @@ async fn record(coordinator: &Coordinator, node: NodeId, request: &JoinRequest) 
         );
         return Err(Denial::NotYet(why));
     }
-    // The cluster version may have risen during the calls above.
-    let _turn = coordinator.version_turn.try_lock().map_err(|_| changing())?;
+    // The cluster version may have risen during the calls above, beyond what the new node supports. So check the request again.
+    // The mutex keeps the version from rising until the node is a member.
+    let _version_guard = coordinator.version_turn.try_lock().map_err(|_| changing())?;
     check_request(coordinator, request)?;
     coordinator.replica.change_members(members).await.map_err(|_| changing())?;
     let change = if known.is_some() { "recorded the new addresses of a node" } else { "added a learner" };
@@ -85,6 +92,7 @@ async fn record(coordinator: &Coordinator, node: NodeId, request: &JoinRequest) 
     Ok(())
 }
 
+/// Checks the name and the addresses, and that the node's release supports the cluster version.
 fn check_request(coordinator: &Coordinator, request: &JoinRequest) -> Result<(), Denial> {
     NodeName::new(&request.name).map_err(|why| Denial::Never(why.to_string()))?;
     if request.peer_address.len().max(request.client_address.len()) > ADDRESS_BYTES_MAX {
@@ -101,8 +109,10 @@ fn check_request(coordinator: &Coordinator, request: &JoinRequest) -> Result<(),
     Ok(())
 }
 
-/// Returns the committed members. A node must not exit because of a removal that a new leader could still discard, or while
-/// a joint configuration still needs its vote.
+/// Returns the members, or fails while a change of them is in progress.
+///
+/// The caller tells a removed node to exit, so the removal must be final. A new leader could still discard an uncommitted
+/// removal. And during Raft's joint consensus, the cluster may still need the vote of the removed node.
 async fn stable_members(coordinator: &Coordinator) -> Result<Members, Denial> {
     if coordinator.serving().is_none() {
         return Err(Denial::NotYet("the leader is changing".to_owned()));
@@ -118,8 +128,9 @@ fn changing() -> Denial {
     Denial::NotYet("the members of the cluster are changing".to_owned())
 }
 
-/// Fails if a member wants to move, but another process with its node ID still runs at the old address.
-async fn check_copy(
+/// Fails if a member reports a new address, but another process with its node ID still runs at the old one. That happens if
+/// somebody has copied a data directory.
+async fn check_not_a_copy(
     coordinator: &Coordinator,
     node: NodeId,
     member: &PeerNode,
@@ -139,7 +150,8 @@ async fn check_copy(
     Ok(())
 }
 
-/// Checks that all earlier nodes with this name are gone, and drops those that have no vote. `policy` replaces a voter later.
+/// Makes a name available for a new node. Fails if a member with this name may still be running. Otherwise removes the learners
+/// with this name from `members`. A voter with this name stays until the new node has caught up; then `policy` replaces it.
 async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str) -> Result<(), Denial> {
     let replica = &coordinator.replica;
     for (id, PeerNode { peer_address, .. }) in members.nodes.iter().filter(|(_, member)| member.name == name)
@@ -149,6 +161,7 @@ async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str)
         if *id == coordinator.node || found.as_ref().is_ok_and(|found| found.node_id == id.0) {
             return Err(Denial::Never(format!("{name} already runs at {peer_address}; choose another name")));
         }
+        // A missing response proves little. The old node counts as gone only after a long silence, or if its port is closed.
         if found.is_err() && silence < GONE_AFTER && !replica.refuses_connections(*id).await {
             return Err(Denial::NotYet(format!("the earlier {name} at {peer_address} may still run")));
         }
@@ -157,7 +170,8 @@ async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str)
     Ok(())
 }
 
-/// Calls the node back. With TLS, this also shows that it has the certificate of its name.
+/// Checks that the leader can reach the joining node at its peer address. With TLS, this also proves that the node has a
+/// certificate for its name.
 async fn check_reachable(
     coordinator: &Coordinator,
     node: NodeId,

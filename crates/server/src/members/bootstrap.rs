@@ -3,8 +3,8 @@
 //! The cluster is created only if all listed nodes respond, all are without data, and all have the same cluster name and list. So
 //! a node that lost its data can't create a second cluster beside the first. The node whose name sorts first creates the cluster.
 //!
-//! The responses include the clock of each node. The clocks become part of the membership, so that the first leader can start
-//! the tokens at the latest one (see `leadership`).
+//! Each node's response includes its wall clock. These times are stored with the members, and the first leader derives the token
+//! base from the latest one (see `leadership`).
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ pub(super) fn list(config: &ServerConfig) -> Vec<String> {
     list
 }
 
-/// Creates the cluster if all initial members have responded and this node has the lowest name. `responses` has the nodes by
-/// their addresses. None of them has data.
+/// Creates the cluster if all initial members have responded and this node's name sorts first. `responses` maps peer addresses to
+/// the responses of the nodes. The caller has checked that none of these nodes has data.
 pub(super) async fn attempt(
     coordinator: &Coordinator,
     responses: &BTreeMap<String, IdentifyResponse>,
@@ -88,6 +88,7 @@ fn initial_members<'a>(
     Ok(nodes)
 }
 
+/// Fails if the clocks of the nodes differ too much, or if all of them are more than a minute behind the creation of the key.
 fn check_clocks(nodes: &[&IdentifyResponse], key_created: Option<&str>) -> Result<(), JoinError> {
     let clocks = nodes.iter().map(|node| (WallTime(node.wall_us), node.node_name.clone()));
     let Some(((earliest, early), (latest, late))) = clocks.clone().min().zip(clocks.max()) else {
@@ -96,7 +97,8 @@ fn check_clocks(nodes: &[&IdentifyResponse], key_created: Option<&str>) -> Resul
     if latest.0 - earliest.0 > CLOCK_DIFFERENCE_MAX {
         return Err(JoinError::ClocksDiffer { late, latest, early, earliest });
     }
-    // These texts sort like the times that they stand for.
+    // A clock that is far behind the creation of the cluster key is probably wrong, and would make the token base too low. Both
+    // times are compared as RFC 3339 texts, which sort in chronological order.
     let limit = wall_time(WallTime(latest.0.saturating_add(CLOCK_DIFFERENCE_MAX)));
     match key_created.filter(|created| *created > limit.as_str()) {
         Some(created) => {

@@ -40,7 +40,7 @@ pub enum JoinError {
         wall_time(*ours), wall_time(*theirs)
     )]
     OldIncarnation { peer: String, ours: WallTime, theirs: WallTime },
-    /// The message of the leader.
+    /// The leader has refused this node's `Join` with this message.
     #[error("{0}")]
     Refused(String),
 }

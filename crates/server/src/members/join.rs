@@ -1,8 +1,10 @@
-//! Makes this node a member of its cluster, and ends the node if it can't be one.
+//! Makes this node a member of its cluster, and stops the node if it can't be one.
 //!
-//! The node asks all nodes that it knows for their identity: when it starts, and whenever it has lost contact. The responses
-//! name the leader, and show whether this node's data is outdated. Then it sends `Join` to the leader. A removed node learns
-//! of its removal only this way, because the leader stops calling it.
+//! When the node starts, and whenever it has lost contact with the cluster, it sends `Identify` to all nodes that it knows (a
+//! `Survey`). The responses name the leader, and show whether this node's data is outdated. If the node isn't in contact, it then
+//! sends `Join` to the leader, or tries to bootstrap a cluster if there is none.
+//!
+//! This is also how a removed node learns of its removal: the leader stops sending it messages, and then refuses its `Join`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,18 +25,20 @@ use crate::config::ServerConfig;
 use crate::coordinator::Coordinator;
 
 /// After its start, a node waits at most this long for the responses of the others before it takes part in elections. The
-/// responses show whether its disk is an old copy, with which it must not vote.
+/// responses show whether its disk is an old copy, for example a restored VM snapshot. Such a node has forgotten entries that it
+/// had acknowledged, so its vote could elect a leader that lacks committed entries.
 const VOTING_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Timeout of `Join`. The leader calls up to two nodes and commits an entry meanwhile.
+/// Timeout of `Join`. Before the leader responds, it calls this node and any earlier node with its name, and commits an entry.
 const JOIN_WAIT: Duration = Duration::from_secs(6);
 /// Time between two attempts of a node without data.
 const NEW_NODE_RETRY: Duration = Duration::from_millis(200);
 /// Time between two checks whether this node has lost contact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The contact is lost after this time without a message.
+/// This node has lost contact with the cluster, or a leader with a follower, after this time without a message.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Prepares a replica for joining. Call it before other nodes can connect.
+/// Sets what the replica responds to `Identify`, and keeps a node with data out of elections for now (see `VOTING_PAUSE_MAX`).
+/// Call it before other nodes can connect.
 pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: String) {
     replica.set_identify(Introduction {
         members: bootstrap::list(config),
@@ -47,7 +51,7 @@ pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: 
     }
 }
 
-/// Runs until this node can't be a member any longer.
+/// Joins the cluster, and joins again after each loss of contact. Returns only if this node can't be a member.
 pub(crate) async fn stay_member(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
     let end_pause = async {
         sleep(VOTING_PAUSE_MAX).await;
@@ -66,16 +70,19 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
     loop {
         let survey = Survey::take(coordinator).await?;
         replica.resume_voting();
-        let obstacle = if is_in_contact(coordinator) { None } else { enter(coordinator, &survey).await? };
-        log.obstacle(obstacle);
+        let obstacle =
+            if is_in_contact(coordinator) { None } else { try_to_join(coordinator, &survey).await? };
+        log.note_obstacle(obstacle);
         loop {
+            // Wait until there is a reason for another survey.
             sleep(if replica.is_pristine() { NEW_NODE_RETRY } else { CHECK_EVERY }).await;
-            log.role(coordinator);
+            log.note_role(coordinator);
             if !is_in_contact(coordinator) {
                 break;
             }
-            log.obstacle(None);
-            // The silent node may belong to a newer incarnation. Then this leader must stop, even if it has a majority.
+            log.note_obstacle(None);
+            // This node leads, and a follower is silent. The follower may be part of a newer incarnation, because the cluster was
+            // bootstrapped again. This leader must then stop, even if it still has a majority. Another survey finds that out.
             if replica.followers().values().any(|follower| is_silent(follower.silence)) {
                 sleep(SILENCE_MAX).await;
                 break;
@@ -88,7 +95,8 @@ fn is_silent(silence: Option<Duration>) -> bool {
     silence.is_none_or(|silence| silence > SILENCE_MAX)
 }
 
-/// Returns whether the members include this node with its present addresses, and it has heard from them recently.
+/// Returns whether this node is a member with its current addresses, and has recently had a message from the leader. If this node
+/// leads, a majority must have responded recently.
 fn is_in_contact(coordinator: &Coordinator) -> bool {
     let replica = &coordinator.replica;
     let own = replica.describe(coordinator.node);
@@ -101,7 +109,7 @@ fn is_in_contact(coordinator: &Coordinator) -> bool {
 }
 
 /// Makes one attempt to join or to bootstrap the cluster. Returns what this node waits for, if anything.
-async fn enter(coordinator: &Coordinator, survey: &Survey) -> Result<Option<String>, JoinError> {
+async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Option<String>, JoinError> {
     if let Some((address, leader)) = survey.leader() {
         return match timeout(JOIN_WAIT, call_join(coordinator, address, leader)).await {
             Ok(Ok(JoinResponse { refusal })) if refusal.is_empty() => {
@@ -156,7 +164,7 @@ async fn call_join(
 struct Survey {
     /// The nodes that may belong to this node's cluster, by their addresses. They include this node.
     responses: BTreeMap<String, IdentifyResponse>,
-    /// One error for each other address.
+    /// One error for each address that didn't respond, or whose node belongs to another cluster.
     errors: Vec<String>,
 }
 
@@ -174,7 +182,8 @@ impl Survey {
             replica.membership().nodes.into_values().map(|node| (node.peer_address, Some(node.name))),
         );
         let mut survey = Self::default();
-        // Before a bootstrap, the call to its own address shows that the list of initial members is right.
+        // A node with data doesn't need to call itself. A new node does: the response shows whether the address that `--members`
+        // lists for it really leads to this node.
         if !replica.is_pristine() {
             contacts.remove(config.peer_address());
             survey.responses.insert(config.peer_address().to_owned(), replica.describe(coordinator.node));
@@ -235,9 +244,11 @@ fn is_same_cluster(
     if own.pristine && !shares_key {
         return Err(JoinError::OtherKey { peer });
     }
+    // The token base is 0 before the bootstrap. It is the time of the bootstrap, so it also identifies the incarnation.
     let both_have_cluster = own.token_base != 0 && other.token_base != 0;
     if both_have_cluster && (&own.cluster_id, own.token_base) != (&other.cluster_id, other.token_base) {
-        // A machine that has left the cluster may have created a new one by mistake. That must not stop this cluster.
+        // Stop this node only if one of its own members belongs to a newer incarnation. A machine that was removed from the
+        // cluster may have bootstrapped a new one by mistake, and that must not stop this cluster.
         let is_member =
             coordinator.replica.membership().nodes.values().any(|node| node.peer_address == address);
         if is_member && own.cluster_id == other.cluster_id && own.token_base < other.token_base {
@@ -246,6 +257,8 @@ fn is_same_cluster(
         }
         return Ok(false);
     }
+    // If `other` leads, `confirmed` is the last committed entry that this node has acknowledged to it. A shorter log means that
+    // this node's disk is an old copy.
     let end = coordinator.replica.log_end().0;
     if end < other.confirmed {
         return Err(JoinError::OldDisk { end, confirmed: other.confirmed });
@@ -256,17 +269,18 @@ fn is_same_cluster(
 /// Logs each change of this node's state once.
 #[derive(Default)]
 struct StateLog {
+    /// The log message that says why this node can't join yet. `None` if nothing is in the way.
     obstacle: Option<String>,
     /// When the obstacle appeared. `None` once it is logged.
     since: Option<Instant>,
-    /// `None` until this node is a member.
+    /// Whether this node was a voter at the last check. `None` until it is a member.
     votes: Option<bool>,
     has_warned_of_list: bool,
 }
 
 impl StateLog {
-    /// Logs an obstacle only if it lasts, because each start meets some short ones.
-    fn obstacle(&mut self, obstacle: Option<String>) {
+    /// Logs why this node can't join, once the same reason has lasted for a second. Short waits are normal at every start.
+    fn note_obstacle(&mut self, obstacle: Option<String>) {
         if self.obstacle != obstacle {
             (self.obstacle, self.since) = (obstacle, Some(Instant::now()));
         } else if let Some(text) = obstacle
@@ -276,7 +290,8 @@ impl StateLog {
         }
     }
 
-    fn role(&mut self, coordinator: &Coordinator) {
+    /// Logs when this node becomes a learner or a voter. Also warns once if `--members` is outdated.
+    fn note_role(&mut self, coordinator: &Coordinator) {
         let (members, node) = (coordinator.replica.membership(), &coordinator.config.name);
         if members.nodes.get(&coordinator.node).is_none_or(|member| member.is_leaving) {
             return;

@@ -1,8 +1,13 @@
 //! Creates the cluster, and adds, replaces and removes its nodes (`docs/spec.md`, section 11).
 //!
-//! Every node runs `join`: it finds the leader and asks to be a member. If there is no cluster yet, `bootstrap` creates one.
-//! The leader answers in `admit`, which adds new nodes as learners. `policy` is a pure function that decides who votes, and
-//! `voters` makes its changes. The members are stored only in the log, so a new leader continues where the old one stopped.
+//! - `join` runs on every node. It finds the leader and asks to become a member.
+//! - `bootstrap` creates the cluster if there is none yet.
+//! - `admit` handles the requests to join at the leader, and adds new nodes as learners.
+//! - `progress` measures at the leader which members keep up with the log.
+//! - `policy` decides which members should be voters. It has only pure functions.
+//! - `voters` runs on the leader, and carries out the decisions of `policy`.
+//!
+//! The membership is stored only in the Raft log, so a new leader continues a change where the old one stopped.
 
 mod admit;
 mod bootstrap;

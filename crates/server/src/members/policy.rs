@@ -1,7 +1,8 @@
-//! Decides which members are voters. These are pure functions of the members, as the leader sees them. A node "has a vote" if it
-//! is a voter.
+//! Decides which members are voters. These are pure functions: they take the leader's `View` of the members, and return the next
+//! `Step`, which `voters.rs` carries out. Start with `next`.
 //!
-//! A node that lost its disk returns with a new ID and its old name. So a learner can have the name of a voter.
+//! A node "has a vote" if it is a voter. A node that lost its disk returns as a learner, with a new ID and its old name. So a
+//! learner can have the same name as a voter. A learner whose name is unique is a *spare*: it can replace any voter.
 //!
 //! Invariants: a cluster has 1, 3 or 5 voters, all with different names. Only a learner that has caught up gets a vote. Only
 //! [`remove`], which an admin calls, lowers the number of voters.
@@ -13,27 +14,30 @@ use std::time::Duration;
 use palisade_core::ids::NodeId;
 
 const VOTERS_MAX: usize = 5;
-/// A learner must have kept up for this time before it gets a vote without a request of an admin.
+/// A member is *steady* once it has kept up with the log for this time. The leader automatically promotes only steady learners. A
+/// voter must also have been silent for at least this time before the leader replaces it.
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(3);
-/// A node that has been silent for this time loses its name to a node that runs.
+/// A node that has been silent for this time counts as gone. For example, a new node may then join under its name.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(10);
 
 /// The cluster as the leader sees it.
 pub(super) struct View {
     pub(super) leader: NodeId,
     pub(super) members: Vec<Member>,
+    /// True during Raft's joint consensus, when decisions need a majority of both the old and the new voters.
     pub(super) is_joint: bool,
+    /// A spare replaces a voter that has been silent for this time.
     pub(super) replace_after: Duration,
 }
 
 pub(super) struct Member {
     pub(super) id: NodeId,
     pub(super) name: String,
-    /// In a joint configuration: whether it is one of the new voters.
+    /// True for a voter. During joint consensus, it is true only for the new voters.
     pub(super) votes: bool,
-    /// Its removal has begun.
+    /// True if the member's removal has begun. A voter is removed in two steps: it first loses its vote, and is then dropped.
     pub(super) is_leaving: bool,
-    /// The time since its last response, or since this leader began to lead.
+    /// The time since the member's last response. If it hasn't responded in this term, the time since this leader began to lead.
     pub(super) silence: Duration,
     /// How long it has kept up with the log. `None` if it is behind or silent.
     pub(super) caught_up_for: Option<Duration>,
@@ -49,6 +53,7 @@ pub(super) enum Step {
 
 /// Returns the step that the leader takes on its own, if any.
 pub(super) fn next(view: &View) -> Option<Step> {
+    // A leader that has lost its vote first transfers the leadership.
     if !view.voters().any(|voter| voter.id == view.leader) {
         let successors = ids(view.voters().filter(|voter| voter.has_caught_up()));
         return (!successors.is_empty()).then_some(Step::MoveLeader(successors));
@@ -66,7 +71,7 @@ fn finish_change(view: &View) -> Option<Step> {
     (view.is_joint || !remove.is_empty()).then(|| Step::Change { voters: ids(view.voters()), remove })
 }
 
-/// Gives the vote of a silent node to the learner with the same name.
+/// Replaces a silent voter by the learner with the same name, which is the same node after it lost its disk.
 fn replace_lost_disk(view: &View) -> Option<Step> {
     view.voters().filter(|voter| voter.silence >= STEADY_AFTER).find_map(|old| {
         let new = view.learners().find(|learner| learner.name == old.name && learner.is_steady())?;
@@ -84,7 +89,8 @@ fn grow(view: &View) -> Option<Step> {
 
 /// Gives the vote of a node that has been silent for long to a learner. The silent node becomes a learner.
 fn replace_silent_voter(view: &View) -> Option<Step> {
-    // If a learner has the voter's name, that learner replaces it, or `drop_duplicate` removes the learner first.
+    // Skip a voter that shares its name with a learner. Either `replace_lost_disk` gives the vote to that learner, or
+    // `drop_duplicate` removes the learner first.
     let old = view
         .voters()
         .find(|voter| voter.silence >= view.replace_after.max(STEADY_AFTER) && !view.shares_name(voter))?;
@@ -92,8 +98,8 @@ fn replace_silent_voter(view: &View) -> Option<Step> {
     Some(Step::Change { voters: view.exchange(old, new), remove: ids([]) })
 }
 
-/// Removes a learner with a voter's name, if the learner is gone or the voter has returned. For example, the node ran once while
-/// its disk wasn't mounted.
+/// Removes a learner that has a voter's name, if the learner is gone or the voter has returned. For example, a node starts while
+/// its disk isn't mounted, and joins as a new learner. Later it restarts with its disk, as the old voter.
 fn drop_duplicate(view: &View) -> Option<Step> {
     view.learners().find_map(|learner| {
         let voter = view.voters().find(|voter| voter.name == learner.name)?;
@@ -106,13 +112,14 @@ fn drop_duplicate(view: &View) -> Option<Step> {
 pub(super) fn remove(view: &View, names: &[String]) -> Result<Step, String> {
     let stays = |member: &&Member| !names.contains(&member.name);
     let remove = ids(view.members.iter().filter(|member| !stays(member)));
-    let seats = view.voters().count();
+    let voters_before = view.voters().count();
     let mut voters: Vec<_> = view.voters().filter(stays).collect();
     let successors = ids(voters.iter().copied().filter(|voter| voter.has_caught_up()));
+    // Spares that have caught up replace the removed voters. If one is still needed but is catching up, wait for it.
     let (ready, behind): (Vec<_>, Vec<_>) =
         view.spares().filter(stays).partition(|spare| spare.has_caught_up());
-    voters.extend(ready.into_iter().take(seats - voters.len()));
-    if voters.len() < seats
+    voters.extend(ready.into_iter().take(voters_before - voters.len()));
+    if voters.len() < voters_before
         && let Some(learner) = behind.iter().find(|learner| learner.silence < GONE_AFTER)
     {
         return Err(format!(
@@ -129,7 +136,8 @@ pub(super) fn remove(view: &View, names: &[String]) -> Result<Step, String> {
             );
         }
         4 => {
-            // Four voters survive only one failure, like three. So the least useful one becomes a learner.
+            // Four voters survive only one failure, like three. So one becomes a learner: preferably one that is behind, and
+            // never the leader.
             voters.sort_by_key(|voter| Reverse((voter.id == view.leader, voter.has_caught_up())));
             voters.pop();
         }
@@ -143,7 +151,8 @@ pub(super) fn remove(view: &View, names: &[String]) -> Result<Step, String> {
             missing.join(" or ")
         ));
     }
-    // If no other voter stays, the leader first loses its vote, and `next` then moves the leadership.
+    // To remove the leader, first transfer the leadership to a remaining voter that has caught up. If there is none, change the
+    // voters first; `next` then transfers the leadership to one of the new voters.
     if remove.contains(&view.leader) && !successors.is_empty() {
         return Ok(Step::MoveLeader(successors));
     }

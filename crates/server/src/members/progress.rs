@@ -1,7 +1,8 @@
 //! Measures at the leader which members keep up with the log.
 //!
-//! A member has *caught up* if it has responded within the last second, and has all entries that were committed one or two
-//! seconds ago. A limit on the number of missing entries would be too strict under load, and too lax for a small log.
+//! A member has *caught up* if it has responded within the last second, and has all entries that were committed at the
+//! measurement before last, 1 to 2 s ago. The lag is measured in time, because no number of missing entries fits all clusters:
+//! 1,000 entries are a moment under load, but can be the whole log of a quiet cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

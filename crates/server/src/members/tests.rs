@@ -6,8 +6,15 @@ use palisade_core::ids::NodeId;
 
 use super::policy::{self, Member, STEADY_AFTER, Step, View};
 
-/// Parses `VOTERS | LEARNERS`. The nodes have the IDs 1, 2, 3 and so on, and the first one leads. A node has kept up for long,
-/// unless a state follows its name: `new`, `behind`, `leaving`, or its silence in seconds.
+/// Builds a view from a text of the form `VOTERS | LEARNERS`. The nodes get the IDs 1, 2, 3 and so on, and the first one leads.
+/// For example, `a b c:3 | c` has three voters, of which `c` has been silent for 3 s, and a learner that is also named `c`.
+///
+/// A node has kept up with the log long enough to be promoted, unless a state follows its name:
+///
+/// - `new`: it has only just caught up
+/// - `behind`: it responds, but hasn't caught up
+/// - `leaving`: its removal has begun
+/// - a number: it has been silent for so many seconds
 fn view(text: &str) -> View {
     let (voters, learners) = text.split_once('|').unwrap_or((text, ""));
     let words = voters.split_whitespace().map(|word| (word, true));
@@ -37,6 +44,7 @@ fn view(text: &str) -> View {
     }
 }
 
+/// Returns the step that sets these voters and removes these nodes, both given by their IDs.
 fn change(voters: &[u64], remove: &[u64]) -> Step {
     let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect();
     Step::Change { voters: ids(voters), remove: ids(remove) }
@@ -65,10 +73,10 @@ fn a_leader_without_a_vote_moves_the_leadership_first() {
 #[test]
 fn a_learner_replaces_the_silent_voter_with_its_name() {
     assert_eq!(next("a b c:3 | c"), Some(change(&[1, 2, 4], &[3])));
-    for waits in
+    for unchanged in
         ["a b c | c:new", "a b c:2 | c", "a b c:3 | c:new", "a b c:3 | c:behind", "a b c:600 | c:behind d"]
     {
-        assert_eq!(next(waits), None, "{waits}");
+        assert_eq!(next(unchanged), None, "{unchanged}");
     }
     assert_eq!(next("a b c | c"), Some(change(&[1, 2, 3], &[4])));
     assert_eq!(next("a b c | c:10"), Some(change(&[1, 2, 3], &[4])));
@@ -78,16 +86,16 @@ fn a_learner_replaces_the_silent_voter_with_its_name() {
 fn learners_are_promoted_in_pairs_up_to_five_voters() {
     assert_eq!(next("a | b c"), Some(change(&[1, 2, 3], &[])));
     assert_eq!(next("a b c | d e:behind f g"), Some(change(&[1, 2, 3, 4, 6], &[])));
-    for waits in ["a | b", "a b c | d", "a b c | d e:new", "a b c:2 | c d", "a b c d e | f g"] {
-        assert_eq!(next(waits), None, "{waits}");
+    for unchanged in ["a | b", "a b c | d", "a b c | d e:new", "a b c:2 | c d", "a b c d e | f g"] {
+        assert_eq!(next(unchanged), None, "{unchanged}");
     }
 }
 
 #[test]
 fn a_spare_replaces_a_voter_after_a_long_silence() {
     assert_eq!(next("a b c:600 | d"), Some(change(&[1, 2, 4], &[])));
-    for waits in ["a b c:599 | d", "a b c:600 | d:behind", "a b c:600", "a b c d:600 e:600"] {
-        assert_eq!(next(waits), None, "{waits}");
+    for unchanged in ["a b c:599 | d", "a b c:600 | d:behind", "a b c:600", "a b c d:600 e:600"] {
+        assert_eq!(next(unchanged), None, "{unchanged}");
     }
 }
 

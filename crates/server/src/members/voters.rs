@@ -1,6 +1,7 @@
 //! Makes the membership changes that `policy` plans. The leader does this automatically, and when an admin requests it.
 //!
-//! Each change fails if the membership has changed since it was planned. So the steps need no mutex.
+//! Both can happen at the same time without a mutex, because the replica rejects a change if the membership is no longer the one
+//! for which it was planned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,9 +39,9 @@ pub(crate) async fn manage_voters(coordinator: Arc<Coordinator>) {
 async fn follow_policy(coordinator: &Coordinator) {
     let replica = &coordinator.replica;
     loop {
-        let (members, view) = look(coordinator);
+        let (members, view) = current_view(coordinator);
         if let Some(step) = policy::next(&view)
-            && take(coordinator, members, step).await
+            && take_step(coordinator, members, step).await
         {
             sleep(RETRY).await;
             continue;
@@ -50,7 +51,8 @@ async fn follow_policy(coordinator: &Coordinator) {
     }
 }
 
-/// Removes nodes. If the leader is one of them, the leadership moves, and the request is repeated at the next leader.
+/// Removes the nodes with these names. If this leader is one of them, it transfers the leadership and returns an error. The
+/// request must then be repeated at the new leader, which does the removal.
 pub(crate) async fn remove_nodes(
     coordinator: &Coordinator,
     names: &[String],
@@ -60,13 +62,18 @@ pub(crate) async fn remove_nodes(
     Ok(v1::RemoveNodesResponse { voters: view.voter_names() })
 }
 
-/// Transfers the leadership. Only the new leader returns `Ok`, when the request is repeated there.
+/// Transfers the leadership to the node `name`. The old leader returns an error even after a successful transfer. The request
+/// must then be repeated at the new leader, which finds its own name and returns `Ok`.
 pub(crate) async fn move_leader(coordinator: &Coordinator, name: &str) -> Result<(), v1::Error> {
     let is_done = |_: &View| coordinator.config.name.as_str() == name;
     work_until(coordinator, is_done, |view| policy::move_leader(view, name)).await.map(drop)
 }
 
-/// Takes the steps of `plan` until `is_done` holds for the committed members, and returns these.
+/// Carries out an admin's request: takes the steps of `plan` until `is_done` is true for the committed members, and returns that
+/// view. A change that is already in progress is finished first.
+///
+/// Returns the error of `plan` if it still refuses after `REFUSE_AFTER`. Fails with an unknown outcome if the leadership can't be
+/// confirmed, or if an attempt makes no progress after twice that time.
 async fn work_until(
     coordinator: &Coordinator,
     is_done: impl Fn(&View) -> bool,
@@ -77,7 +84,7 @@ async fn work_until(
         let confirmed =
             coordinator.replica.confirm_leadership(coordinator.config.timing.election_timeout()).await;
         confirmed.map_err(|_| error::outcome_unknown())?;
-        let (members, view) = look(coordinator);
+        let (members, view) = current_view(coordinator);
         let step = match (members.is_committed, view.is_changing()) {
             (false, _) => Ok(None),
             (true, true) => Ok(policy::next(&view)),
@@ -85,7 +92,7 @@ async fn work_until(
             (true, false) => plan(&view).map(Some),
         };
         let has_advanced = match step {
-            Ok(Some(step)) => take(coordinator, members, step).await,
+            Ok(Some(step)) => take_step(coordinator, members, step).await,
             Err(why) if Instant::now() >= deadline => return Err(ErrorName::NodeChangeRefused.error(why)),
             Ok(None) | Err(_) => false,
         };
@@ -97,7 +104,7 @@ async fn work_until(
 }
 
 /// Returns the members, and the view of them that `policy` needs. The view is sorted by name.
-fn look(coordinator: &Coordinator) -> (Members, View) {
+fn current_view(coordinator: &Coordinator) -> (Members, View) {
     let (members, followers) = (coordinator.replica.membership(), coordinator.replica.followers());
     let (progress, leader) = (coordinator.member_progress.lock(), coordinator.node);
     let seen = members.nodes.iter().map(|(&id, node)| {
@@ -115,7 +122,7 @@ fn look(coordinator: &Coordinator) -> (Members, View) {
 }
 
 /// Takes a step that was planned for `members`. Returns whether it succeeded.
-async fn take(coordinator: &Coordinator, mut members: Members, step: Step) -> bool {
+async fn take_step(coordinator: &Coordinator, mut members: Members, step: Step) -> bool {
     let (voters, remove) = match step {
         _ if !members.is_committed => return false,
         Step::MoveLeader(successors) => {
@@ -126,7 +133,8 @@ async fn take(coordinator: &Coordinator, mut members: Members, step: Step) -> bo
         }
         Step::Change { voters, remove } => (voters, remove),
     };
-    // The joint configuration still needs a removed voter, so the next step drops it.
+    // Learners are dropped immediately. A removed voter must stay a member for now, because joint consensus still counts its
+    // vote. So it is only marked as leaving, and the next step drops it.
     members.nodes.retain(|id, node| {
         node.is_leaving |= remove.contains(id);
         !node.is_leaving || members.voters.contains(id)

@@ -1,7 +1,8 @@
 //! The metrics of a node. [`Metrics`] declares each one; `docs/metrics.md` explains them to users.
 //!
-//! The leader counts what the log says when it applies an entry, so that the sum over all nodes counts each entry once. A
-//! restarted node applies old entries again, but doesn't lead then, and so counts nothing twice.
+//! Every node applies every log entry, but only the leader counts the entry's events, such as grants. So the sum over all nodes
+//! counts each event once. A restarted node applies old entries again, but it doesn't lead at that time, so it counts nothing
+//! twice.
 
 mod labeled;
 mod observations;
@@ -67,7 +68,7 @@ macro_rules! initial {
 }
 
 fn register(registry: &mut Registry, name: &str, help: &str, metric: impl Metric) {
-    // The registry appends these suffixes again.
+    // The registry appends `_total` or `_info` itself, so remove the suffix here.
     let stem = name.strip_suffix("_total").or_else(|| name.strip_suffix("_info")).unwrap_or(name);
     registry.register(stem, help, metric);
 }
@@ -90,11 +91,11 @@ metrics! {
     "palisade_unknown_session_keys_total", "Requests with a key that belongs to no session"
         => unknown_session_keys: Counter;
     "palisade_holder_pause_seconds", "Longest pause of a holder's process between two keepalives"
-        => holder_pause: Histogram = pauses();
+        => holder_pause: Histogram = pause_histogram();
     "palisade_holder_pause_ttl_ratio", "Longest pause between two keepalives, as a part of the session's TTL"
-        => holder_pause_ratio: Histogram = ttl_parts();
+        => holder_pause_ratio: Histogram = ttl_ratio_histogram();
     "palisade_holder_lease_remaining_ratio", "Local lease that a holder had left at a keepalive, as a part of the TTL"
-        => holder_lease_remaining_ratio: Histogram = ttl_parts();
+        => holder_lease_remaining_ratio: Histogram = ttl_ratio_histogram();
     "palisade_holder_throttled_seconds_total", "Time for which CPU quotas kept holders from running"
         => holder_throttled: SecondsCounter;
     "palisade_holder_stolen_seconds_total", "CPU time that hypervisors took from the machines of holders"
@@ -113,7 +114,7 @@ metrics! {
         // 0.5 ms to 8 s
         => leadership_check: Histogram = Histogram::new(exponential_buckets(0.000_5, 2.0, 15));
     "palisade_leader_pause_seconds", "Pauses of this process"
-        => leader_pause: Histogram = pauses();
+        => leader_pause: Histogram = pause_histogram();
     "palisade_lease_extension_seconds_total", "Longest extension of a lease for each pause of the leader"
         => lease_extension: SecondsCounter;
     "palisade_problems", "Problems of the cluster, as this node sees it"
@@ -166,18 +167,18 @@ metrics! {
 }
 
 /// Buckets for pauses, from 10 ms to 82 s.
-fn pauses() -> Histogram {
+fn pause_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.01, 2.0, 14))
 }
 
 /// Buckets for fractions of a TTL. A client sends a keepalive after each third of the TTL, and holders stop shortly before its
 /// end.
-fn ttl_parts() -> Histogram {
+fn ttl_ratio_histogram() -> Histogram {
     Histogram::new([0.05, 0.1, 0.25, 0.5, 0.65, 0.8, 0.9, 1.0])
 }
 
-/// Returns the reasons for rejections. The first three are for stale tokens. `unnamed` is for stale holders that a report
-/// had no room for.
+/// Returns the label values for rejected writes. The first three are for stale tokens. A resource's report lists only a limited
+/// number of stale holders, and `unnamed` counts the rejections of all further ones.
 fn rejection_reasons() -> impl Iterator<Item = &'static str> {
     ["high_water_mark", "floor", "unnamed"].into_iter().chain(Reason::ALL.into_iter().map(Reason::word))
 }

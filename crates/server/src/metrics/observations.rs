@@ -26,14 +26,15 @@ label! {
         EndReason::ByAdmin => "by_admin",
         EndReason::Broken => "broken",
         EndReason::Overdue => "overdue",
-        // A hold never ends in these ways. They are for waits, and for ends that the cluster has forgotten.
+        // These reasons never occur for a hold. They describe waits and requests, or mean that the cluster has forgotten the
+        // reason.
         EndReason::TimedOut | EndReason::Refused | EndReason::Forgotten | EndReason::Deadlocked => "other",
     }
 }
 
 label! {
     failure: Option<ErrorName> {
-        // A leader without a majority can't commit anything either.
+        // `NoQuorum` has the same label, because a leader without a majority can't commit anything, just like a follower.
         Some(ErrorName::NotLeader | ErrorName::NoQuorum) => "not_leader",
         Some(ErrorName::Overloaded) => "overloaded",
         Some(ErrorName::OutcomeUnknown) => "outcome_unknown",
@@ -125,12 +126,12 @@ impl Metrics {
         left_ms: Option<u64>,
         ttl: Duration,
     ) {
-        let part = |ms: u64| Duration::from_millis(ms).as_secs_f64() / ttl.as_secs_f64().max(0.001);
+        let ratio = |ms: u64| Duration::from_millis(ms).as_secs_f64() / ttl.as_secs_f64().max(0.001);
         if Duration::from_millis(report.pause_longest_ms) >= PAUSE_MIN {
-            self.holder_pause_ratio.observe(part(report.pause_longest_ms));
+            self.holder_pause_ratio.observe(ratio(report.pause_longest_ms));
         }
         if let Some(left) = left_ms {
-            self.holder_lease_remaining_ratio.observe(part(left));
+            self.holder_lease_remaining_ratio.observe(ratio(left));
         }
     }
 

@@ -18,7 +18,7 @@ use crate::shares::{Buffered, Counted, Permit, Share};
 
 /// Maximum bytes of unfinished requests and unread responses on one connection.
 const CONNECTION_BYTES_MAX: usize = 16 << 20;
-/// A connection may buffer this many bytes even if the buffer of its principal is full. So small calls still work.
+/// A connection may buffer this many bytes even if its principal has used up its share of the memory. So small calls still work.
 const CONNECTION_BYTES_MIN: usize = 32 << 10;
 /// The approximate memory of an open request. It is counted for strangers, whose number of calls has no other limit.
 const REQUEST_BYTES: usize = 8 << 10;
@@ -26,11 +26,13 @@ const REQUEST_BYTES: usize = 8 << 10;
 /// One request and its response.
 pub(super) struct Exchange {
     pub(super) connection: Arc<ConnectionControl>,
+    /// The kind of the request, which selects the limit that it counts against.
     pub(super) counted: Counted,
+    /// The share of all strangers. The bytes count against it until `permit` is set.
     strangers: Arc<Share>,
-    /// Empty while the caller is a stranger.
+    /// Counts this request against its principal's share. Empty while the caller is a stranger.
     permit: OnceLock<Permit>,
-    /// [`REQUEST_BYTES`] while the caller is a stranger.
+    /// The charge of [`REQUEST_BYTES`] for a stranger's request. `None` for an authenticated request.
     overhead: Mutex<Option<Charge>>,
 }
 
@@ -47,14 +49,17 @@ impl Exchange {
         let _ = self.permit.set(permit);
     }
 
-    /// Counts the request itself if it belongs to a stranger. Call it only after the authentication.
+    /// Charges `REQUEST_BYTES` once if the caller is a stranger. Call it only after the API has tried to authenticate the
+    /// request, because until then every caller looks like a stranger.
     pub(super) fn count_stranger(&self) {
         if self.permit.get().is_none() {
             self.overhead.lock().get_or_insert_with(|| self.charge(REQUEST_BYTES));
         }
     }
 
-    /// Lets an authenticated request continue, even if another credential on its connection was revoked.
+    /// Lets the server keep reading the body of an authenticated request on a connection that is no longer trusted. That happens
+    /// if the connection also carried another credential, which was revoked. The server reads only 32 KiB per request from
+    /// such a connection, and `note_request` resets that count.
     pub(super) fn keep_reading(&self) {
         if self.permit.get().is_some() && !self.connection.is_trusted() {
             self.connection.note_request();
@@ -65,18 +70,21 @@ impl Exchange {
         self.permit.get().map_or(&self.strangers, |permit| &permit.share)
     }
 
-    /// Counts bytes until the result is dropped. Closes the connection if it has no room for them.
+    /// Counts bytes until the result is dropped. Closes the connection if it already buffers too much, or if it would buffer more
+    /// than `CONNECTION_BYTES_MIN` while the caller's share is used up.
     pub(super) fn charge(&self, bytes: usize) -> Charge {
         let before = self.connection.buffered_bytes.load(Relaxed);
         let is_large = before + bytes > CONNECTION_BYTES_MIN;
-        // Strangers that fill their buffer must not close a connection on which a client has authenticated.
-        let is_own_buffer = || self.permit.get().is_some() || !self.connection.is_trusted();
-        if before > CONNECTION_BYTES_MAX || (is_large && self.share().is_buffer_full() && is_own_buffer()) {
+        // An unauthenticated request on a trusted connection counts against the share of all strangers. Anybody can fill that
+        // share, so this must not close the connection of an authenticated client.
+        let may_close = || self.permit.get().is_some() || !self.connection.is_trusted();
+        if before > CONNECTION_BYTES_MAX || (is_large && self.share().is_buffer_full() && may_close()) {
             self.connection.close();
         }
         self.count(bytes)
     }
 
+    /// Like `charge`, but never closes the connection.
     fn count(&self, bytes: usize) -> Charge {
         let mut buffered = Buffered::new(self.share().clone());
         buffered.add(bytes);
@@ -130,7 +138,8 @@ impl http_body::Body for ResponseBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let Self { body, exchange } = self.get_mut();
         let count = |bytes: Bytes| {
-            // The queue of a stream decides when its client reads too slowly.
+            // Don't close the connection because of a session stream. Such a stream has its own queue, which ends the stream if
+            // the client reads too slowly (`stream/queue.rs`).
             let is_stream = exchange.counted == Counted::Stream;
             let charge = if is_stream { exchange.count(bytes.len()) } else { exchange.charge(bytes.len()) };
             Bytes::from_owner(Chunk { bytes, _charge: charge })

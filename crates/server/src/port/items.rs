@@ -1,5 +1,8 @@
-//! Counts the items of a protobuf message without decoding it. An *item* is a nested message, a text or any other
-//! length-delimited field. An empty item has 2 bytes on the wire, but needs hundreds after decoding.
+//! Rejects protobuf messages that are small on the wire, but would need a lot of memory after decoding.
+//!
+//! It counts the items of a message without decoding it. An *item* is a nested message, a string or any other length-delimited
+//! field. An empty item has 2 bytes on the wire, but can need hundreds after decoding. So a limit on the message size isn't
+//! enough.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
@@ -12,16 +15,19 @@ const REQUESTS_FIELD: u32 = 1;
 /// The type of a message. It determines which of its fields contain further items.
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
+    /// A `ClientFrame`: one message of a session stream, with a batch of requests.
     Frame,
-    /// A request in a frame.
+    /// A `Request` in a frame. It contains one operation.
     Request,
-    /// The message of an operation. Its list elements contain only numbers and texts, which need little memory.
+    /// The message of one operation, such as `CheckRequest`. Its list elements count as items, but their fields don't, because
+    /// these are only numbers and strings, which need little memory.
     Operation,
 }
 
 /// Fails if the message has too many items.
 pub(super) fn check(message: &[u8], shape: Shape) -> Result<(), Status> {
     let mut left = ITEMS_MAX;
+    // Each item has at least 2 bytes, so a short message can't have too many.
     if message.len() <= 2 * ITEMS_MAX || count(message, shape, &mut left).is_some() {
         return Ok(());
     }

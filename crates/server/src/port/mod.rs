@@ -1,8 +1,12 @@
 //! Protects the ports of a node from callers that would use up its file descriptors or its memory.
 //!
-//! [`protect`] is the outermost layer of the client port and the metrics port. It refuses foreign web pages ([`origin`]), and
-//! limits requests ([`request_body`], [`items`]) and unread responses ([`exchange`]). It treats each caller as a stranger until
-//! the API has authenticated it and calls [`admit`].
+//! [`protect`] is the outermost layer of the client port and the metrics port. It refuses requests from the web pages of other
+//! sites ([`origin`]). It limits the size of requests ([`request_body`], [`items`]), and the memory for responses that the client
+//! hasn't read ([`exchange`]).
+//!
+//! Every caller begins as a *stranger*, with tight limits. After the API has authenticated the caller, it calls [`admit`]. From
+//! then on, the request counts against the principal's *share* of the node's limits (`shares.rs`). The connection becomes
+//! *trusted*: the limits for strangers no longer apply to it.
 
 mod exchange;
 mod items;
@@ -37,7 +41,8 @@ const SPARE_FILES_MIN: usize = 256;
 /// The client port accepts this many connections even if the limit of open files is far too low.
 const CLIENT_CONNECTIONS_MIN: usize = 16;
 
-/// Lowers the limit of client connections to what the process can open. A node stops if it can't open a file of its log.
+/// Lowers the limit of client connections so that they can't use up the file descriptors of the process. Otherwise clients could
+/// stop the node, because it fails if it can't open a file of its log.
 pub(crate) fn fit_connections(config: &mut ServerConfig, open_files_max: usize) {
     let reserved = SPARE_FILES_MIN.max(open_files_max / 8) + PEER_CONNECTIONS_MAX + METRICS_CONNECTIONS_MAX;
     let available = open_files_max.saturating_sub(reserved).max(CLIENT_CONNECTIONS_MIN);
@@ -46,8 +51,8 @@ pub(crate) fn fit_connections(config: &mut ServerConfig, open_files_max: usize) 
     tracing::info!(node = %config.name, connections_max, open_files_max, "limited the connections of clients");
 }
 
-/// Trusts the connection of a request to the peer port, where the TLS handshake has authenticated the caller. With `--insecure`,
-/// every caller is trusted.
+/// Marks the connection of a request to the peer port as trusted, because the TLS handshake has authenticated the caller. With
+/// `--insecure`, every caller is trusted.
 pub(crate) fn trust_peer<B>(request: http::Request<B>) -> http::Request<B> {
     if let Some(remote) = request.extensions().get::<Remote>() {
         remote.connection.trust(());
@@ -86,12 +91,14 @@ async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, 
     response.map(|body| exchange.count_response(body))
 }
 
+/// Returns the limit that a request with this path counts against.
 fn classify(path: &str) -> Counted {
     match path.strip_prefix("/palisade.v1.LockService/").unwrap_or(path) {
         "Stream" => Counted::Stream,
         "Watch" | "WatchFloors" | "/v1/watch" => Counted::Watch,
         "KeepAlive" | "Renew" | "/v1/keep_alive" | "/v1/renew" => Counted::Keepalive,
-        // Waiting calls must not block the metrics either.
+        // Keepalives have their own limit, so that calls that wait for locks can't crowd them out. Scrapes of the metrics need
+        // the same protection.
         "/metrics" => Counted::Keepalive,
         _ => Counted::Call,
     }
@@ -129,8 +136,9 @@ pub(crate) fn admit(
     Ok(())
 }
 
-/// Trusts a connection while its credential is valid. Otherwise the idle connections of a thief would still fill the share of
-/// the principal after a revocation.
+/// Marks a connection as trusted until it closes or its credential is revoked. After a revocation, the connection stops counting
+/// against the principal's share. Otherwise a thief of the credential could keep idle connections open, and so lock out the
+/// principal's real clients.
 fn trust(
     coordinator: Arc<Coordinator>,
     authenticated: Authenticated,

@@ -1,4 +1,5 @@
-//! Refuses requests that a foreign web page makes through the browser of somebody who can reach the node.
+//! Protects against cross-site requests and DNS rebinding. In both attacks, a web page of another site uses its visitor's browser
+//! to call a node that the visitor can reach.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,7 +19,8 @@ impl Origins {
         let mut hosts: Vec<_> = addresses.filter_map(|address| host_of(address)).collect();
         hosts.extend(["localhost", palisade_host::tls::NODE_NAME].map(str::to_owned));
         hosts.extend(config.tls_names.iter().cloned());
-        // A node doesn't know all names under which other machines reach it, or those in a certificate of another PKI.
+        // Check host names only on a loopback address, and only without certificates from an external PKI. In all other cases,
+        // clients may use valid names that this node doesn't know.
         Self { hosts: (address.ip().is_loopback() && config.tls.is_none()).then_some(hosts) }
     }
 
@@ -27,7 +29,7 @@ impl Origins {
         let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
         let authority = request.uri().authority().map(Authority::as_str).or_else(|| header("host"));
         let is_foreign = match header("sec-fetch-site") {
-            // A page may link to the node, because it can't read what the browser shows then.
+            // Allow a link from another site: the linking page can't read the page that the browser then opens.
             Some(_) if request.method() == "GET" && header("sec-fetch-mode") == Some("navigate") => false,
             Some(site) => !matches!(site, "same-origin" | "none"),
             None => header("origin").is_some_and(|origin| {
@@ -37,7 +39,8 @@ impl Origins {
         if is_foreign {
             return Err("this node refuses requests from the web pages of other sites\n");
         }
-        // A page can point its own host name to 127.0.0.1 (DNS rebinding). The browser then sees only one site.
+        // An attacker can point the host name of their page to 127.0.0.1 (DNS rebinding). The browser then treats this node as
+        // part of the attacker's site, so the check above passes. But the request still names the attacker's host.
         if authority.is_some_and(|authority| !self.is_own(authority)) {
             return Err("this node listens on loopback and doesn't have this host name; use localhost\n");
         }

@@ -31,7 +31,7 @@ pub(super) fn limit(request: Request, exchange: &Arc<Exchange>, limits: &ApiLimi
             exchange: exchange.clone(),
             limits: *limits,
             deadline: (!is_stream).then(|| Instant::now() + BODY_TIMEOUT),
-            rest: Bytes::new(),
+            unread: Bytes::new(),
         };
         let messages = futures_util::stream::try_unfold(reader, move |mut reader| async move {
             reader.exchange.count_stranger();
@@ -49,20 +49,20 @@ struct Reader {
     /// The time by which the body must end. `None` for a stream, which may be silent between two messages.
     deadline: Option<Instant>,
     /// Bytes that were received, but not returned yet.
-    rest: Bytes,
+    unread: Bytes,
 }
 
 impl Reader {
     /// Returns the next gRPC message with its prefix, or `None` at the end of the body.
     async fn message(&mut self) -> Result<Option<Bytes>, Status> {
-        while self.rest.is_empty() {
+        while self.unread.is_empty() {
             let Some(chunk) = self.chunk(self.deadline).await? else { return Ok(None) };
-            self.rest = chunk;
+            self.unread = chunk;
         }
         let incomplete = || Status::invalid_argument("the request ends within a message");
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + BODY_TIMEOUT);
         self.fill(PREFIX_BYTES, deadline).await?;
-        let [_, length @ ..] = *self.rest.first_chunk::<PREFIX_BYTES>().ok_or_else(incomplete)?;
+        let [_, length @ ..] = *self.unread.first_chunk::<PREFIX_BYTES>().ok_or_else(incomplete)?;
         let (length, max) = (u32::from_be_bytes(length) as usize, self.limits.message_bytes_max);
         if length > max {
             return Err(Status::out_of_range(format!(
@@ -72,32 +72,34 @@ impl Reader {
         let end = PREFIX_BYTES + length;
         self.fill(end, deadline).await?;
         let shape = if self.exchange.counted == Counted::Stream { Shape::Frame } else { Shape::Operation };
-        items::check(self.rest.get(PREFIX_BYTES..end).ok_or_else(incomplete)?, shape)?;
-        Ok(Some(self.rest.split_to(end)))
+        items::check(self.unread.get(PREFIX_BYTES..end).ok_or_else(incomplete)?, shape)?;
+        Ok(Some(self.unread.split_to(end)))
     }
 
     /// Returns a whole JSON body, or enough of it to show that it is too large.
     async fn document(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(deadline) = self.deadline.take() else { return Ok(None) };
         self.fill(self.limits.body_bytes_max.saturating_add(1), deadline).await?;
-        Ok(Some(std::mem::take(&mut self.rest)))
+        Ok(Some(std::mem::take(&mut self.unread)))
     }
 
-    /// Reads until `rest` has at least `length` bytes, or the body ends.
+    /// Reads until `unread` has at least `length` bytes, or the body ends.
     async fn fill(&mut self, length: usize, deadline: Instant) -> Result<(), Status> {
-        if self.rest.len() >= length {
+        if self.unread.len() >= length {
             return Ok(());
         }
-        let mut buffer = BytesMut::from(&std::mem::take(&mut self.rest)[..]);
+        let mut buffer = BytesMut::from(&std::mem::take(&mut self.unread)[..]);
         while buffer.len() < length {
+            // The incomplete message counts against the memory limits while this waits for more bytes.
             let _charge: Charge = self.exchange.charge(buffer.capacity());
             let Some(chunk) = self.chunk(Some(deadline)).await? else { break };
             buffer.extend_from_slice(&chunk);
         }
-        self.rest = buffer.freeze();
+        self.unread = buffer.freeze();
         Ok(())
     }
 
+    /// Returns the next bytes from the connection, or `None` at the end of the body. Fails at the deadline.
     async fn chunk(&mut self, deadline: Option<Instant>) -> Result<Option<Bytes>, Status> {
         self.exchange.keep_reading();
         let late = |_| Status::deadline_exceeded("the request was not complete after 10 s; send it again");

@@ -22,8 +22,9 @@ struct Holder {
     token: Token,
 }
 
+/// Returns options with these deadlines, in seconds.
 fn options(hold_max: Option<u64>, progress_timeout: Option<u64>) -> HoldOptions {
-    let seconds = |bound: Option<u64>| bound.map(|seconds| Millis(seconds * 1_000));
+    let seconds = |time: Option<u64>| time.map(|seconds| Millis(seconds * 1_000));
     HoldOptions {
         hold_max: seconds(hold_max),
         progress_timeout: seconds(progress_timeout),
@@ -58,7 +59,8 @@ impl Leader {
         self.apply(Command::Acquire(acquire)).reply
     }
 
-    fn holds(&mut self, options: HoldOptions) -> Holder {
+    /// Opens a session, and acquires the lock with these options.
+    fn new_holder(&mut self, options: HoldOptions) -> Holder {
         let session = self.open_with(Duration::from_secs(86_400));
         // Before its first keepalive, the session would expire after a minute.
         assert!(self.renew(session, self.now));
@@ -68,7 +70,7 @@ impl Leader {
     }
 
     /// Receives a report. It is pending until `commit_report`.
-    fn report(&mut self, holder: &Holder) -> PendingActivity {
+    fn receive_report(&mut self, holder: &Holder) -> PendingActivity {
         self.clock.begin_report(holder.id, self.now).expect("the session is not expiring")
     }
 
@@ -96,8 +98,9 @@ impl Leader {
         overdue.collect()
     }
 
-    /// Checks that no holder is overdue before `at`, and that one has missed this deadline at `at`.
-    fn due_at(&mut self, at: palisade_host::Moment, missed: MissedDeadline) -> EndOverdue {
+    /// Moves the time to `at`. Checks that no holder is overdue 1 ms before, and that exactly one has `missed` its deadline at
+    /// `at`. Returns the command that ends its hold.
+    fn assert_overdue_at(&mut self, at: palisade_host::Moment, missed: MissedDeadline) -> EndOverdue {
         self.now = at - MILLISECOND;
         assert_eq!(self.overdue(), []);
         self.now = at;
@@ -118,16 +121,17 @@ impl Leader {
 
 #[test]
 fn without_a_report_the_shorter_deadline_counts_from_the_grant() {
-    for (hold_max, every, shorter) in
+    for (hold_max, progress_timeout, shorter) in
         [(Some(60), Some(5), 5), (Some(5), Some(60), 5), (Some(7), None, 7), (None, Some(9), 9)]
     {
         let mut leader = Leader::ready();
-        let holder = leader.holds(options(hold_max, every));
+        let holder = leader.new_holder(options(hold_max, progress_timeout));
         let granted = leader.now;
-        let end = leader.due_at(granted + with_drift(shorter), MissedDeadline::Progress { report: None });
+        let end = leader
+            .assert_overdue_at(granted + with_drift(shorter), MissedDeadline::Progress { report: None });
         assert_eq!((end.acquisition, end.grant), (holder.id, LogIndex(holder.token.get())));
-        assert!(leader.ends_hold(end), "{hold_max:?} {every:?}");
-        leader.pass(Duration::from_secs(600));
+        assert!(leader.ends_hold(end), "{hold_max:?} {progress_timeout:?}");
+        leader.advance(Duration::from_secs(600));
         assert_eq!(leader.overdue(), [], "the holder no longer has a timer");
     }
 }
@@ -135,34 +139,34 @@ fn without_a_report_the_shorter_deadline_counts_from_the_grant() {
 #[test]
 fn the_progress_timeout_counts_from_the_last_report() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(None, Some(5)));
-    leader.pass(4 * SECOND);
+    let holder = leader.new_holder(options(None, Some(5)));
+    leader.advance(4 * SECOND);
     let received = leader.now;
-    let activity = leader.report(&holder);
-    leader.pass(3 * SECOND);
+    let activity = leader.receive_report(&holder);
+    leader.advance(3 * SECOND);
     leader.commit_report(&holder, activity, 0);
     let report = Some(leader.table.header().applied);
-    let end = leader.due_at(received + with_drift(5), MissedDeadline::Progress { report });
+    let end = leader.assert_overdue_at(received + with_drift(5), MissedDeadline::Progress { report });
     assert!(leader.ends_hold(end));
 }
 
 #[test]
 fn the_maximum_counts_from_the_first_report() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(Some(20), Some(5)));
-    let activity = leader.report(&holder);
+    let holder = leader.new_holder(options(Some(20), Some(5)));
+    let activity = leader.receive_report(&holder);
     let received = leader.now;
-    leader.pass(SECOND);
+    leader.advance(SECOND);
     leader.commit_report(&holder, activity, 0);
     for _ in 0..6 {
-        leader.pass(3 * SECOND);
+        leader.advance(3 * SECOND);
         assert_eq!(leader.overdue(), []);
-        let activity = leader.report(&holder);
+        let activity = leader.receive_report(&holder);
         leader.commit_report(&holder, activity, 0);
     }
-    let end = leader.due_at(received + with_drift(20), MissedDeadline::HoldMax);
-    // A report after the maximum holding time doesn't help.
-    let activity = leader.report(&holder);
+    let end = leader.assert_overdue_at(received + with_drift(20), MissedDeadline::HoldMax);
+    // A report after the maximum hold time doesn't help.
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 0);
     assert!(leader.ends_hold(end));
 }
@@ -170,54 +174,55 @@ fn the_maximum_counts_from_the_first_report() {
 #[test]
 fn a_pending_report_delays_the_end_of_the_hold() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(None, Some(5)));
-    leader.pass(with_drift(5) - MILLISECOND);
-    let activity = leader.report(&holder);
-    leader.pass(3 * SECOND);
+    let holder = leader.new_holder(options(None, Some(5)));
+    leader.advance(with_drift(5) - MILLISECOND);
+    let activity = leader.receive_report(&holder);
+    leader.advance(3 * SECOND);
     assert_eq!(leader.overdue(), []);
     // The report wasn't committed.
     leader.clock.end_activity(activity, false);
     let due = leader.overdue();
     assert_eq!(due.len(), 1);
-    // A report that is applied before the end cancels it, and starts the timeout again.
-    let activity = leader.report(&holder);
+    // The `EndOverdue` command is proposed now. A report that comes before it in the log cancels it, and starts the timeout
+    // again.
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 0);
     let (last, report) = (leader.now, Some(leader.table.header().applied));
     assert!(!leader.ends_hold(due[0].clone()));
     assert_eq!(leader.overdue(), []);
-    leader.due_at(last + with_drift(5), MissedDeadline::Progress { report });
+    leader.assert_overdue_at(last + with_drift(5), MissedDeadline::Progress { report });
 }
 
 #[test]
 fn a_repeated_report_extends_nothing() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(None, Some(5)));
-    let activity = leader.report(&holder);
+    let holder = leader.new_holder(options(None, Some(5)));
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 1);
     let (first, report) = (leader.now, Some(leader.table.header().applied));
-    leader.pass(4 * SECOND);
-    let activity = leader.report(&holder);
+    leader.advance(4 * SECOND);
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 1);
-    leader.due_at(first + with_drift(5), MissedDeadline::Progress { report });
+    leader.assert_overdue_at(first + with_drift(5), MissedDeadline::Progress { report });
 }
 
 #[test]
 fn a_new_leader_restarts_the_progress_timeout() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(Some(20), Some(5)));
-    leader.pass(4 * SECOND);
+    let holder = leader.new_holder(options(Some(20), Some(5)));
+    leader.advance(4 * SECOND);
     leader.lead(2);
     let second = leader.now;
-    leader.pass(4 * SECOND);
+    leader.advance(4 * SECOND);
     assert_eq!(leader.overdue(), []);
-    let activity = leader.report(&holder);
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 0);
     let report = Some(leader.table.header().applied);
-    leader.pass(SECOND);
+    leader.advance(SECOND);
     leader.lead(3);
     let third = leader.now;
     assert!(third > second);
-    let end = leader.due_at(third + with_drift(5), MissedDeadline::Progress { report });
+    let end = leader.assert_overdue_at(third + with_drift(5), MissedDeadline::Progress { report });
     leader.lead(4);
     assert!(!leader.ends_hold(end), "a command of an earlier leader has no effect");
 }
@@ -225,31 +230,31 @@ fn a_new_leader_restarts_the_progress_timeout() {
 #[test]
 fn a_new_leader_continues_the_maximum_holding_time() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(Some(20), None));
-    let activity = leader.report(&holder);
+    let holder = leader.new_holder(options(Some(20), None));
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 0);
     let received = leader.now;
-    leader.pass(15 * SECOND);
+    leader.advance(15 * SECOND);
     leader.lead(2);
-    leader.due_at(received + with_drift(20), MissedDeadline::HoldMax);
+    leader.assert_overdue_at(received + with_drift(20), MissedDeadline::HoldMax);
 }
 
 #[test]
 fn a_pause_extends_only_the_progress_timeout() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(Some(20), Some(5)));
-    let activity = leader.report(&holder);
+    let holder = leader.new_holder(options(Some(20), Some(5)));
+    let activity = leader.receive_report(&holder);
     leader.commit_report(&holder, activity, 0);
     let (first, report) = (leader.now, Some(leader.table.header().applied));
-    leader.pass(6 * SECOND);
+    leader.advance(6 * SECOND);
     leader.clock.paused(leader.now, 4 * SECOND);
     assert_eq!(leader.overdue(), []);
-    leader.due_at(first + with_drift(5) + 4 * SECOND, MissedDeadline::Progress { report });
+    leader.assert_overdue_at(first + with_drift(5) + 4 * SECOND, MissedDeadline::Progress { report });
     // Pauses also extend the time for the next reports, but the maximum hold time still ends after 20 s.
     for _ in 0..2 {
-        let activity = leader.report(&holder);
+        let activity = leader.receive_report(&holder);
         leader.commit_report(&holder, activity, 0);
-        leader.pass(5 * SECOND);
+        leader.advance(5 * SECOND);
         leader.clock.paused(leader.now, 5 * SECOND);
     }
     leader.now = first + with_drift(20);
@@ -259,10 +264,10 @@ fn a_pause_extends_only_the_progress_timeout() {
 #[test]
 fn a_released_lock_is_never_overdue() {
     let mut leader = Leader::ready();
-    let holder = leader.holds(options(Some(20), Some(5)));
+    let holder = leader.new_holder(options(Some(20), Some(5)));
     let (acquisition, token) = (holder.id, holder.token);
     leader.apply(Command::Release(Release { acquisition, part: None, token }));
-    leader.pass(Duration::from_secs(60));
+    leader.advance(Duration::from_secs(60));
     assert_eq!(leader.overdue(), []);
     assert_eq!(leader.table.counts().held, 0);
 }
@@ -270,30 +275,30 @@ fn a_released_lock_is_never_overdue() {
 #[test]
 fn deadlines_start_with_the_grant() {
     let mut leader = Leader::ready();
-    let first = leader.holds(HoldOptions::default());
+    let first = leader.new_holder(HoldOptions::default());
     // A second acquisition of the same session waits for the lock.
     let waiter = leader.request(first.id.session, 2, Mode::Exclusive, options(None, Some(5)));
     assert!(matches!(waiter, Reply::Queued { .. }), "{waiter:?}");
-    leader.pass(Duration::from_secs(60));
+    leader.advance(Duration::from_secs(60));
     assert_eq!(leader.overdue(), []);
     let (acquisition, token) = (first.id, first.token);
     leader.apply(Command::Release(Release { acquisition, part: Some((lock(), Some(Slot(0)))), token }));
     let granted = leader.now;
-    let end = leader.due_at(granted + with_drift(5), MissedDeadline::Progress { report: None });
+    let end = leader.assert_overdue_at(granted + with_drift(5), MissedDeadline::Progress { report: None });
     assert_eq!(end.acquisition.number, RequestNumber(2));
 }
 
 #[test]
 fn a_pending_command_is_repeated_after_failure_or_timeout() {
     let mut leader = Leader::ready();
-    leader.holds(options(None, Some(5)));
-    leader.pass(with_drift(5));
+    leader.new_holder(options(None, Some(5)));
+    leader.advance(with_drift(5));
     let first = leader.overdue();
     assert_eq!((first.len(), leader.overdue().len()), (1, 0));
     // A failed command is due again after 50 ms, and one without a result after 5 s.
     leader.clock.failed(leader.now, &Command::EndOverdue(first[0].clone()));
-    leader.pass(Duration::from_millis(50));
+    leader.advance(Duration::from_millis(50));
     assert_eq!(leader.overdue(), first);
-    leader.pass(Duration::from_secs(5));
+    leader.advance(Duration::from_secs(5));
     assert_eq!(leader.overdue(), first);
 }

@@ -18,16 +18,16 @@ fn with_drift(time: Duration) -> Duration {
 
 impl Leader {
     /// Receives a keepalive of a long lease, and commits it to the log.
-    fn keep(&mut self, session: SessionId) {
+    fn log_keepalive(&mut self, session: SessionId) {
         let activity = self.clock.begin_activity(session, self.now).expect("the session is not expiring");
         self.apply(Command::RecordKeepalives(RecordKeepalives { sessions: vec![session] }));
         self.clock.end_activity(activity, true);
     }
 
     /// Lets this number of minutes pass, with a tick for each.
-    fn minutes(&mut self, count: u64) {
+    fn advance_minutes(&mut self, count: u64) {
         for _ in 0..count {
-            self.pass(TICK);
+            self.advance(TICK);
             let before = self.table.ticks().count;
             self.due();
             assert_eq!(self.table.ticks().count, before + 1);
@@ -43,39 +43,39 @@ impl Leader {
 fn a_tick_is_logged_each_minute_and_counts_once() {
     let mut leader = Leader::ready();
     let epoch = leader.table.header().applied;
-    leader.pass(TICK - MILLISECOND);
+    leader.advance(TICK - MILLISECOND);
     assert_eq!(leader.clock.due(leader.now), []);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
     let first = Command::Tick(Tick { epoch, previous: None });
     assert_eq!(leader.clock.due(leader.now), std::slice::from_ref(&first));
     assert_eq!(leader.clock.due(leader.now), [], "the tick is pending");
     leader.clock.failed(leader.now, &first);
-    leader.pass(Duration::from_millis(50));
+    leader.advance(Duration::from_millis(50));
     assert_eq!(leader.clock.due(leader.now), std::slice::from_ref(&first));
     leader.apply(first.clone());
     let previous = Some(leader.table.header().applied);
     leader.clock.committed(leader.now, &first);
     leader.apply(first);
     assert_eq!(leader.table.ticks().count, 1, "a repeated tick counts once");
-    leader.pass(TICK - MILLISECOND);
+    leader.advance(TICK - MILLISECOND);
     assert_eq!(leader.clock.due(leader.now), []);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
     assert_eq!(leader.clock.due(leader.now), [Command::Tick(Tick { epoch, previous })]);
 }
 
 #[test]
 fn a_new_leader_starts_a_new_minute() {
     let mut leader = Leader::ready();
-    leader.minutes(2);
-    leader.pass(TICK - MILLISECOND);
+    leader.advance_minutes(2);
+    leader.advance(TICK - MILLISECOND);
     leader.lead(2);
     let epoch = leader.table.header().lease.expect("a leader").epoch;
-    leader.pass(TICK - MILLISECOND);
+    leader.advance(TICK - MILLISECOND);
     assert_eq!(leader.clock.due(leader.now), []);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
     assert_eq!(leader.clock.due(leader.now), [Command::Tick(Tick { epoch, previous: None })]);
     leader.clock.follow();
-    leader.pass(HOUR);
+    leader.advance(HOUR);
     assert_eq!(leader.clock.due(leader.now), []);
 }
 
@@ -93,9 +93,9 @@ fn only_leases_above_a_minute_are_kept_in_the_log() {
 fn a_logged_keepalive_renews_and_cancels_an_expiry() {
     let mut leader = Leader::ready();
     let session = leader.open_with(HOUR);
-    leader.keep(session);
+    leader.log_keepalive(session);
     assert_eq!(leader.lease_left(session), with_drift(HOUR));
-    leader.pass(with_drift(HOUR));
+    leader.advance(with_drift(HOUR));
     let due = leader.due();
     assert_eq!(expired(&due), [session]);
     // This keepalive was committed before the expiry.
@@ -112,8 +112,8 @@ fn a_new_leader_subtracts_all_minutes_but_the_first() {
     let mut leader = Leader::ready();
     let session = leader.open_with(HOUR);
     for (minutes, left) in [(0, HOUR), (1, HOUR), (2, HOUR - MINUTE), (10, HOUR - 9 * MINUTE)] {
-        leader.keep(session);
-        leader.minutes(minutes);
+        leader.log_keepalive(session);
+        leader.advance_minutes(minutes);
         leader.lead(minutes + 2);
         assert_eq!(leader.lease_left(session), with_drift(left), "{minutes}");
     }
@@ -123,10 +123,10 @@ fn a_new_leader_subtracts_all_minutes_but_the_first() {
 fn each_leader_extends_a_long_lease_by_at_most_a_minute() {
     let mut leader = Leader::ready();
     let session = leader.open_with(5 * MINUTE);
-    leader.keep(session);
+    leader.log_keepalive(session);
     let mut waited = Duration::ZERO;
     for term in 2..5 {
-        leader.minutes(1);
+        leader.advance_minutes(1);
         leader.lead(term);
         waited += TICK;
     }
@@ -135,10 +135,10 @@ fn each_leader_extends_a_long_lease_by_at_most_a_minute() {
         with_drift(3 * MINUTE),
         "the first of the three minutes doesn't count"
     );
-    leader.pass(with_drift(3 * MINUTE));
+    leader.advance(with_drift(3 * MINUTE));
     waited += with_drift(3 * MINUTE);
     assert_eq!(expired(&leader.due()), [session]);
-    assert!(waited <= with_drift(5 * MINUTE) + 3 * TICK, "each leader costs at most one minute");
+    assert!(waited <= with_drift(5 * MINUTE) + 3 * TICK, "each leader adds at most one minute");
     assert!(waited >= with_drift(5 * MINUTE), "the session has its whole TTL");
 }
 
@@ -147,7 +147,7 @@ fn a_new_leader_restarts_short_leases() {
     let mut leader = Leader::ready();
     let session = leader.open();
     for _ in 0..10 {
-        leader.pass(Duration::from_secs(9));
+        leader.advance(Duration::from_secs(9));
         assert!(leader.renew(session, leader.now));
         leader.due();
     }

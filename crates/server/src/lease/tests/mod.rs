@@ -1,4 +1,5 @@
-//! Tests of the lease clock with a real lock table. [`Leader`] has both, and controls the time.
+//! Tests of the lease clock with a real lock table, but without Raft. The fixture [`Leader`] has both. It applies commands
+//! immediately, and its time moves only when a test moves it.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ struct Leader {
     table: LockTable,
     clock: LeaseClock,
     now: Moment,
-    /// Number of session keys in use.
+    /// The number of sessions that were opened. It is also the byte that fills the key of the last one.
     keys: u8,
 }
 
@@ -93,6 +94,7 @@ impl Leader {
         self.clock.end_activity(activity, applied.renewed == Some(session));
     }
 
+    /// Requests `lock()` exclusively. `number` is the request number, and `delay` is the lock-delay in milliseconds.
     fn acquire(&mut self, session: SessionId, number: u64, wait: Wait, delay: u64) -> Reply {
         let part = AcquirePart {
             lock: lock(),
@@ -126,7 +128,7 @@ impl Leader {
         self.clock.timers.sessions.get(&session).is_some_and(|lease| lease.expiring.is_none())
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
     }
 
@@ -165,7 +167,8 @@ fn open(key: u8, ttl: Millis) -> Command {
     })
 }
 
-/// Returns a command of a session. Most tests use it only because each command renews the session.
+/// Returns the command that cancels the request `number`: it ends the wait, or releases the lock if it was granted. Many tests
+/// use it only as an arbitrary command, because each command renews its session.
 fn cancel(session: SessionId, number: u64) -> Command {
     Command::Cancel(Cancel { acquisition: AcquisitionId { session, number: RequestNumber(number) } })
 }

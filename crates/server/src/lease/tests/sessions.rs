@@ -11,14 +11,14 @@ use super::{LEASE, Leader, MILLISECOND, TTL, cancel, expired, open};
 fn a_session_expires_one_ttl_after_its_last_keepalive() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(Duration::from_secs(4));
+    leader.advance(Duration::from_secs(4));
     let received = leader.now;
-    leader.pass(Duration::from_secs(1));
+    leader.advance(Duration::from_secs(1));
     assert!(leader.renew(session, received));
     assert_eq!(leader.clock.deadline(session), Some(received + LEASE));
     leader.now = received + LEASE - MILLISECOND;
     assert_eq!(leader.due(), []);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
     let commands = leader.due();
     assert_eq!(expired(&commands), [session]);
     leader.apply(commands[0].clone());
@@ -32,11 +32,11 @@ fn a_session_that_renews_never_expires() {
     let mut leader = Leader::ready();
     let session = leader.open();
     for _ in 0..100 {
-        leader.pass(Duration::from_secs(3));
+        leader.advance(Duration::from_secs(3));
         assert!(leader.renew(session, leader.now));
         assert_eq!(leader.due(), []);
     }
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     assert_eq!(expired(&leader.due()), [session]);
 }
 
@@ -45,7 +45,7 @@ fn an_older_keepalive_never_shortens_a_lease() {
     let mut leader = Leader::ready();
     let session = leader.open();
     let early = leader.now;
-    leader.pass(Duration::from_secs(5));
+    leader.advance(Duration::from_secs(5));
     assert!(leader.renew(session, leader.now));
     let deadline = leader.clock.deadline(session);
     assert!(leader.renew(session, early));
@@ -56,12 +56,13 @@ fn an_older_keepalive_never_shortens_a_lease() {
 fn a_session_without_any_keepalive_expires_after_a_minute() {
     let mut leader = Leader::ready();
     let silent = leader.open_with(Duration::from_secs(3_600));
-    let heard = leader.open_with(Duration::from_secs(3_600));
-    assert!(leader.renew(heard, leader.now));
-    leader.pass(Duration::from_millis(60_600));
+    let renewed = leader.open_with(Duration::from_secs(3_600));
+    assert!(leader.renew(renewed, leader.now));
+    // A minute plus the maximum clock drift.
+    leader.advance(Duration::from_millis(60_600));
     assert_eq!(expired(&leader.due()), [silent]);
-    leader.pass(Duration::from_secs(3_600));
-    assert!(expired(&leader.due()).contains(&heard));
+    leader.advance(Duration::from_secs(3_600));
+    assert!(expired(&leader.due()).contains(&renewed));
 }
 
 // Case B64 in tests/CASES.md, which lists failures of other lock services.
@@ -70,10 +71,10 @@ fn b64_a_short_lease_expires_before_an_older_long_one() {
     let mut leader = Leader::ready();
     let long = leader.open_with(Duration::from_secs(50));
     assert!(leader.renew(long, leader.now));
-    leader.pass(Duration::from_secs(1));
+    leader.advance(Duration::from_secs(1));
     let short = leader.open();
     assert_eq!(leader.clock.timers.next(), Some(leader.now + LEASE));
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     assert_eq!(expired(&leader.due()), [short]);
 }
 
@@ -81,7 +82,7 @@ fn b64_a_short_lease_expires_before_an_older_long_one() {
 fn a_repeated_open_renews_the_lease() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(Duration::from_secs(9));
+    leader.advance(Duration::from_secs(9));
     let key = leader.keys;
     leader.apply(open(key, Millis(10_000)));
     assert_eq!(leader.clock.deadline(session), Some(leader.now + LEASE));
@@ -92,7 +93,7 @@ fn an_expiring_session_is_refused() {
     let mut leader = Leader::ready();
     let session = leader.open();
     assert!(leader.can_renew(session));
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     assert_eq!(expired(&leader.due()), [session]);
     assert!(!leader.can_renew(session));
     assert!(!leader.renew(session, leader.now));
@@ -105,11 +106,11 @@ fn an_expiring_session_is_refused() {
 fn pending_commands_delay_the_expiry() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(LEASE - MILLISECOND);
+    leader.advance(LEASE - MILLISECOND);
     let received = leader.now;
     let first = leader.clock.begin_activity(session, received).expect("the session is not expiring");
     let second = leader.clock.begin_activity(session, received).expect("the session is not expiring");
-    leader.pass(Duration::from_secs(3));
+    leader.advance(Duration::from_secs(3));
     assert_eq!(leader.due(), []);
     leader.clock.end_activity(first, false);
     assert_eq!(leader.due(), []);
@@ -122,10 +123,10 @@ fn pending_commands_delay_the_expiry() {
 fn a_slow_command_renews_from_its_receipt() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(LEASE - MILLISECOND);
+    leader.advance(LEASE - MILLISECOND);
     let received = leader.now;
     let activity = leader.clock.begin_activity(session, received).expect("the session is not expiring");
-    leader.pass(Duration::from_secs(3));
+    leader.advance(Duration::from_secs(3));
     assert_eq!(leader.due(), []);
     leader.apply(cancel(session, 1));
     leader.clock.end_activity(activity, true);
@@ -138,11 +139,11 @@ fn a_slow_command_renews_from_its_receipt() {
 fn a_command_without_result_delays_the_expiry_for_10_s() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(LEASE - MILLISECOND);
+    leader.advance(LEASE - MILLISECOND);
     let _lost = leader.clock.begin_activity(session, leader.now);
-    leader.pass(Duration::from_secs(10) - MILLISECOND);
+    leader.advance(Duration::from_secs(10) - MILLISECOND);
     assert_eq!(leader.due(), []);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
     assert_eq!(expired(&leader.due()), [session]);
 }
 
@@ -150,9 +151,9 @@ fn a_command_without_result_delays_the_expiry_for_10_s() {
 fn a_command_before_the_expiry_cancels_it() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(LEASE - MILLISECOND);
+    leader.advance(LEASE - MILLISECOND);
     let _lost = leader.clock.begin_activity(session, leader.now);
-    leader.pass(Duration::from_secs(10));
+    leader.advance(Duration::from_secs(10));
     let commands = leader.due();
     assert_eq!(expired(&commands), [session]);
     // The command took longer than `PENDING_MAX`, but was committed before the expiry.
@@ -163,7 +164,7 @@ fn a_command_before_the_expiry_cancels_it() {
     assert!(leader.can_renew(session));
     assert_eq!(leader.due(), []);
     // The next expiry names the newer command, so it takes effect.
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     assert_eq!(leader.apply_due(), 1);
     assert!(leader.table.session(session).is_none());
 }
@@ -174,7 +175,7 @@ fn an_expiry_names_the_last_command_that_was_applied() {
     let session = leader.open();
     leader.command(session, 1);
     let last_command = leader.table.header().applied;
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     let epoch = leader.table.header().lease.expect("a leader").epoch;
     let expiry =
         Expiry { session, last_command, silence: Some(Millis(LEASE.as_millis().try_into().unwrap())) };
@@ -186,7 +187,7 @@ fn an_expiry_names_the_last_command_that_was_applied() {
 fn a_pending_command_is_repeated_after_failure_or_timeout() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     let first = leader.due();
     assert_eq!(expired(&first), [session]);
     assert_eq!(leader.due(), []);
@@ -194,23 +195,24 @@ fn a_pending_command_is_repeated_after_failure_or_timeout() {
     leader.clock.failed(leader.now, &first[0]);
     assert!(!leader.can_renew(session));
     assert_eq!(leader.due(), []);
-    leader.pass(Duration::from_millis(50));
+    leader.advance(Duration::from_millis(50));
     assert_eq!(expired(&leader.due()), [session]);
-    leader.pass(Duration::from_secs(5));
+    leader.advance(Duration::from_secs(5));
     assert_eq!(expired(&leader.due()), [session]);
 }
 
 #[test]
-fn an_expiry_says_when_this_leader_last_heard_the_client() {
+fn an_expiry_has_the_time_since_the_last_renewal() {
     let mut leader = Leader::ready();
-    let [heard, unheard] = [leader.open(), leader.open()];
+    let [renewed, silent] = [leader.open(), leader.open()];
+    // A new leader knows only the renewals that it has received itself.
     leader.lead(9);
     for _ in 0..2 {
-        leader.pass(Duration::from_secs(1));
-        assert!(leader.renew(heard, leader.now));
+        leader.advance(Duration::from_secs(1));
+        assert!(leader.renew(renewed, leader.now));
     }
-    leader.pass(Duration::from_secs(30));
+    leader.advance(Duration::from_secs(30));
     let [Command::ExpireSessions(expire)] = &leader.due()[..] else { panic!("one command") };
     let silence = |session| expire.sessions.iter().find(|expiry| expiry.session == session).unwrap().silence;
-    assert_eq!([heard, unheard].map(silence), [Some(Millis(30_000)), None]);
+    assert_eq!([renewed, silent].map(silence), [Some(Millis(30_000)), None]);
 }

@@ -1,4 +1,4 @@
-//! Tests of grants that were sent to nobody.
+//! Tests of grants that the leader could not send to the client. If the session expires, such a lock needs no lock-delay.
 
 use palisade_core::command::{Command, Wait};
 use palisade_core::ids::{AcquisitionId, RequestNumber, SessionId};
@@ -10,7 +10,8 @@ fn dead_holder(leader: &mut Leader) -> SessionId {
     let (holder, waiter) = (leader.open(), leader.open());
     leader.acquire(holder, 1, Wait::Unlimited, 0);
     leader.acquire(waiter, 1, Wait::Unlimited, 15_000);
-    leader.pass(MILLISECOND);
+    leader.advance(MILLISECOND);
+    // Renew the holder's session, and release its lock, which grants it to the waiter.
     leader.command(holder, 2);
     leader.apply(cancel(holder, 1));
     leader.clock.grant_unsent(AcquisitionId { session: waiter, number: RequestNumber(1) });
@@ -19,7 +20,7 @@ fn dead_holder(leader: &mut Leader) -> SessionId {
 
 /// Lets the leases pass, and returns the number of lock-delays that follow.
 fn delays_after_expiry(leader: &mut Leader) -> u64 {
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     leader.apply_due();
     assert_eq!(leader.table.session_count(), 0);
     leader.table.counts().delayed
@@ -53,7 +54,7 @@ fn any_contact_with_the_client_keeps_the_delay() {
 fn a_client_learns_nothing_while_its_session_expires() {
     let mut leader = Leader::ready();
     let waiter = dead_holder(&mut leader);
-    leader.pass(LEASE);
+    leader.advance(LEASE);
     let due = leader.due();
     let expires_waiter = |command: &Command| matches!(command, Command::ExpireUnnotified(expire) if expire.expiry.session == waiter);
     assert!(due.iter().any(expires_waiter), "{due:?}");

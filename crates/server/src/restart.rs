@@ -1,7 +1,8 @@
-//! Restarts a node in the same process after its replicated log panicked.
+//! Restarts a node in the same process after the code of its replicated log (Raft) has panicked.
 //!
-//! A panic is a bug in the implementation of the log. The data on disk is intact, and the node reads it as after `kill -9`. If
-//! the storage failed instead, the node ends, because its data may be damaged (`docs/spec.md`, section 11).
+//! Such a panic is a bug, but it leaves the data on disk intact. So the node can start from its disk, as it would after `kill
+//! -9`. After any other failure the node exits. For example, an error of the storage may mean that the data is damaged
+//! (`docs/spec.md`, section 11).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,12 +13,14 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::node::Node;
 
-/// Maximum number of restarts within [`RESTARTS_WITHIN`]. After that the node ends, because another restart wouldn't help, and
-/// the supervisor of the process should notice.
+/// Maximum number of restarts within [`RESTARTS_WITHIN`]. After that the node exits, because another restart is unlikely to help,
+/// and the supervisor of the process (for example systemd) should notice the failure.
 const RESTARTS_MAX: usize = 5;
 const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Runs `node` until `stop` is ready. Returns the running node and the output of `stop`. Restarts the node if its log panics.
+/// Runs `node` until the future `stop` completes, and restarts the node if its log panics.
+///
+/// Returns the node, which is still running, and the output of `stop`. Fails if the node fails and can't be restarted.
 pub async fn keep_running<T>(mut node: Node, stop: impl Future<Output = T>) -> Result<(Node, T), Failure> {
     tokio::pin!(stop);
     let mut restarts = Restarts::default();

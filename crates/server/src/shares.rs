@@ -1,7 +1,14 @@
 //! Divides the limits of a node among principals, so that one of them can't use up what the others need.
 //!
-//! Each principal has a [`Share`], which is less than half of each limit. `anonymous` stands for all callers of an
-//! insecure node, so it may use the whole limit.
+//! Each principal has a [`Share`], which allows it less than half of each limit. The principal `anonymous` stands for all callers
+//! of an insecure node, so it may use the whole limit.
+//!
+//! A share covers three kinds of limits:
+//!
+//! - Numbers of connections, streams and calls. A `Permit` stands for one of them.
+//! - The *buffer*: the memory for unfinished requests and unread responses. `Buffered` counts these bytes.
+//! - The time that the leader spends on expensive requests (`coordinator/budget.rs`). A principal must pause for as long as the
+//!   leader has worked for it, so it gets about half of the leader's time at most.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +25,8 @@ const BUFFERED_BYTES_MAX: usize = 64 << 20;
 const BUFFERED_BYTES_MIN: usize = 4 << 20;
 /// The leader works at most this long for one principal without a pause. It is well below an election timeout.
 const WORK_BURST: Duration = Duration::from_millis(100);
-/// Maximum pause after one request. Otherwise a stall of the process could block a principal until its leases end.
+/// Maximum pause that one request can cost its principal. If the leader's process freezes during a request, that time is measured
+/// as work. An equally long pause could block the principal until its leases end.
 const WORK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Something of which a node has a limited number.
@@ -28,7 +36,7 @@ pub(crate) enum Counted {
     Stream,
     Watch,
     Call,
-    /// A unary keepalive. These have their own limit, so that waiting calls can't block them.
+    /// A unary keepalive, or a request for the metrics. These have their own limit, so that waiting calls can't block them.
     Keepalive,
     /// A request for a list that waits at the leader.
     List,
@@ -49,9 +57,10 @@ impl Shares {
         if let Some(share) = shares.get(&principal) {
             return share.clone();
         }
+        // Remove the shares that nobody uses, so that the map doesn't grow forever.
         shares.retain(|_, share| Arc::strong_count(share) > 1);
-        let is_whole = principal == Some(Principal::anonymous());
-        let share = Share { is_whole, node_bytes: self.buffered_bytes.clone(), ..Share::default() };
+        let has_whole_limit = principal == Some(Principal::anonymous());
+        let share = Share { has_whole_limit, node_bytes: self.buffered_bytes.clone(), ..Share::default() };
         shares.entry(principal).or_insert(Arc::new(share)).clone()
     }
 }
@@ -59,57 +68,66 @@ impl Shares {
 /// What one principal uses on this node.
 #[derive(Default)]
 pub(crate) struct Share {
-    is_whole: bool,
+    /// True for `anonymous`, which may use the whole of each limit.
+    has_whole_limit: bool,
     /// One number for each variant of [`Counted`].
     counts: [AtomicUsize; Counted::List as usize + 1],
+    /// The bytes in this principal's buffer.
     bytes: AtomicUsize,
     /// The sum of `bytes` over all shares.
     node_bytes: Arc<AtomicUsize>,
     /// Lets this principal run only one list request over HTTP at a time.
     pub(crate) json_list: tokio::sync::Mutex<()>,
-    /// Lets only one list request of this principal wait for the leader's `list_turn`, so that principals take turns.
+    /// The leader reads one list at a time, under the mutex `Coordinator::list_turn`. A request locks this mutex first. So each
+    /// principal has at most one request in line for `list_turn`, and principals take turns.
     pub(crate) next_list: tokio::sync::Mutex<()>,
     /// Locked by the one watch of this principal that may send a snapshot.
     next_snapshot: tokio::sync::Mutex<()>,
-    /// The time at which this principal's recent work at the leader has been balanced by a pause of the same length.
-    even_at: Mutex<Moment>,
+    /// The time at which this principal will have paused long enough for all the work that the leader has done for it. For
+    /// example, 10 ms of work that begins now moves it 20 ms into the future.
+    pause_ends_at: Mutex<Moment>,
 }
 
 impl Share {
     /// Returns this principal's part of a limit of the node.
     pub(crate) fn part_of(&self, node_max: usize) -> usize {
-        if self.is_whole { node_max } else { (node_max.saturating_sub(1) / 2).max(1) }
+        if self.has_whole_limit { node_max } else { (node_max.saturating_sub(1) / 2).max(1) }
     }
 
-    /// Counts one more. Returns `None` if the principal has reached its part of `node_max`.
+    /// Returns a permit for one more connection, call or the like. Returns `None` if the principal has reached its part of
+    /// `node_max`.
     pub(crate) fn take(self: &Arc<Self>, counted: Counted, node_max: usize) -> Option<Permit> {
         let before = self.counts[counted as usize].fetch_add(1, Relaxed);
+        // If the limit is reached, dropping this permit undoes the increment.
         let permit = Permit { share: self.clone(), counted };
         (before < self.part_of(node_max)).then_some(permit)
     }
 
-    /// Waits until no other watch of this principal sends a snapshot.
+    /// Waits until no other watch of this principal sends a snapshot. Returns `None` at once for `anonymous`.
     pub(crate) async fn snapshot_turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        if self.is_whole { None } else { Some(self.next_snapshot.lock().await) }
+        if self.has_whole_limit { None } else { Some(self.next_snapshot.lock().await) }
     }
 
-    /// Returns whether this principal has used at most half of the leader's recent time.
+    /// Returns whether the leader may do more expensive work for this principal now. The principal may postpone its pause by up
+    /// to `WORK_BURST`.
     pub(crate) fn has_time(&self, now: Moment) -> bool {
-        self.is_whole || *self.even_at.lock() <= now + WORK_BURST
+        self.has_whole_limit || *self.pause_ends_at.lock() <= now + WORK_BURST
     }
 
-    /// Counts work of the leader for this principal.
+    /// Records that the leader has worked for this principal, and adds a pause of the same length.
     pub(crate) fn count_work(&self, began: Moment, work: Duration) {
-        let mut even_at = self.even_at.lock();
-        *even_at = began.max(*even_at) + work + work.min(WORK_PAUSE_MAX);
+        let mut pause_ends_at = self.pause_ends_at.lock();
+        *pause_ends_at = began.max(*pause_ends_at) + work + work.min(WORK_PAUSE_MAX);
     }
 
-    /// Returns whether a large response may be added. Half of the buffer is left for messages that can't be refused.
+    /// Returns whether the buffer has room for a large response. Such responses are accepted only while it is at most half full.
+    /// The other half is for messages that can't be refused, such as grants.
     pub(crate) fn has_room(&self) -> bool {
         self.bytes.load(Relaxed) <= self.part_of(BUFFERED_BYTES_MAX) / 2 && !self.is_buffer_full()
     }
 
-    /// Returns whether the node keeps too many bytes in memory for this principal.
+    /// Returns whether this principal exceeds its part of the node's buffer. If the whole node is over its limit, the principal
+    /// may only use `BUFFERED_BYTES_MIN`.
     pub(crate) fn is_buffer_full(&self) -> bool {
         let bytes = self.bytes.load(Relaxed);
         bytes > self.part_of(BUFFERED_BYTES_MAX)
@@ -184,6 +202,7 @@ mod tests {
         let take_all = |name| -> Vec<_> {
             (0..20).filter_map(|_| share(&shares, name).take(Counted::Stream, 10)).collect()
         };
+        // The second "a" gets nothing, because the permits of the first one still exist.
         let taken = ["a", "b", "anonymous", "a"].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [4, 4, 10, 0]);
         drop(taken);
@@ -192,6 +211,7 @@ mod tests {
 
     #[test]
     fn principal_gets_half_of_the_time() {
+        // The principal asks for 10 ms of work every 10 ms. Half of its 1,000 requests are served, plus an initial burst.
         let (share, step) = (Share::default(), Duration::from_millis(10));
         let moments = (0..1_000).map(|at| Moment::default() + step * at);
         let worked = moments.filter(|now| share.has_time(*now)).inspect(|now| share.count_work(*now, step));

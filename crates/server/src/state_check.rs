@@ -1,7 +1,10 @@
-//! Compares this node's lock table with those of the voters, and ends the node if it differs (`docs/spec.md`, section 11).
+//! Compares this node's lock table with those of the voters, and makes the node exit if it differs (`docs/spec.md`, section 11).
 //!
-//! All nodes hash their tables at the same log indexes. Each node then asks the voters for their hashes, and decides only
-//! about itself. A missing response never ends a node.
+//! All nodes apply the same log, so their tables can differ only because of a bug or damaged data. To detect that, all nodes hash
+//! their tables at the same log indexes. Each node then asks the voters for their hashes.
+//!
+//! A node exits if a majority of the voters agree on another hash, or if all voters have responded and no hash has a majority. It
+//! never stops another node, and it never exits because a response is missing. Start reading at `StateCheck::run`.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,36 +26,46 @@ use tonic::{Request, Response, Status};
 
 use crate::failure::Failure;
 
-/// The interval doubles whenever the table doubles beyond this size. So the cost per entry is the same for large tables.
+/// A table of up to this size is hashed every `interval_min` log entries. The interval doubles whenever the size doubles, so that
+/// the cost of hashing per log entry stays the same.
 const SMALL_TABLE_BYTES: u64 = 64 << 10;
-/// The interval grows by at most this factor, because only the next hash shows that a table has become small again.
+/// The interval grows by at most this factor. A node learns the size of its table only by hashing it, so with a huge interval it
+/// would take very long to notice that the table has shrunk.
 const FACTOR_MAX: u64 = 256;
 /// Number of hashes that a node keeps for nodes that are behind.
 const HASHES_MAX: usize = 256;
-/// Time that the other nodes get to compute their hashes.
+/// A node waits this long before it first asks for hashes, so that the other nodes can compute theirs.
 const ASK_AFTER: Duration = Duration::from_secs(1);
-/// The pause doubles with each attempt, so that the last one comes after 15 s. A large table takes seconds to hash.
+/// How often a node asks for the hashes of one index. The pause doubles each time, so the last attempt comes after 15 s. A large
+/// table takes seconds to hash.
 const ATTEMPTS_MAX: u32 = 4;
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
-/// Without a majority, a node responds for this time before it ends. The others need its hash to find the same.
-const END_AFTER: Duration = Duration::from_secs(3);
+/// If no hash has a majority, a node keeps running for this time before it exits. The other nodes need its hash to find out that
+/// there is no majority.
+const EXIT_AFTER: Duration = Duration::from_secs(3);
 
+/// Hashes this node's lock table from time to time, and compares the hashes with those of the voters.
 pub(crate) struct StateCheck {
     snapshots: Arc<dyn SnapshotStore>,
+    /// The configured number of log entries between two hashes.
     interval_min: u64,
-    /// Tables are hashed at multiples of this index. It is `interval_min` times a power of 2, so nodes with different
-    /// intervals still have indexes in common.
+    /// The table is hashed whenever the log index is a multiple of this number. It is `interval_min` times a power of 2, so nodes
+    /// with different intervals still have indexes in common.
     interval: AtomicU64,
     /// The next table to hash.
     pending: Mutex<Option<LockTable>>,
     has_pending: Notify,
+    /// The latest hashes of this node's table.
     hashes: watch::Sender<BTreeMap<LogIndex, StateHash>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
+    /// A majority of the voters have the same hash as this node.
     Majority,
+    /// A majority of the voters agree on another hash.
     Minority,
+    /// All voters have responded, and no hash has a majority.
     NoMajority,
     /// Too few voters have responded.
     Unknown,
@@ -82,7 +95,7 @@ impl StateCheck {
         StateServer::new(StateService { check: self.clone(), replica })
     }
 
-    /// Runs until this node must end.
+    /// Hashes and compares tables. Returns only if this node must exit, with the reason.
     pub(crate) async fn run(&self, replica: &Replica, node: NodeId) -> Failure {
         tokio::select! {
             biased;
@@ -123,7 +136,7 @@ impl StateCheck {
                     Verdict::Majority | Verdict::Unknown => {}
                     Verdict::Minority => return Failure::StateDiffers(index),
                     Verdict::NoMajority => {
-                        sleep(END_AFTER).await;
+                        sleep(EXIT_AFTER).await;
                         return Failure::NoCommonState(index);
                     }
                 }
@@ -174,6 +187,7 @@ fn judge(own: StateHash, voters: &[Option<StateHash>]) -> Verdict {
     }
 }
 
+/// The gRPC service from which other nodes get the hashes of this node.
 pub(crate) struct StateService {
     check: Arc<StateCheck>,
     replica: Replica,
@@ -195,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_majority_or_all_voters_decide() {
+    fn verdict_needs_a_majority_or_responses_of_all_voters() {
         let [own, second, third] = [1, 2, 3].map(|checksum| StateHash { bytes: 9, checksum });
         assert_eq!(judge(own, &[Some(own), Some(second), Some(own)]), Verdict::Majority);
         assert_eq!(judge(own, &[Some(own), Some(second), Some(second)]), Verdict::Minority);

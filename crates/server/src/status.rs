@@ -1,4 +1,7 @@
-//! Collects the status of this node and of the cluster. `health` derives the problems from it.
+//! Collects the status of this node and of the cluster, and decides whether this node is ready.
+//!
+//! A *survey* asks each member for its own status. The module `health` derives from a `Survey` the state of the cluster and the
+//! problems that `palisade doctor` reports.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,14 +21,17 @@ use crate::stream::Router;
 
 /// A peer that doesn't respond within this time counts as unreachable. Clients wait twice as long for the whole status.
 const PEER_WAIT: Duration = Duration::from_secs(1);
-/// A node that has caught up once stays ready while it lags by at most this many entries. They take about a second at full load.
+/// A node that has caught up once stays ready while it lags by at most this many log entries. At full load, the cluster writes
+/// that many in about a second.
 const LAG_MAX: u64 = 50_000;
-/// A node isn't ready after waiting this long for its disk or its leader. It can't confirm entries, although it may still apply them.
+/// A node isn't ready once it has waited this long for a flush of its disk, or for a message from the leader. It then doesn't
+/// help to commit new entries, even if it still applies committed ones.
 const STALL_MAX: Duration = Duration::from_secs(2);
 
-/// Fails with the reason if this node isn't ready. A rolling update stops the next node as soon as this one is ready.
+/// Fails with the reason if this node isn't ready. The reason continues the sentence "this node …".
 ///
-/// The reason is the rest of a sentence that starts with the node.
+/// A rolling update stops the next node as soon as this one is ready. So a voter may be ready only if the cluster can count on it
+/// for its quorum.
 pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<(), &'static str> {
     if coordinator.is_stopping.load(Ordering::Relaxed) {
         return Err("is stopping");
@@ -46,6 +52,8 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
     {
         return Err("receives no log entries from the leader");
     }
+    // A node that replaces a dead one joins under the same name with a new ID. It is ready only once the old ID no longer votes
+    // and the change of voters is complete.
     let members = coordinator.replica.membership();
     let mut same_name = members
         .nodes
@@ -106,7 +114,7 @@ fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
         snapshots_installed: coordinator.metrics.snapshots_installed.get(),
         log_restarts: coordinator.metrics.log_restarts.get(),
         key_ids: coordinator.keyring.key().map(|key| key.key_ids()).unwrap_or_default(),
-        // The survey sets this for all nodes from one membership.
+        // The node that runs the survey fills this in, so that all values come from the same view of the membership.
         votes: false,
         ready: readiness(coordinator, router).is_ok(),
         newest_version: palisade_raft::newest_version().0.into(),
@@ -163,6 +171,7 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
     survey
 }
 
+/// Returns a survey that has only this node's own status.
 fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, PeerNode, bool)]) -> Survey {
     let voters = members.iter().filter(|(_, _, votes)| *votes);
     let votes = voters.clone().any(|(id, _, _)| *id == coordinator.node);
@@ -181,13 +190,14 @@ fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, 
     }
 }
 
+/// Asks a peer for its status, and estimates the offset of its clock. A peer that doesn't respond gets the role `Unreachable`.
 async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, bool)) -> Member {
     let sent = coordinator.host.clock.wall_micros();
-    let asked = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, *id, &peer.peer_address)).await;
+    let response = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, *id, &peer.peer_address)).await;
     let received = coordinator.host.clock.wall_micros();
-    let mut report = asked.ok().and_then(Result::ok).unwrap_or_default();
+    let mut report = response.ok().and_then(Result::ok).unwrap_or_default();
     let unreachable = || v1::Node { role: node::Role::Unreachable.into(), ..v1::Node::default() };
-    // A new learner doesn't know its own addresses until it has received the membership.
+    // Take the addresses from this node's membership. A new learner doesn't know its own until it has received the membership.
     let node = v1::Node {
         id: id.0,
         name: peer.name.clone(),

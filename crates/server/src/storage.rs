@@ -15,7 +15,8 @@ use palisade_raft::{
 use crate::config::{ServerConfig, Storage};
 use crate::failure::{Failure, NodeError};
 
-/// If this file is in the data directory, the node's lock table has differed from the others. It contains the error.
+/// The name of a marker file in the data directory. A node writes the error to it if its lock table differs from those of other
+/// nodes (`state_check.rs`). The node refuses to start while the file exists.
 const STATE_DIFFERS: &str = "state-differs";
 
 /// The open storage of a node.
@@ -31,12 +32,12 @@ impl NodeStorage {
     pub fn open(storage: &Storage) -> Result<Self, NodeError> {
         match storage {
             Storage::Memory => Ok(Self {
-                // The argument is the simulated time of an fsync. Simulations use engines with a delay.
+                // The argument is a simulated duration of an fsync, which only simulations need.
                 engine: Arc::new(MemoryEngine::new(Duration::ZERO)),
                 snapshots: Arc::new(MemorySnapshots::default()),
             }),
             Storage::Disk { directory, engine } => {
-                check_own(directory)?;
+                check_no_foreign_files(directory)?;
                 if let Ok(error) = fs::read_to_string(directory.join(STATE_DIFFERS)) {
                     return Err(NodeError::StateDiffered { path: directory.clone(), error });
                 }
@@ -55,7 +56,8 @@ impl NodeStorage {
 pub fn read_stopped_node(directory: &Path) -> Result<Option<LockTable>, OpenError> {
     let log = directory.join("log");
     let Some(kind) = EngineKind::of(&log)? else { return Ok(None) };
-    // The engine locks the directory, so it comes first. Opening the snapshots deletes unfinished ones.
+    // Open the engine first, because it locks the directory. Opening the snapshots deletes unfinished ones, which would harm a
+    // running node.
     let engine = kind.open(&log)?;
     let table = FileSnapshots::open(&directory.join("snapshots"))
         .and_then(|snapshots| palisade_raft::replay(&*engine, &snapshots));
@@ -63,7 +65,8 @@ pub fn read_stopped_node(directory: &Path) -> Result<Option<LockTable>, OpenErro
     Ok(Some(table?).filter(|table| table.header().identity.is_some()))
 }
 
-/// Keeps the node from starting again. Otherwise a supervisor would restart it, and it could send its table to other nodes.
+/// Writes the marker file that keeps a node from starting again after its lock table has differed. Otherwise a supervisor would
+/// restart the node, and it could send its wrong table to other nodes in a snapshot.
 pub(crate) fn mark_as_different(storage: &Storage, failure: &Failure) {
     let Storage::Disk { directory, .. } = storage else { return };
     let written = fs::write(directory.join(STATE_DIFFERS), failure.to_string());
@@ -101,7 +104,7 @@ pub(crate) async fn identity(
         let cluster = recorded.cluster.as_str().to_owned();
         return Err(NodeError::OtherNode { path, recorded: recorded.name.as_str().to_owned(), cluster });
     }
-    // JSON numbers have 53 bits, and 0 means that there is no node.
+    // Keep 53 bits, because JSON parsers such as JavaScript's round larger numbers. Avoid 0, which means "no node".
     let node = NodeId((host.entropy.number() >> 11).max(1));
     let identity = Identity::new(node, config.name.clone(), config.cluster.clone());
     palisade_raft::save_identity(&storage.engine, identity)
@@ -110,15 +113,16 @@ pub(crate) async fn identity(
     Ok(node)
 }
 
-/// Fails if the directory has files of another program. `make_directory` sets the mode 0700, which could lock that program out.
-fn check_own(directory: &Path) -> Result<(), NodeError> {
+/// Fails if the directory seems to belong to another program. `make_directory` would set the mode 0700, which could lock that
+/// program out. A directory that already has a log is this node's, so it may contain other files.
+fn check_no_foreign_files(directory: &Path) -> Result<(), NodeError> {
     // `make_directory` creates a missing directory, and reports why it can't use an existing one.
     let Ok(entries) = fs::read_dir(directory) else { return Ok(()) };
     let has_log = matches!(EngineKind::of(&directory.join("log")), Ok(Some(_)));
     for entry in entries {
         let entry = entry.map_err(|source| NodeError::Io { path: directory.to_owned(), source })?;
         let is_expected = match entry.file_name().to_str() {
-            // A planted link would make a new node write to another place.
+            // Refuse symbolic links, with which an attacker could make the node write to another directory.
             Some("log" | "snapshots") => entry.file_type().is_ok_and(|kind| kind.is_dir()),
             Some("lost+found" | "cluster.key") => true,
             Some(_) | None => has_log,
@@ -182,6 +186,6 @@ mod tests {
         fs::remove_file(path("log")).unwrap();
         open().unwrap();
         fs::write(path("notes.txt"), "").unwrap();
-        check_own(folder.path()).unwrap();
+        check_no_foreign_files(folder.path()).unwrap();
     }
 }

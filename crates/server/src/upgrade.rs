@@ -1,6 +1,7 @@
 //! Raises the cluster version once all members have supported a newer one for `--upgrade-after`.
 //!
-//! The time is the shortest uptime of all members. So nothing is stored, and a new leader comes to the same result.
+//! The leader doesn't record since when the members support a version. It uses the shortest uptime of all members instead,
+//! because a node must restart to run a new release. So a new leader comes to the same result without any stored state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::coordinator::Coordinator;
 use crate::status;
 use crate::stream::Router;
 
-/// The range of the time between two surveys of the members.
+/// The leader asks the members for their versions every tenth of `--upgrade-after`, but within these bounds.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(500);
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 
@@ -25,7 +26,8 @@ pub(crate) async fn initial_version(coordinator: &Coordinator, router: &Router) 
     u8::try_from(supported).map_or(FIRST, ClusterVersion).max(FIRST)
 }
 
-/// Runs until this node leads a cluster that has the newest version of this program.
+/// Raises the cluster version when that is due and this node leads. Returns once this node leads and the cluster has the newest
+/// version that this program supports.
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
     let (replica, wait) = (&coordinator.replica, coordinator.config.upgrade_after);
     loop {
@@ -36,6 +38,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
         let members = replica.members();
         if let Some(upgrade) = status::survey(&coordinator, &router).await.upgrade()
             && upgrade.due_in.is_zero()
+            // This mutex keeps the leader from admitting a new node while it raises the version.
             && let Ok(_turn) = coordinator.version_turn.try_lock()
             // A node that has joined during the survey may run an older program.
             && replica.members() == members

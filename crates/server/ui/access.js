@@ -2,11 +2,13 @@
 
 import { h, lead, named, note, phrase } from './dom.js';
 
-/** Finds the access token in pasted text, which can also be a whole context. */
+/** Finds the access token in pasted text, which can also be a whole context file. Returns undefined if it has none. */
 export const findAccessToken = (text) => text.match(/pal1\.[!#-~]+/)?.[0];
 
-/** Shows the form. `signIn` gets the access token, or undefined if the text has none. */
-export function signInForm(refusal, signIn) {
+/**
+ * Returns the sign-in form with an error `message`. `signIn` gets the access token, or undefined if the text has none.
+ */
+export function signInForm(message, signIn) {
   function onsubmit({ target: form }) {
     const token = findAccessToken(form.querySelector('input').value);
     form.reset();
@@ -18,9 +20,9 @@ export function signInForm(refusal, signIn) {
     h('h1', 'Sign in'),
     lead(phrase`Paste an access token. ${h('code', 'palisade context token')} prints yours.`),
     h('label', { for: 'access-token' }, 'Access token'),
-    // The field has no name, so a browser could never submit it as part of an address.
+    // The field has no name, so a browser can never put the access token into a URL by submitting the form.
     h('input', { id: 'access-token', type: 'password', autocomplete: 'off', required: true }),
-    h('p', { class: 'bad', role: 'alert' }, refusal),
+    h('p', { class: 'bad', role: 'alert' }, message),
     h('button', { class: 'primary' }, 'Sign in'),
     note('The access token stays in this tab, and is sent only to this node.'),
   );
@@ -38,7 +40,7 @@ export const partialView = ({ principal, rights }) =>
   !rights.some((right) => ['admin', 'observe *', 'acquire *'].includes(right)) &&
   h('p', { class: 'footnote' }, phrase`You see only the locks that ${named(principal)} may observe.`);
 
-/** Stands in for data that hasn't arrived. */
+/** Returns a placeholder for data that hasn't arrived: "Loading…", or the reason why loading has failed. */
 export function pending({ problem }) {
   if (!problem) return note('Loading…');
   if (problem.title === 'NO_QUORUM') return note('This is unknown while the cluster has no quorum.');

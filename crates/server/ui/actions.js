@@ -1,9 +1,12 @@
-// The two actions that change the cluster: breaking a lock and ending a session. Both ask first.
+// Implements the two actions that change the cluster: breaking a lock and ending a session. Both ask for confirmation.
 
-import { caught, post } from './api.js';
+import { reportIfBug, post } from './api.js';
 import { h, named, phrase } from './dom.js';
 
-/** The request names the token, so it can't hit a holder that got the lock while the dialog was open. */
+/**
+ * Asks whether to break a lock. The request names the holder's token, so it can't take the lock from another holder
+ * that got it while the dialog was open.
+ */
 export function askToBreak(lock, { client, slot, token, mode }) {
   const loses = mode === 'shared' ? 'All shared holders lose' : phrase`${named(client)} loses`;
   ask({
@@ -26,13 +29,14 @@ export function askToEndSession({ client, session }) {
 }
 
 function explain({ title, status, isFinal, message }) {
-  // This is also the answer to a second attempt, if the first one has worked.
+  // The cluster also returns these errors for a retry, if the first attempt has succeeded.
   if (title === 'NOT_HELD' || status === 410) return 'This hold has already ended.';
   return isFinal
     ? `The cluster refused this: ${message}`
     : `The outcome is unknown: ${message}. You can safely try again.`;
 }
 
+/** Opens a confirmation dialog. `verb` is the label of the button that calls `send`. */
 function ask({ question, effect, verb, send }) {
   const failure = h('p', { class: 'bad', role: 'alert' });
   // Cancel comes first, so that it has the focus.
@@ -52,7 +56,7 @@ function ask({ question, effect, verb, send }) {
       await send();
       dialog.close();
     } catch (error) {
-      failure.textContent = explain(caught(error));
+      failure.textContent = explain(reportIfBug(error));
       button.disabled = false;
       cancel.focus();
     }

@@ -1,7 +1,8 @@
-// Shows the state of the cluster in the words of `palisade status`, and as the logo.
+// Shows the state of the cluster: as a headline with the same words as `palisade status`, and in the logo.
 
 import { h } from './dom.js';
 
+/** `tone` is a CSS class. */
 const STATES = {
   healthy: { tone: 'good', headline: 'Healthy' },
   degraded: { tone: 'warn', headline: 'Degraded' },
@@ -12,8 +13,8 @@ const STATES = {
 export const health = (status) => STATES[status.state];
 export const isReachable = (node) => node.role !== 'unreachable';
 
-/** Draws the logo with one stake for each node. The stake of an unreachable node is an outline. */
-export function stakes(status) {
+/** Draws the logo, a palisade with one stake for each node. The stake of an unreachable node is only an outline. */
+export function logo(status) {
   const roles = status?.nodes.length ? status.nodes.map((node) => node.role) : Array(3).fill('unknown');
   return h(
     'svg:svg',

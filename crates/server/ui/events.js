@@ -1,4 +1,5 @@
-// Lists the story of a lock as a table. It has what the timeline shows, with complete tokens and for screen readers.
+// Lists the events of a lock as a table. It has the same content as the timeline, but it shows complete tokens and
+// works with screen readers. The rows come from spans (story.js): holds, waits, lock-delays and writes.
 
 import { column, h, lockAddress, named, note, phrase, table } from './dom.js';
 import { duration, LOSSES, moment, plural, ZONE } from './format.js';
@@ -7,6 +8,7 @@ const ROWS_MAX = 100;
 /** The link of an event shows this much time before and after it. */
 const AROUND_MS = 15_000;
 
+/** The end reasons of waits. Each text continues "X stopped waiting: …". */
 const WAIT_ENDS = {
   ...LOSSES,
   timed_out: 'its timeout passed',
@@ -14,19 +16,24 @@ const WAIT_ENDS = {
   refused: 'the cluster refused its request',
 };
 
-/** The events that are no part of a span. */
-const OTHERS = {
+/** The texts of events that don't begin or end a span. */
+const OTHER_EVENTS = {
   broken: ({ by }) => phrase`${named(by)} broke the lock`,
   capacity_set: ({ capacity }) => `An admin set the capacity to ${capacity}`,
   floor_confirmed: ({ by }) => phrase`${named(by)} confirmed that it rejects the old token`,
 };
 
-/** Yields the rows. Those of one log entry have the same time, so causes come before their effects here. */
+/**
+ * Yields the rows. The rows of one log entry have the same time, so sorting keeps them in this order. That is why
+ * causes come before their effects here, for example a release before the next grant.
+ */
 function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   // `text` is a function, so that only the visible rows create elements.
   const row = (at, subject, text, tone) => ({ at, token: subject.token, tone, text });
   const byClient = (at, subject, text, tone) => row(at, subject, () => [named(subject.client), ' ', text], tone);
-  for (const event of events) if (event.kind in OTHERS) yield row(event.at, event, () => OTHERS[event.kind](event));
+  for (const event of events) {
+    if (event.kind in OTHER_EVENTS) yield row(event.at, event, () => OTHER_EVENTS[event.kind](event));
+  }
   for (const wait of waits) {
     if (wait.from < wait.to) yield byClient(wait.from, wait, 'began to wait');
     if (wait.ended) yield byClient(wait.to, wait, `stopped waiting: ${WAIT_ENDS[wait.ended] ?? 'it gave up'}`);
@@ -57,6 +64,7 @@ function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   }
 }
 
+/** Returns the table, the latest event first. `shown` has the spans and the time range of the timeline. */
 export function eventTable(name, shown, events) {
   const rows = [...rowsOf(shown, events)].filter(({ at }) => at >= shown.from && at <= shown.to);
   if (!rows.length) return note('The cluster remembers no event in this time.');

@@ -36,7 +36,10 @@ export const ago = (at) => moment(at, `${age(at)} ago`);
 export const number = new Intl.NumberFormat('en-US').format;
 export const plural = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
 
-/** Returns a function that shortens these tokens. It only drops digits that all share, so they stay comparable. */
+/**
+ * Returns a function that shortens these tokens, for example 1797491150100008 to …008. It drops only the leading digits
+ * that all of them share, so they stay comparable.
+ */
 export function tokenShortener(tokens) {
   const [low, high] = [Math.min(...tokens), Math.max(...tokens)].map(String);
   let shared = 0;

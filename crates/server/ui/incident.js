@@ -1,39 +1,49 @@
 // Explains one incident in numbered steps. The timeline shows the same numbers where the steps happened.
+//
+// An incident is an object with these spans (story.js). Only `hold` is always present.
+//   hold        the hold that was lost, or whose holder wrote after its release
+//   next        the next hold of the same slot
+//   nextWrite   writes of the next holder that a resource accepted
+//   delay       the lock-delay after `hold`
+//   write       a late write of the old holder
 
 import { h, named, phrase } from './dom.js';
 import { duration, LOSSES, moment, plural } from './format.js';
-import { noLateWrite } from './page-incidents.js';
+import { noLateWriteText } from './page-incidents.js';
 import { successorOf } from './story.js';
 
 /**
- * Returns the incident of the hold with this ID, or else the latest one in `shown`, or null. Its details come from the
- * `whole` story, so that zooming doesn't change them.
+ * Returns the incident of the hold with this ID, or else the latest one, or null. It searches `shown`, the spans in the
+ * visible time range. The details come from `allSpans`, so that zooming doesn't change them.
  */
-export function findIncident(whole, shown, id) {
+export function findIncident(allSpans, shown, id) {
   const writers = new Set(shown.late.map((write) => write.hold));
   const candidates = shown.holds.filter((hold) => (hold.isLost && hold.to <= shown.to) || writers.has(hold));
   const hold = candidates.find((candidate) => candidate.id === id) ?? candidates.sort((a, b) => b.to - a.to)[0];
   if (!hold) return null;
-  const late = whole.late.filter((write) => write.hold === hold);
-  const next = successorOf(hold, whole.holds);
+  const late = allSpans.late.filter((write) => write.hold === hold);
+  const next = successorOf(hold, allSpans.holds);
   return {
     hold,
     next,
-    nextWrite: next && whole.accepted.find(({ token, slot }) => token === next.token && slot === next.slot),
-    delay: whole.delays.find(({ slot, index }) => slot === hold.slot && index === hold.end_index),
+    nextWrite: next && allSpans.accepted.find(({ token, slot }) => token === next.token && slot === next.slot),
+    delay: allSpans.delays.find(({ slot, index }) => slot === hold.slot && index === hold.end_index),
     // If one resource accepted a late write, the rejections of others must not hide it.
     write: late.find(({ isRejected }) => !isRejected) ?? late[0],
   };
 }
 
-/** Returns the steps. Each has a `title`, a `text`, a `tone`, and its place: the time `at` in the row of a `hold`. */
-export function stepsOf({ hold, next, nextWrite, delay, write }, short) {
+/**
+ * Returns the steps in order. Each has a `title`, a `text`, and maybe a `tone` (a CSS class). The timeline draws its
+ * number at the time `at` in the row of its `hold`. `shorten` shortens a token.
+ */
+export function stepsOf({ hold, next, nextWrite, delay, write }, shorten) {
   const steps = [
     {
       hold,
       at: hold.from,
       title: 'Lock granted',
-      text: phrase`${named(hold.client)} got the lock with token ${short(hold.token)}. Each new holder gets a higher
+      text: phrase`${named(hold.client)} got the lock with token ${shorten(hold.token)}. Each new holder gets a higher
         token, and sends it with its writes.`,
     },
     hold.silentSince && {
@@ -50,30 +60,30 @@ export function stepsOf({ hold, next, nextWrite, delay, write }, short) {
       hold: next,
       at: next.from,
       title: 'New holder',
-      text: phrase`${named(next.client)} got the lock with the higher token ${short(next.token)}.
+      text: phrase`${named(next.client)} got the lock with the higher token ${shorten(next.token)}.
         ${nextWrite && phrase`${named(nextWrite.resource)} accepted what it wrote.`}
         ${next.ended && !next.isLost && 'This holder then released the lock.'}`,
     },
-    write && writeStep(write, short),
+    write && writeStep(write, shorten),
   ];
   return steps.filter(Boolean).sort((a, b) => a.at - b.at);
 }
 
 function endStep(hold, delay) {
-  const place = { hold, at: hold.to };
+  const position = { hold, at: hold.to };
   if (!hold.isLost) {
-    return { ...place, title: 'Lock released', text: 'It released the lock before its work had ended.' };
+    return { ...position, title: 'Lock released', text: 'It released the lock before its work had ended.' };
   }
   const reason = hold.silentSince
     ? `After ${silence(hold)}, its lease expired and the cluster took the lock away.`
     : `It lost the lock because ${LOSSES[hold.ended]}.`;
-  const pause = delay?.isActive
+  const delayText = delay?.isActive
     ? ' The lock-delay now gives it time to stop.'
     : delay && ` A lock-delay of ${duration(delay.to - delay.from)} gave it time to stop.`;
-  return { ...place, tone: 'warn', title: 'Lock lost', text: [reason, pause] };
+  return { ...position, tone: 'warn', title: 'Lock lost', text: [reason, delayText] };
 }
 
-function writeStep({ hold, from, resource, count, token, isRejected }, short) {
+function writeStep({ hold, from, resource, count, token, isRejected }, shorten) {
   const outcome = isRejected
     ? `rejected ${count === 1 ? 'the write, so it' : `${plural(count, 'write')}, so they`} did no harm.`
     : 'accepted this after a write of a newer holder, according to the reported times. Check your data.';
@@ -83,21 +93,22 @@ function writeStep({ hold, from, resource, count, token, isRejected }, short) {
     tone: 'bad',
     title: isRejected ? 'Late write rejected' : 'Late write accepted',
     text: phrase`${named(hold.client)} ${hold.silentSince ? 'came back and' : 'still'} wrote with its old token
-      ${short(token)}. ${named(resource)} ${outcome}`,
+      ${shorten(token)}. ${named(resource)} ${outcome}`,
   };
 }
 
-/** Says the outcome in two sentences. */
+/** Returns a paragraph that says how the hold ended, and whether its holder wrote afterwards. */
 export function incidentSummary({ hold, write }, { reports, writes }) {
   const summary = (...rest) => h('p', { class: 'story' }, 'At ', moment(hold.to), ', ', named(hold.client), rest);
   const end = `${hold.isLost ? 'lost' : 'released'} the lock${hold.silentSince ? ` after ${silence(hold)}` : ''}`;
-  if (!write) return summary(` ${end}. `, noLateWrite(hold.to, reports, writes));
+  if (!write) return summary(` ${end}. `, noLateWriteText(hold.to, reports, writes));
   const outcome = write.isRejected
     ? h('b', phrase`${named(write.resource)} rejected ${plural(write.count, 'late write')}, which did no harm.`)
     : h('strong', phrase`${named(write.resource)} accepted a late write, which may have damaged data.`);
   return summary(` ${end}, but wrote again. `, outcome);
 }
 
+/** Without the time of the last keepalive, only the TTL is known, so the text then says "at least". */
 const silence = ({ last_heard_at_us, silentSince, to }) =>
   `${last_heard_at_us ? '' : 'at least '}${duration(to - silentSince)} of silence`;
 

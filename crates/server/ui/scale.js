@@ -2,11 +2,15 @@
 //
 // A lease takes seconds, a late write can follow within milliseconds, and then nothing may happen for hours. A linear
 // scale would hide what matters. So this one shortens long periods without events, and widens the steps of an incident.
+//
+// The scale cuts the time range into *pieces*, one between each two events. A piece's width is proportional to its
+// `weight`, which starts as its duration in milliseconds and is then lowered or raised.
 
 import { clock, day, exactClock } from './format.js';
 
 /** A period without events is shortened if it is longer than this, and much longer than most others. */
 const QUIET_MIN_MS = 30_000;
+/** The distance between two labels of the axis is at least about this many pixels. */
 const TICK_DISTANCE = 96;
 const DAY_MS = 86_400_000;
 const TICK_STEPS_MS = [1, 5, 20, 100, 500].concat(
@@ -18,7 +22,8 @@ export const clamp = (value, low, high) => Math.min(high, Math.max(low, value));
 
 /**
  * Returns a scale from the times `from` and `to` to the pixels `left` and `right`. `times` are the moments of all
- * events. Each span of `emphasized` gets about its `share` of the width, or more.
+ * events. Each span of `emphasized` gets about its `share` of the width, or more. The scale's `x` maps a time to a
+ * pixel, and `timeAt` maps it back.
  */
 export function timeScale({ from, to, left, right }, times, emphasized) {
   const bounds = [...new Set([from, to, ...times.filter((time) => time > from && time < to)])].sort((a, b) => a - b);
@@ -39,6 +44,7 @@ export function timeScale({ from, to, left, right }, times, emphasized) {
   return { x, timeAt, pieces, pixelsPerMs, isStretched };
 }
 
+/** Marks long pieces as `isQuiet`, and cuts each to a fifth of the weight of all normal pieces, but at least 1 s. */
 function shortenQuietPieces(pieces) {
   const median = pieces.map((piece) => piece.weight).sort((a, b) => a - b)[(pieces.length - 1) >> 1];
   for (const piece of pieces) piece.isQuiet = piece.weight > Math.max(QUIET_MIN_MS, 12 * median);
@@ -52,7 +58,7 @@ function shortenQuietPieces(pieces) {
 /** Widens the pieces of spans that are too narrow, and returns whether there were any. */
 function stretch(pieces, spans) {
   let isStretched = false;
-  // Widening one span narrows all others, so it takes some rounds.
+  // Widening one span narrows all others, so repeat until the shares have roughly settled.
   for (let round = 0; round < 10; round += 1) {
     for (const { from, to, share } of spans) {
       const inside = pieces.filter((piece) => piece.from >= from && piece.to <= to);
@@ -67,8 +73,8 @@ function stretch(pieces, spans) {
 }
 
 /**
- * Returns the labels of the axis. Round times would suggest a linear scale. So any other scale labels `moments`, and
- * other events where there is much room.
+ * Returns the labels of the axis. A linear scale gets round times. On a distorted scale, these would mislead. So it
+ * gets labels at `moments` (the steps of an incident), and at other events where there is much room.
  */
 export function ticks({ x, pieces, pixelsPerMs, isStretched }, moments) {
   const isLinear = !isStretched && !pieces.some((piece) => piece.isQuiet);

@@ -1,4 +1,5 @@
-// Turns what the API knows about one lock into spans of time, each with `from` and `to`.
+// Turns what the API knows about one lock into *spans*: holds, waits, lock-delays and writes, each with the times
+// `from` and `to` in milliseconds. The timeline and the table of events show them. Start reading at spansOf().
 //
 // Holds come from the history and the current state, which all nodes share. Events only add details, such as waits
 // without a grant, because a node forgets its events much sooner.
@@ -7,7 +8,10 @@ import { fromMicros } from './api.js';
 import { LOSSES } from './format.js';
 import { acquisitionOf } from './locks.js';
 
-/** The clocks of two reporters can differ by this much, so a normal handover can look like overlapping writes. */
+/**
+ * The clocks of the processes that report writes may differ by this much. So after a normal handover, the writes of the
+ * old and the new holder can seem to overlap.
+ */
 const CLOCK_TOLERANCE_MS = 5000;
 /** If the last message of a holder is this close to its grant, it was the acquire request itself. */
 const SAME_MOMENT_MS = 50;
@@ -17,18 +21,20 @@ export const holdersOf = (lock) =>
   lock.slots.flatMap(({ slot, held }) => (held?.holders ?? []).map((holder) => ({ ...holder, slot })));
 
 /**
- * Returns these lists. `events` are those of a watch, each with the `index` and the time `at` of its log entry.
+ * Returns all spans of a lock. The first argument has the responses of the API: `reports` lists rejected writes, and
+ * `writes` accepted ones. `events` are those of a watch, each with the `index` and the time `at` of its log entry.
+ * The result has these lists:
  *   holds      ordered by their grants
- *   waits      that ended without a grant, or still last
+ *   waits      waits that ended without a grant, or still last
  *   delays     lock-delays
  *   accepted   the writes of one holder that one resource accepted
  *   late       the writes of one stale holder at one resource, which were rejected (`isRejected`) or accepted
  */
-export function story({ lock, history, reports, writes }, events, now) {
+export function spansOf({ lock, history, reports, writes }, events, now) {
   const queued = new Map(
     events.filter(({ kind }) => kind === 'queued').map((event) => [acquisitionOf(event), event.at]),
   );
-  // A hold that ended between two calls is in both lists. The history was read later, so it wins.
+  // The lock is loaded before its history, so a hold that ended in between is in both. The history's version wins.
   const byKey = new Map([...holdersOf(lock), ...history].map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
   const holds = [...byKey.values()].map((hold) => holdSpan(hold, queued, now));
   holds.sort((a, b) => a.grant_index - b.grant_index);
@@ -49,10 +55,11 @@ export function story({ lock, history, reports, writes }, events, now) {
   };
 }
 
+/** Returns the span of a hold. If it expired, `silentSince` is when the cluster last heard from its holder. */
 function holdSpan(hold, queued, now) {
   const from = fromMicros(hold.granted_at_us);
   const to = Math.max(from, hold.ended ? fromMicros(hold.ended_at_us) : now);
-  // A new leader doesn't know the last keepalive. The holder was then silent for at least its TTL.
+  // The time of the last keepalive is 0 if an earlier leader received it. The holder was silent for at least its TTL.
   let silentSince = hold.ended === 'expired' ? fromMicros(hold.last_heard_at_us) || to - hold.ttl_ms : null;
   if (Math.abs(silentSince - from) < SAME_MOMENT_MS) silentSince = from;
   const queuedAt = fromMicros(hold.queued_at_us) || queued.get(acquisitionOf(hold));
@@ -71,6 +78,10 @@ function waitSpans(lock, events, queued, now) {
 /** Returns the next holder of the same slot. */
 export const successorOf = (hold, holds) => holds.find(({ slot, token }) => slot === hold.slot && token > hold.token);
 
+/**
+ * Returns the lock-delays. It estimates them from the ended holds, and corrects that with the events and the current
+ * state. A lock-delay is identified by its slot and the index of the log entry that began it.
+ */
 function delaySpans(lock, holds, events, now) {
   const delays = new Map();
   function begin(slot, index, from, plannedMs) {
@@ -96,22 +107,29 @@ function writeSpan(resource, writer, { first_at_us, last_at_us }) {
 
 export const acceptedSpans = ({ writes }) => writes.map((row) => writeSpan(row.resource, row.accepted, row.accepted));
 
-/** Finds writes that a resource accepted after those of a newer holder, and cuts them off their spans in `accepted`. */
+/**
+ * Returns the late writes that a resource accepted: writes with an old token after the first write of a newer holder.
+ * It also changes their spans in `accepted`, so that these no longer include the late part.
+ */
 export function takeLateWrites(accepted, lostHolds) {
   return accepted.flatMap((write) => {
+    // Allow for clock differences only if the holder didn't lose its lock. After a loss, any overlap is suspicious.
     const tolerance = lostHolds.some(({ token }) => token === write.token) ? 0 : CLOCK_TOLERANCE_MS;
-    const isSamePlace = (other) => other.resource === write.resource && other.slot === write.slot;
+    const isSameTarget = (other) => other.resource === write.resource && other.slot === write.slot;
     const overtaking = accepted.filter((other) => other.token > write.token && other.from + tolerance < write.to);
-    const [newer] = overtaking.filter(isSamePlace).sort((a, b) => a.from - b.from);
+    const [newer] = overtaking.filter(isSameTarget).sort((a, b) => a.from - b.from);
     if (!newer) return [];
-    // Reports are sums, so only the times of the first and the last write are known.
+    // A report has only the times of the first and the last write, so only the last one is known to be late.
     const late = { ...write, from: write.to, isRejected: false, newer: newer.token };
     Object.assign(write, { to: Math.min(write.from, newer.from), count: null });
     return [late];
   });
 }
 
-/** Returns the ended hold that sent a late write. Shared holders have the same token, so they need more to match. */
+/**
+ * Returns the ended hold that sent a late write. Shared holders have the same token, so their session or client name
+ * must match too.
+ */
 function writerOf(write, holds) {
   const isWriter = (hold) => (write.session ? hold.session === write.session : hold.client === write.client);
   const candidates = holds.filter((hold) => hold.ended && hold.token === write.token && hold.slot === write.slot);

@@ -1,7 +1,10 @@
-//! Adds up the writes that resources report to the leader, and detects stale holders that don't stop.
+//! Counts the rejected and accepted writes that resources report to the leader, and detects rejection storms.
 //!
-//! The leader continues from the sums in the lock table, and answers all reads from its own copy. `coordinator/rejections.rs`
-//! records the changes in the log. Storms are only in memory, so a new leader detects them again.
+//! The leader keeps one *sum* for each holder and resource: the number of writes, and the times of the first and the last one.
+//! `Rejections` has these sums in memory, and the leader answers all reads from there.
+//!
+//! `coordinator/rejections.rs` copies changed sums to the lock table through the log, so that a new leader can start from them.
+//! Storms aren't copied, so a new leader has to detect them again.
 
 mod storm;
 
@@ -19,10 +22,10 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::storm::{STORM_WINDOW, Storm};
+use self::storm::{STORM_WINDOW, StormDetector};
 use crate::metrics::Metrics;
 
-/// Maximum number of rejections in the view of one lock. It shows the latest.
+/// Maximum number of sums of rejected writes that are returned with the state of one lock. The latest ones are chosen.
 const SHOWN_MAX: usize = 16;
 
 /// Limits for reported rejections.
@@ -49,7 +52,7 @@ pub(crate) struct Now {
 pub(crate) struct Rejections {
     limits: RejectionLimits,
     inner: Mutex<Inner>,
-    /// Notified after each report.
+    /// Notified after each report. It wakes the task that copies the changed sums to the log.
     pub(crate) reported: Notify,
 }
 
@@ -59,9 +62,9 @@ type Key = (StaleHolder, ResourceName);
 struct Inner {
     reports: Reports,
     /// Invariant: each key is also in `reports`, which limits their number.
-    storms: BTreeMap<Key, Storm>,
-    /// The last time that storms were checked.
-    checked: Option<Moment>,
+    storms: BTreeMap<Key, StormDetector>,
+    /// When `end_storms` last searched for storms that are over.
+    last_check: Option<Moment>,
 }
 
 impl Rejections {
@@ -72,6 +75,7 @@ impl Rejections {
     /// Adds a report of a resource.
     pub(crate) fn report(&self, now: Now, report: Report, metrics: &Metrics) {
         let Report { resource, rejections, ago } = report;
+        // `ago` is the time since the last rejection in the report, in milliseconds. `WallTime` has microseconds.
         let at = WallTime(now.wall.0.saturating_sub(ago.0.saturating_mul(1_000)));
         metrics.rejections_reported(&rejections);
         let inner = &mut *self.inner.lock();
@@ -83,7 +87,7 @@ impl Rejections {
             if inner.reports.add_rejected(key.clone(), refused, at) {
                 audit(&resource, &holder, refused);
             }
-            // A storm counts rejections when their report arrives, even if they happened earlier.
+            // For storm detection, rejections count at the time when their report arrives, even if they happened earlier.
             if inner.storms.entry(key).or_default().add(
                 now.moment,
                 refused.count,
@@ -99,6 +103,7 @@ impl Rejections {
                 );
             }
         }
+        // The number of sums is limited. If old ones are removed, their storm detectors are removed too.
         let forgotten = inner.reports.rejected.forgotten;
         inner.reports.forget_oldest();
         if inner.reports.rejected.forgotten > forgotten {
@@ -108,20 +113,21 @@ impl Rejections {
         self.reported.notify_one();
     }
 
-    /// Ends storms that are over. It checks them at most once a second, so frequent calls are cheap.
+    /// Ends the storms that had no rejection within `STORM_WINDOW`. It searches at most once a second, so frequent calls are
+    /// cheap.
     pub(crate) fn end_storms(&self, now: Moment, metrics: &Metrics) {
         let mut inner = self.inner.lock();
-        if inner.checked.is_some_and(|checked| now.since(checked) < Duration::from_secs(1)) {
+        if inner.last_check.is_some_and(|at| now.since(at) < Duration::from_secs(1)) {
             return;
         }
-        inner.checked = Some(now);
+        inner.last_check = Some(now);
         for ((holder, resource), storm) in &mut inner.storms {
-            let Some(over) = storm.end(now) else { continue };
+            let Some(ended) = storm.end(now) else { continue };
             let StaleHolder { lock, slot, presented, client, .. } = holder;
             let client = client.as_ref().map_or("", |client| client.as_str());
             tracing::warn!(
-                %lock, slot = slot.0, token = presented.get(), client, %resource, rejected = over.rejected,
-                lasted = ?over.lasted, "rejection storm ended"
+                %lock, slot = slot.0, token = presented.get(), client, %resource, rejected = ended.rejected,
+                lasted = ?ended.lasted, "rejection storm ended"
             );
         }
         metrics.storms_active.set(inner.count_storms());
@@ -134,7 +140,7 @@ impl Rejections {
         sums.into_iter().map(|(key, sum)| inner.to_proto(key, sum, now)).collect()
     }
 
-    /// Returns the rejections for all locks with a prefix, the latest first.
+    /// Returns the rejections for all locks with a prefix that the caller may observe, the latest first.
     pub(crate) fn list(
         &self,
         listing: &Listing,
@@ -173,12 +179,14 @@ impl Rejections {
         v1::ListWritesResponse { writes: writes.collect(), more, known_since_us: accepted.known_since.0 }
     }
 
-    /// Returns the next changes that the lock table lacks.
+    /// Returns changed sums that `stored`, the copy in the lock table, doesn't have yet: as many as fit into one log entry.
+    /// Returns `None` if it is up to date.
     pub(crate) fn changes_since(&self, stored: &Reports) -> Option<ReportChanges> {
         self.inner.lock().reports.changes_since(stored)
     }
 
-    /// Continues from these sums, because this node began or stopped to lead.
+    /// Replaces all sums and forgets all storms. A new leader passes the sums of the lock table, and a node that stops leading
+    /// passes empty ones.
     pub(crate) fn reset(&self, reports: Reports, metrics: &Metrics) {
         *self.inner.lock() = Inner { reports, ..Inner::default() };
         metrics.storms_active.set(0);
@@ -187,7 +195,7 @@ impl Rejections {
 
 impl Inner {
     fn count_storms(&self) -> u64 {
-        self.storms.values().filter(|storm| storm.is_on()).count() as u64
+        self.storms.values().filter(|storm| storm.is_active()).count() as u64
     }
 
     fn to_proto(&self, key: &Key, sum: &Sum<Staleness>, now: WallTime) -> v1::Rejection {
@@ -199,12 +207,12 @@ impl Inner {
             last_at_us: writes.last_at.0,
             last_ago_ms: now.0.saturating_sub(writes.last_at.0) / 1_000,
             gap_max,
-            storm: self.storms.get(key).is_some_and(Storm::is_on),
+            storm: self.storms.get(key).is_some_and(StormDetector::is_active),
         }
     }
 }
 
-/// Returns the sums with the latest writes since a time, and whether there are more than `limit`.
+/// Returns up to `limit` sums whose last write was at or after `since`, the latest first. The flag is true if there are more.
 fn latest<'a, K, D>(
     sums: impl Iterator<Item = (K, &'a Sum<D>)>,
     since: WallTime,
@@ -217,7 +225,8 @@ fn latest<'a, K, D>(
     (sums, more)
 }
 
-/// Writes one line to the audit log for each stale holder and resource. The line of the grant has the same token.
+/// Writes a line to the audit log when a resource first rejects a stale holder. The line has the token, so that an admin can find
+/// the line of the grant.
 fn audit(resource: &ResourceName, holder: &StaleHolder, refused: Refused) {
     let StaleHolder { lock, slot, presented, client, acquisition } = holder;
     let client = client.as_ref().map_or("", |client| client.as_str());

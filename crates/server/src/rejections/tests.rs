@@ -33,7 +33,7 @@ fn report(lock: &str, client: &str, presented: u64, lowest_accepted: u64, count:
     Report { resource: ResourceName::new("orders-db").expect("a valid name"), rejections, ago: Millis(0) }
 }
 
-fn all(rejections: &Rejections, at: Now) -> v1::ListRejectionsResponse {
+fn list_all(rejections: &Rejections, at: Now) -> v1::ListRejectionsResponse {
     let prefix = LockPrefix::new("").expect("a valid prefix");
     rejections.list(
         &Listing { prefix, since: WallTime(0), limit: 1_000 },
@@ -55,11 +55,11 @@ fn reports_of_one_holder_are_added_up() {
     assert_eq!((refusal.token, refusal.lowest_accepted, refusal.count, one.gap_max), (34, 41, 3, 40));
     assert_eq!((refusal.client.as_str(), one.resource.as_str(), one.storm), ("worker-a", "orders-db", false));
     assert_eq!((one.last_ago_ms, one.first_at_us, one.last_at_us), (2_000, 2_001_000_000, 2_003_000_000));
-    let list = all(&rejections, now(5));
+    let list = list_all(&rejections, now(5));
     let locks: Vec<_> = list.rejections.iter().filter_map(|one| Some(&*one.stale.as_ref()?.lock)).collect();
     assert_eq!((locks, list.known_since_us, list.more), (vec!["orders/7", "orders/8"], 0, false));
     rejections.reset(Reports::default(), &metrics);
-    assert!(all(&rejections, now(6)).rejections.is_empty());
+    assert!(list_all(&rejections, now(6)).rejections.is_empty());
 }
 
 #[test]
@@ -85,6 +85,7 @@ fn lists_are_filtered_and_limited() {
 #[test]
 fn the_holder_with_the_oldest_rejection_is_forgotten() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
+    // The leader keeps 1,000 sums, so 1,002 holders are two too many.
     for second in 1..=1_002 {
         rejections.report(now(second), report(&format!("lock/{second}"), "w", 34, 41, 1), &metrics);
         // This holder is rejected again each second, so it is never the one with the oldest rejection.
@@ -92,7 +93,7 @@ fn the_holder_with_the_oldest_rejection_is_forgotten() {
     }
     let is_known = |lock| !rejections.of(&LockName::new(lock).expect("a valid name"), WallTime(0)).is_empty();
     assert_eq!(["lock/1", "lock/2", "lock/3", "lock/4"].map(is_known), [true, false, false, true]);
-    let list = all(&rejections, now(1_003));
+    let list = list_all(&rejections, now(1_003));
     assert_eq!((list.forgotten, list.known_since_us), (2, now(3).wall.0));
     assert_eq!(rejections.inner.lock().storms.len(), 1_000);
 }
@@ -100,39 +101,45 @@ fn the_holder_with_the_oldest_rejection_is_forgotten() {
 #[test]
 fn storms_are_shown_and_counted_until_they_end() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
-    let storm = |at: Now| all(&rejections, at).rejections.iter().filter(|one| one.storm).count();
+    let active_storms = |at: Now| list_all(&rejections, at).rejections.iter().filter(|one| one.storm).count();
+    // By default, a storm begins at 10 rejections of one holder, and ends after 10 s without a rejection.
     rejections.report(now(1), report("orders/7", "worker-a", 34, 41, 9), &metrics);
-    assert_eq!(storm(now(1)), 0);
+    assert_eq!(active_storms(now(1)), 0);
     rejections.report(now(2), report("orders/7", "worker-a", 34, 41, 1), &metrics);
     rejections.report(now(3), report("orders/7", "worker-b", 36, 41, 1), &metrics);
-    assert_eq!((storm(now(3)), metrics.storms_active.get(), metrics.storms.get()), (1, 1, 1));
+    assert_eq!((active_storms(now(3)), metrics.storms_active.get(), metrics.storms.get()), (1, 1, 1));
     rejections.end_storms(now(9).moment, &metrics);
-    assert_eq!(storm(now(9)), 1);
+    assert_eq!(active_storms(now(9)), 1);
     rejections.end_storms(now(20).moment, &metrics);
-    assert_eq!((storm(now(20)), metrics.storms_active.get(), metrics.storms.get()), (0, 0, 1));
+    assert_eq!((active_storms(now(20)), metrics.storms_active.get(), metrics.storms.get()), (0, 0, 1));
     rejections.report(now(30), report("orders/7", "worker-a", 34, 41, 10), &metrics);
-    assert_eq!((storm(now(30)), metrics.storms.get()), (1, 2));
+    assert_eq!((active_storms(now(30)), metrics.storms.get()), (1, 2));
     rejections.reset(Reports::default(), &metrics);
-    assert_eq!((storm(now(31)), metrics.storms_active.get()), (0, 0));
+    assert_eq!((active_storms(now(31)), metrics.storms_active.get()), (0, 0));
 }
 
 #[test]
-fn a_late_report_counts_from_its_rejections() {
+fn a_delayed_report_keeps_the_time_of_its_rejections() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
     let late = Report { ago: Millis(8_000), ..report("orders/7", "w", 34, 41, 1) };
     rejections.report(now(10), late, &metrics);
-    let of = |at: Now| all(&rejections, at).rejections[0].last_ago_ms;
-    assert_eq!(of(now(10)), 8_000);
+    let last_ago_ms = |at: Now| list_all(&rejections, at).rejections[0].last_ago_ms;
+    assert_eq!(last_ago_ms(now(10)), 8_000);
     rejections.report(now(11), report("orders/7", "w", 34, 41, 1), &metrics);
-    let lost = Report { ago: Millis(u64::MAX), ..report("orders/7", "w", 34, 41, 1) };
-    rejections.report(now(12), lost, &metrics);
-    assert_eq!(of(now(12)), 1_000, "an older report doesn't change the last time");
+    let very_old = Report { ago: Millis(u64::MAX), ..report("orders/7", "w", 34, 41, 1) };
+    rejections.report(now(12), very_old, &metrics);
+    assert_eq!(
+        last_ago_ms(now(12)),
+        1_000,
+        "a report of older rejections must not change the time of the last one"
+    );
 }
 
 #[test]
 fn other_rejections_are_counted_by_reason() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
     let mut other = report("orders/7", "w", 34, 41, 3);
+    // A report names only a limited number of stale holders. `unnamed` counts the rejections of further ones.
     other.rejections.unnamed = 5;
     other.rejections.add_other(Reason::Forged, 2);
     rejections.report(now(1), other, &metrics);

@@ -1,6 +1,6 @@
-//! Signs sequencers and floors (`docs/spec.md`, sections 7, 8 and 13).
+//! Signs sequencers and token floors as JWTs, so that a resource can verify them offline (`docs/spec.md`, sections 7, 8 and 13).
 //!
-//! All nodes derive the same signing key from the cluster key. It is never in the log or in a snapshot.
+//! All nodes derive the same signing key from the cluster key. The key is never in the log or in a snapshot.
 
 mod verifier;
 
@@ -19,9 +19,10 @@ use sha2::{Digest, Sha256};
 
 pub(crate) use self::verifier::{KeySet, SequencerError, SequencerVerifier, Verified};
 
+/// One Ed25519 signing key.
 pub(crate) struct Signer {
     key: SigningKey,
-    /// The thumbprint of the public key (RFC 7638). It is part of everything that the key signs.
+    /// The thumbprint of the public key (RFC 7638). It is the `kid` in the header of each JWT.
     id: KeyId,
 }
 
@@ -40,13 +41,13 @@ impl Signer {
     /// Returns a signed sequencer, as a compact JWS.
     pub(crate) fn sign(&self, sequencer: &Sequencer) -> String {
         let header = self.header(SEQUENCER_TYPE);
-        self.attach(&sequencer_text::unsigned(&header, &SequencerClaims::from(sequencer)))
+        self.append_signature(&sequencer_text::unsigned(&header, &SequencerClaims::from(sequencer)))
     }
 
     /// Returns a signed floor, as a compact JWS.
     pub(crate) fn sign_floor(&self, floor: &FloorStatement) -> String {
         let header = self.header(FLOOR_TYPE);
-        self.attach(&sequencer_text::unsigned_floor(&header, &FloorClaims::from(floor)))
+        self.append_signature(&sequencer_text::unsigned_floor(&header, &FloorClaims::from(floor)))
     }
 
     fn header(&self, purpose: &str) -> SequencerHeader {
@@ -54,7 +55,7 @@ impl Signer {
         SequencerHeader { alg: ALGORITHM.to_owned(), typ: purpose.to_owned(), kid }
     }
 
-    fn attach(&self, input: &str) -> String {
+    fn append_signature(&self, input: &str) -> String {
         sequencer_text::attach(input, &self.key.sign(input.as_bytes()).to_bytes())
     }
 }

@@ -32,7 +32,7 @@ fn apply(table: &mut LockTable, command: Command) -> LogIndex {
 
 fn bootstrapped() -> LockTable {
     let mut table = LockTable::new();
-    let found = Bootstrap {
+    let bootstrap = Bootstrap {
         cluster: CLUSTER,
         name: ClusterName::new("test").expect("a valid name"),
         incarnation: Incarnation([2; 16]),
@@ -41,12 +41,12 @@ fn bootstrapped() -> LockTable {
         version: ClusterVersion::CURRENT,
         members: vec![Member { node: NODE, name: NodeName::new("a").expect("a valid name") }],
     };
-    apply(&mut table, Command::Bootstrap(found));
+    apply(&mut table, Command::Bootstrap(bootstrap));
     table
 }
 
 /// Returns the sequencer of a held lock.
-fn held() -> Sequencer {
+fn held_sequencer() -> Sequencer {
     let mut table = bootstrapped();
     let open = OpenSession {
         key: KeyHash([3; 32]),
@@ -89,7 +89,7 @@ fn the_key_id_is_the_standard_thumbprint() {
 
 #[test]
 fn a_sequencer_describes_the_hold() {
-    let sequencer = held();
+    let sequencer = held_sequencer();
     // The token base is 0, and the third log entry granted the lock.
     assert_eq!((sequencer.cluster, sequencer.token.get(), sequencer.grant_index), (CLUSTER, 3, 3));
     assert_eq!((sequencer.lock.as_str(), sequencer.client.as_str()), ("orders/7", "billing-3"));
@@ -99,7 +99,7 @@ fn a_sequencer_describes_the_hold() {
 #[test]
 fn a_signed_sequencer_is_verified_and_cached() {
     let (signer, keys) = signer();
-    let sequencer = held();
+    let sequencer = held_sequencer();
     let verifier = SequencerVerifier::new(16);
     let text = signer.sign(&sequencer);
     assert_eq!(verifier.recall(&text, &keys), None);
@@ -111,14 +111,14 @@ fn a_signed_sequencer_is_verified_and_cached() {
 #[test]
 fn an_unknown_key_has_its_own_error() {
     let (signer, _) = signer();
-    let result = SequencerVerifier::new(16).verify(&signer.sign(&held()), &KeySet::default());
+    let result = SequencerVerifier::new(16).verify(&signer.sign(&held_sequencer()), &KeySet::default());
     assert_eq!(result, Err(SequencerError::UnknownKey(signer.id.as_str().to_owned())));
 }
 
 #[test]
-fn cached_sequencers_end_with_their_key() {
+fn cached_sequencer_is_invalid_once_its_key_is_removed() {
     let (signer, keys) = signer();
-    let sequencer = held();
+    let sequencer = held_sequencer();
     let verifier = SequencerVerifier::new(16);
     let text = signer.sign(&sequencer);
     assert!(verifier.verify(&text, &keys).is_ok());
@@ -128,7 +128,7 @@ fn cached_sequencers_end_with_their_key() {
 #[test]
 fn altered_sequencers_are_rejected() {
     let (signer, keys) = signer();
-    let sequencer = held();
+    let sequencer = held_sequencer();
     let verifier = SequencerVerifier::new(16);
     let forged = |text: &str| matches!(verifier.verify(text, &keys), Err(SequencerError::Forged(_)));
     let text = signer.sign(&sequencer);
@@ -163,17 +163,17 @@ fn altered_sequencers_are_rejected() {
 #[test]
 fn another_key_with_the_same_id_is_rejected() {
     let (signer, keys) = signer();
-    let thief = Signer::new(&[6; 32]);
-    let sequencer = held();
-    let thief = Signer { key: thief.key, id: signer.id.clone() };
-    let result = SequencerVerifier::new(16).verify(&thief.sign(&sequencer), &keys);
+    let forger = Signer::new(&[6; 32]);
+    let sequencer = held_sequencer();
+    let forger = Signer { key: forger.key, id: signer.id.clone() };
+    let result = SequencerVerifier::new(16).verify(&forger.sign(&sequencer), &keys);
     assert!(matches!(result, Err(SequencerError::Forged(_))), "{result:?}");
 }
 
 #[test]
 fn the_cache_is_limited_and_keeps_used_sequencers() {
     let (signer, keys) = signer();
-    let sequencer = held();
+    let sequencer = held_sequencer();
     let verifier = SequencerVerifier::new(4);
     let text = |number| {
         let acquisition = AcquisitionId { number: RequestNumber(number), ..sequencer.acquisition };

@@ -1,6 +1,7 @@
 //! Verifies the signatures of sequencers with the public keys of the cluster, and caches the results.
 //!
-//! A cached result is valid only as long as its key. Whether the hold itself is still current is a question for the lock table.
+//! A cached result counts only while its key is still in the `KeySet`. This module checks only signatures. The lock table
+//! decides whether the hold is still current.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -38,7 +39,8 @@ pub(crate) enum SequencerError {
     /// The key doesn't exist, was dropped, or hasn't reached this node yet.
     #[error("the key {0:?} doesn't exist on this node")]
     UnknownKey(String),
-    /// The text is malformed, has another purpose, belongs to another cluster, or has an invalid signature.
+    /// The text is malformed, is another kind of JWT (such as a signed floor), belongs to another cluster, or has an invalid
+    /// signature.
     #[error("invalid sequencer: {0}")]
     Forged(String),
 }
@@ -74,13 +76,13 @@ impl SequencerVerifier {
 
     /// Returns a cached sequencer if its key is still valid. This is much cheaper than [`Self::verify`].
     pub(crate) fn recall(&self, text: &str, keys: &KeySet) -> Option<Verified> {
-        let name: [u8; 32] = Sha256::digest(text).into();
+        let text_hash: [u8; 32] = Sha256::digest(text).into();
         let mut cache = self.cache.lock();
-        let (verified, public) = match cache.newer.get(&name) {
+        let (verified, public) = match cache.newer.get(&text_hash) {
             Some(found) => found.clone(),
             None => {
-                let found = cache.older.remove(&name)?;
-                cache.insert(name, found.clone(), self.half_max);
+                let found = cache.older.remove(&text_hash)?;
+                cache.insert(text_hash, found.clone(), self.half_max);
                 found
             }
         };
@@ -88,28 +90,30 @@ impl SequencerVerifier {
             .then_some(verified)
     }
 
-    /// Verifies a sequencer that isn't cached. This takes some time, so let other tasks run between two calls.
+    /// Verifies a sequencer and caches the result. Checking a signature is slow, so the caller should let other tasks run between
+    /// two calls.
     pub(crate) fn verify(&self, text: &str, keys: &KeySet) -> Result<Verified, SequencerError> {
         // Another task may have verified it since the caller looked into the cache.
         if let Some(verified) = self.recall(text, keys) {
             return Ok(verified);
         }
         let (verified, public) = verify(text, keys)?;
-        let name = Sha256::digest(text).into();
-        self.cache.lock().insert(name, (verified.clone(), public), self.half_max);
+        let text_hash = Sha256::digest(text).into();
+        self.cache.lock().insert(text_hash, (verified.clone(), public), self.half_max);
         Ok(verified)
     }
 }
 
 impl Cache {
-    fn insert(&mut self, name: [u8; 32], found: (Verified, [u8; 32]), half_max: usize) {
+    fn insert(&mut self, text_hash: [u8; 32], found: (Verified, [u8; 32]), half_max: usize) {
         if self.newer.len() >= half_max {
             self.older = std::mem::take(&mut self.newer);
         }
-        self.newer.insert(name, found);
+        self.newer.insert(text_hash, found);
     }
 }
 
+/// Verifies a sequencer without the cache. Also returns the public key that matches its signature.
 fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerError> {
     let forged = |why: &dyn ToString| SequencerError::Forged(why.to_string());
     let compact = sequencer_text::parse(text).map_err(|error| forged(&error))?;
@@ -123,7 +127,7 @@ fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerEr
     let key = KeyId::new(&compact.header.kid).map_err(|_| unknown())?;
     let public = *keys.keys.get(&key).ok_or_else(unknown)?;
     let verifying = VerifyingKey::from_bytes(&public).map_err(|error| forged(&error))?;
-    // The strict check rejects weak keys, and a second valid signature for the same text.
+    // `verify_strict` also rejects weak keys, and variants of a valid signature that can be computed without the key.
     verifying
         .verify_strict(compact.signing_input.as_bytes(), &Signature::from_bytes(&compact.signature))
         .map_err(|_| forged(&"its signature doesn't match its key"))?;

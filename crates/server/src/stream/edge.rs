@@ -7,6 +7,8 @@
 //! The *generation* counts how often this node's route to the leader has changed. After each change, the node sends the new
 //! generation to its clients, and they repeat their unanswered requests. So the node doesn't have to keep these requests.
 //! `Caller::generation` is unrelated: it belongs to an access token.
+//!
+//! Start reading at `Router`, which knows the route, and at `EdgeStream::frame`, which handles one frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -45,7 +47,7 @@ impl Route {
     }
 }
 
-struct Current {
+struct CurrentRoute {
     route: Route,
     /// The leader as clients see it. Its generation rises with each change of the route.
     leader: v1::Leader,
@@ -53,7 +55,7 @@ struct Current {
 
 /// Knows the route to the leader, and all streams of this node's clients.
 pub(crate) struct Router {
-    current: RwLock<Current>,
+    current: RwLock<CurrentRoute>,
     streams: Mutex<BTreeMap<u64, Weak<EdgeStream>>>,
     next_stream: AtomicU64,
 }
@@ -67,7 +69,7 @@ impl Router {
 
     pub(crate) fn new() -> Self {
         let leader = v1::Leader { generation: 1, ..v1::Leader::default() };
-        let current = Current { route: Route::NoLeader, leader };
+        let current = CurrentRoute { route: Route::NoLeader, leader };
         Self { current: RwLock::new(current), streams: Mutex::default(), next_stream: AtomicU64::new(1) }
     }
 
@@ -89,7 +91,7 @@ impl Router {
             }
             let generation = current.leader.generation + 1;
             let members = route.members(coordinator);
-            *current = Current { route, leader: v1::Leader { generation, members, ..leader } };
+            *current = CurrentRoute { route, leader: v1::Leader { generation, members, ..leader } };
         }
         let streams: Vec<Arc<EdgeStream>> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
         for stream in streams {
@@ -97,7 +99,8 @@ impl Router {
         }
     }
 
-    /// Tells all clients if the members have changed. The generation stays, so their sessions stay bound.
+    /// Sends the members' addresses to all clients if they have changed. The generation stays the same, so the clients don't have
+    /// to bind their sessions again.
     pub(crate) fn announce_members(&self, coordinator: &Coordinator) {
         {
             let mut current = self.current.write();
@@ -108,11 +111,11 @@ impl Router {
             current.leader.members = members;
         }
         let streams: Vec<_> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
-        // A unary call would send its request again.
+        // Skip unary calls. They would take the message for a change of the leader, and send their request again.
         for stream in streams.iter().filter(|stream| !stream.unary) {
             let current = self.current.read();
             // A stream of an earlier generation gets the members when it is rerouted.
-            if stream.attached.lock().generation == current.leader.generation {
+            if stream.link.lock().generation == current.leader.generation {
                 stream.queue.leader(current.leader.clone());
             }
         }
@@ -136,7 +139,7 @@ impl Router {
             coordinator: coordinator.clone(),
             router: self.clone(),
             unanswered: AtomicUsize::new(0),
-            attached: Mutex::new(Attached { generation: 0, attachment: None }),
+            link: Mutex::new(LeaderLink { generation: 0, client_stream: None }),
         });
         self.streams.lock().insert(stream.id, Arc::downgrade(&stream));
         stream.reroute(coordinator, &current);
@@ -154,7 +157,8 @@ impl Router {
         }
     }
 
-    /// Ends a stream whose messages the leader has dropped, because its principal has too much unread.
+    /// Ends a stream because the leader has dropped a message for it. That happens if the client's principal has too many unread
+    /// bytes there, or if the message is too large for the relay.
     pub(crate) fn end_overflowed(&self, stream: u64) {
         let Some(stream) = self.streams.lock().get(&stream).and_then(Weak::upgrade) else { return };
         stream.queue.end(super::queue::too_slow());
@@ -181,32 +185,34 @@ pub(crate) struct EdgeStream {
     router: Arc<Router>,
     /// Requests without a response, as of the last frame.
     unanswered: AtomicUsize,
-    attached: Mutex<Attached>,
+    link: Mutex<LeaderLink>,
 }
 
-struct Attached {
-    /// The generation of the leader that the stream uses.
+/// The leader that a stream currently uses.
+struct LeaderLink {
+    /// The generation of the route that the stream uses. 0 until it has been routed.
     generation: u64,
-    /// The leader's state of the stream. `None` if this node doesn't lead.
-    attachment: Option<Arc<ClientStream>>,
+    /// What the coordinator (the leader's request handling) keeps for this stream. `None` if this node doesn't lead.
+    client_stream: Option<Arc<ClientStream>>,
 }
 
 impl EdgeStream {
     /// Switches the stream to the current leader, unless it already uses this leader or a later one.
-    fn reroute(&self, coordinator: &Coordinator, current: &Current) {
+    fn reroute(&self, coordinator: &Coordinator, current: &CurrentRoute) {
         let old = {
-            let mut attached = self.attached.lock();
-            if attached.generation >= current.leader.generation {
+            let mut link = self.link.lock();
+            if link.generation >= current.leader.generation {
                 return;
             }
-            let fresh = matches!(current.route, Route::Local).then(|| {
+            let new = matches!(current.route, Route::Local).then(|| {
                 let to: Arc<dyn Deliver> = self.queue.clone();
-                let attachment = ClientStream::new(&coordinator.shares, to, self.caller.clone(), self.unary);
-                coordinator.attach(&attachment);
-                attachment
+                let client_stream =
+                    ClientStream::new(&coordinator.shares, to, self.caller.clone(), self.unary);
+                coordinator.attach(&client_stream);
+                client_stream
             });
-            attached.generation = current.leader.generation;
-            std::mem::replace(&mut attached.attachment, fresh)
+            link.generation = current.leader.generation;
+            std::mem::replace(&mut link.client_stream, new)
         };
         if let Some(old) = old {
             coordinator.detach(&old);
@@ -239,10 +245,11 @@ impl EdgeStream {
         if frame.generation != 0 && frame.generation != generation {
             return Ok(());
         }
-        self.count(frame.requests.len())?;
+        self.count_requests(frame.requests.len())?;
+        // The principal has too many unread responses on this node, so refuse the reads that would add large ones.
         if self.queue.is_buffer_full()? {
             self.refuse(
-                frame.requests.extract_if(.., |request| is_list(request)).collect(),
+                frame.requests.extract_if(.., |request| is_large_read(request)).collect(),
                 &error::overloaded(),
             );
         }
@@ -260,21 +267,21 @@ impl EdgeStream {
             }
             Route::Local => {
                 // If the route has changed since, drop the frame. The client sends its requests again.
-                let attachment = {
-                    let attached = self.attached.lock();
-                    attached.attachment.clone().filter(|_| attached.generation == generation)
+                let client_stream = {
+                    let link = self.link.lock();
+                    link.client_stream.clone().filter(|_| link.generation == generation)
                 };
-                if let Some(attachment) = attachment {
-                    self.coordinator.handle(&attachment, frame, received).await;
+                if let Some(client_stream) = client_stream {
+                    self.coordinator.handle(&client_stream, frame, received).await;
                 }
             }
             Route::Remote(relay) => {
                 // If the relay is closed, drop the frame. The route is about to change, and the client sends its
                 // requests again.
                 match relay.try_reserve() {
-                    Ok(room) => room.send(self.relayed(relay_frame::What::Client(frame))),
+                    Ok(room) => room.send(self.to_relay_frame(relay_frame::What::Client(frame))),
                     Err(TrySendError::Closed(())) => {}
-                    Err(TrySendError::Full(())) => self.relay_renewal(&relay, frame).await,
+                    Err(TrySendError::Full(())) => self.relay_only_keepalive(&relay, frame).await,
                 }
             }
         }
@@ -289,24 +296,25 @@ impl EdgeStream {
         error: &v1::Error,
     ) -> Result<(), tonic::Status> {
         let requests = std::mem::take(&mut frame.requests);
-        self.count(requests.len())?;
+        self.count_requests(requests.len())?;
         self.refuse(requests, error);
         if frame.renew.is_some() { self.frame(frame).await } else { Ok(()) }
     }
 
-    /// Refuses requests because the relay is full. A keepalive waits for space, and so does the binding that it needs.
-    async fn relay_renewal(&self, relay: &mpsc::Sender<RelayFrame>, mut frame: ClientFrame) {
-        let binds = |request: &v1::Request| matches!(request.op, Some(v1::request::Op::Bind(_)));
-        let (binding, refused) = std::mem::take(&mut frame.requests).into_iter().partition(binds);
+    /// Handles a frame while the relay is full. Its requests fail with `OVERLOADED`, but its keepalive waits for room, so that
+    /// the client keeps its leases. `Bind` requests wait too, because a keepalive renews only bound sessions.
+    async fn relay_only_keepalive(&self, relay: &mpsc::Sender<RelayFrame>, mut frame: ClientFrame) {
+        let is_bind = |request: &v1::Request| matches!(request.op, Some(v1::request::Op::Bind(_)));
+        let (binds, refused) = std::mem::take(&mut frame.requests).into_iter().partition(is_bind);
         self.refuse(refused, &error::overloaded());
-        frame.requests = binding;
+        frame.requests = binds;
         if frame.renew.is_some() || !frame.requests.is_empty() {
-            let _ = relay.send(self.relayed(relay_frame::What::Client(frame))).await;
+            let _ = relay.send(self.to_relay_frame(relay_frame::What::Client(frame))).await;
         }
     }
 
     /// Counts new requests. Fails if the client now has too many unanswered ones.
-    fn count(&self, requests: usize) -> Result<(), tonic::Status> {
+    fn count_requests(&self, requests: usize) -> Result<(), tonic::Status> {
         let window = self.coordinator.config.api_limits.stream_requests_max as usize;
         let answered = self.queue.take_answered();
         let before = self.unanswered.load(Ordering::Relaxed).saturating_sub(answered);
@@ -326,7 +334,7 @@ impl EdgeStream {
         }
     }
 
-    fn relayed(&self, what: relay_frame::What) -> RelayFrame {
+    fn to_relay_frame(&self, what: relay_frame::What) -> RelayFrame {
         RelayFrame {
             stream: self.id,
             what: Some(what),
@@ -338,8 +346,8 @@ impl EdgeStream {
     }
 }
 
-/// Returns whether a request can have a large response although no lease or lock depends on it.
-fn is_list(request: &v1::Request) -> bool {
+/// Returns whether a request is a read that can have a large response. Refusing it costs the client no lease or lock.
+fn is_large_read(request: &v1::Request) -> bool {
     use v1::request::Op::{
         GetHistory, GetLock, ListIncidents, ListLocks, ListRejections, ListSessions, ListWrites,
     };
@@ -359,8 +367,8 @@ fn is_list(request: &v1::Request) -> bool {
 
 impl Drop for EdgeStream {
     fn drop(&mut self) {
-        if let Some(attachment) = self.attached.lock().attachment.take() {
-            self.coordinator.detach(&attachment);
+        if let Some(client_stream) = self.link.lock().client_stream.take() {
+            self.coordinator.detach(&client_stream);
         }
         self.router.streams.lock().remove(&self.id);
         let relay = match &self.router.current.read().route {
@@ -368,6 +376,6 @@ impl Drop for EdgeStream {
             Route::Local | Route::NoLeader => return,
         };
         // Don't wait if the relay is full. The leader also forgets the stream when the relay ends.
-        let _ = relay.try_send(self.relayed(relay_frame::What::Closed(true)));
+        let _ = relay.try_send(self.to_relay_frame(relay_frame::What::Closed(true)));
     }
 }

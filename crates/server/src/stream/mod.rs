@@ -1,7 +1,8 @@
-//! The streams of this node's clients. [`Router`] sends their frames (batches of requests) to the leader, and [`ClientQueue`]
-//! collects the responses.
+//! Handles the streams of this node's clients. [`Router`] sends their frames (batches of requests) to the leader, and
+//! [`ClientQueue`] collects the responses.
 //!
-//! If this node leads, it handles the frames itself. Otherwise they go to the leader through one relay (see `forward`).
+//! If this node leads, it handles the frames itself. Otherwise it forwards the frames of all its clients to the leader on one
+//! gRPC stream, the *relay* (`forward.rs`).
 
 mod edge;
 mod queue;

@@ -1,8 +1,12 @@
 //! The queue of messages to a client: responses, events and changes of the leader.
 //!
-//! The apply loop adds messages in log order, and the transport takes them out. Adding never blocks. If the client reads too
-//! slowly, hints such as "somebody waits for your lock" are dropped. The stream ends if it fills the *buffer* of its principal:
-//! the memory that this node allows for all unread messages of that principal (`shares.rs`).
+//! The apply loop adds *items* (responses and events) in log order, and the transport takes them out in frames. Adding never
+//! blocks, so the queue of a slow client grows. The *buffer* of a principal is the memory that this node allows for all its
+//! unread messages (`shares.rs`). Three rules limit a queue:
+//!
+//! - If many items are unread, *hints* are dropped. These are events that only say that somebody waits for the client's lock.
+//! - If the buffer is more than half full, large responses that the client can request again are replaced by `OVERLOADED`.
+//! - If the buffer is full, the stream ends, unless it has only few unread bytes itself.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,12 +24,11 @@ const FRAME_ITEMS_MAX: usize = 1_024;
 const HINTS_MAX: usize = 8_192;
 /// A frame takes no further item once it has this many bytes.
 pub(crate) const FRAME_BYTES: usize = 256 << 10;
-/// A larger item needs room in the buffer of its principal.
+/// An item with more encoded bytes than this counts as large.
 pub(crate) const LARGE_BYTES: usize = 2 << 10;
 /// A stream may leave this many bytes unread even if the buffer of its principal is full.
 const UNREAD_BYTES_MIN: usize = 256 << 10;
-/// The stream ends if more responses to keepalives than this are unread. A client normally waits for one at a
-/// time.
+/// The stream ends if more responses to keepalives than this are unread. A client normally waits for one at a time.
 const RENEWED_MAX: usize = 1_024;
 
 /// Sends messages to one client stream, directly or through the node that relays it.
@@ -48,13 +51,16 @@ pub(crate) struct ClientQueue {
 struct Inner {
     /// Each item with its encoded size.
     items: VecDeque<(v1::Item, usize)>,
+    /// The bytes of `items` and `renewed`. They count against the principal's buffer.
     unread: Buffered,
-    /// The part of `unread` that belongs to large responses for which the principal had room. They never end the stream, because
-    /// a single response to `Bind` can exceed the whole buffer.
+    /// The part of `unread` that belongs to large responses that `refuse_without_room` let pass. These bytes don't count when
+    /// `reserve` decides whether to end the stream, because a single response to `Bind` can exceed the whole buffer.
     admitted_bytes: usize,
     /// True once the stream has ended because too much was unread. Further messages are dropped.
     has_overflowed: bool,
+    /// Responses to keepalives.
     renewed: VecDeque<v1::SessionsRenewed>,
+    /// The latest change of the leader, until the transport takes it.
     leader: Option<v1::Leader>,
     /// The limit of unanswered requests. Sent in the first frame, and 0 afterwards.
     window: u32,
@@ -71,7 +77,7 @@ impl Inner {
     fn push(&mut self, mut item: v1::Item) {
         let size = refuse_without_room(&mut item, &self.unread.share);
         if self.reserve(size_of::<v1::Item>() + size) {
-            self.admitted_bytes += if needs_room(&item, size) { size_of::<v1::Item>() + size } else { 0 };
+            self.admitted_bytes += if is_refusable(&item, size) { size_of::<v1::Item>() + size } else { 0 };
             self.items.push_back((item, size));
         }
     }
@@ -99,7 +105,7 @@ impl Inner {
             && bytes < FRAME_BYTES
             && let Some((item, size)) = self.items.pop_front()
         {
-            self.admitted_bytes -= if needs_room(&item, size) { size_of::<v1::Item>() + size } else { 0 };
+            self.admitted_bytes -= if is_refusable(&item, size) { size_of::<v1::Item>() + size } else { 0 };
             bytes += size_of::<v1::Item>() + size;
             items.push(item);
         }
@@ -109,18 +115,20 @@ impl Inner {
 }
 
 /// Returns whether an item is a large response that the client can simply request again.
-fn needs_room(item: &v1::Item, size: usize) -> bool {
+fn is_refusable(item: &v1::Item, size: usize) -> bool {
     use v1::response::Result::{Bind, GetLock, ListLocks};
     let Some(v1::item::Item::Response(response)) = &item.item else { return false };
     size > LARGE_BYTES && matches!(response.result, Some(Bind(_) | GetLock(_) | ListLocks(_)))
 }
 
-/// Replaces a large response by `OVERLOADED` if its principal has too much unread. Returns the encoded size of the result.
+/// Replaces a large response by `OVERLOADED` if its principal has too many unread bytes. Returns the item's encoded size after
+/// that.
 ///
-/// So a client that binds all its sessions at once gets the responses as fast as it reads them, and keeps its stream.
+/// For example, a client that reconnects binds all its sessions at once, and each response lists the locks of a session. Together
+/// they could fill the buffer and end the stream. Instead, the client repeats the refused requests.
 pub(crate) fn refuse_without_room(item: &mut v1::Item, share: &Share) -> usize {
     let size = item.encoded_len();
-    if needs_room(item, size)
+    if is_refusable(item, size)
         && !share.has_room()
         && let Some(v1::item::Item::Response(response)) = &mut item.item
     {
@@ -143,15 +151,16 @@ impl ClientQueue {
 
     /// Sends a change of the leader. The client then repeats its unanswered requests.
     pub(crate) fn leader(&self, leader: v1::Leader) {
-        self.with(|inner| inner.leader = Some(leader));
+        self.update(|inner| inner.leader = Some(leader));
     }
 
     /// Ends the stream after the queued messages.
     pub(crate) fn end(&self, status: tonic::Status) {
-        self.with(|inner| inner.ended = Some(status));
+        self.update(|inner| inner.ended = Some(status));
     }
 
-    fn with(&self, change: impl FnOnce(&mut Inner)) {
+    /// Changes the queue, and wakes the transport.
+    fn update(&self, change: impl FnOnce(&mut Inner)) {
         let waker = {
             let mut inner = self.inner.lock();
             change(&mut inner);
@@ -198,7 +207,8 @@ impl ClientQueue {
         if inner.has_overflowed { Err(too_slow()) } else { Ok(inner.unread.share.is_buffer_full()) }
     }
 
-    /// Adds an item that the leader has relayed. Only this node knows whether its client reads too slowly for hints.
+    /// Adds an item that came from the leader through the relay. Hints are dropped here if necessary, because the leader doesn't
+    /// know how fast this node's client reads.
     pub(crate) fn relayed(&self, item: v1::Item) {
         let is_hint = matches!(
             &item.item,
@@ -215,14 +225,14 @@ impl ClientQueue {
 
 impl Deliver for ClientQueue {
     fn item(&self, item: v1::Item) {
-        self.with(|inner| {
+        self.update(|inner| {
             inner.answered += usize::from(matches!(item.item, Some(v1::item::Item::Response(_))));
             inner.push(item);
         });
     }
 
     fn hint(&self, item: v1::Item) {
-        self.with(|inner| {
+        self.update(|inner| {
             if inner.items.len() < HINTS_MAX {
                 inner.push(item);
             }
@@ -230,7 +240,7 @@ impl Deliver for ClientQueue {
     }
 
     fn renewed(&self, renewed: v1::SessionsRenewed) {
-        self.with(|inner| {
+        self.update(|inner| {
             if inner.reserve(renewed.encoded_len()) {
                 inner.renewed.push_back(renewed);
             }
@@ -241,7 +251,7 @@ impl Deliver for ClientQueue {
 /// The transport's end of a queue.
 pub(crate) struct Frames {
     pub(crate) queue: std::sync::Arc<ClientQueue>,
-    /// Ends the other half of the stream when the transport drops this one.
+    /// Stops the task that reads the client's frames when the transport drops this value.
     pub(crate) _open: tokio_util::sync::DropGuard,
 }
 
@@ -274,8 +284,9 @@ mod tests {
     }
 
     #[test]
-    fn binding_above_the_buffer_is_sent_and_the_next_refused() {
+    fn huge_bind_response_is_queued_and_the_next_is_refused() {
         let queue = ClientQueue::default();
+        // A principal's buffer has 32 MiB, so the first response alone exceeds it.
         let part = v1::GrantedPart { lock: "x".repeat(40 << 20), ..v1::GrantedPart::default() };
         let grant = Some(v1::Grant { parts: vec![part], ..v1::Grant::default() });
         let bound = v1::BindResponse { acquisitions: vec![v1::BoundAcquisition { number: 1, grant }] };
@@ -290,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_that_fills_the_buffer_ends_and_keeps_nothing() {
+    fn full_buffer_ends_the_stream_and_frees_its_messages() {
         let queue = ClientQueue::default();
         let large = v1::HoldEnded { lock: "x".repeat(1 << 20), ..v1::HoldEnded::default() };
         for _ in 0..40 {

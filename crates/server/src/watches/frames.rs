@@ -9,14 +9,16 @@ use tonic::Status;
 
 use crate::shares::Buffered;
 
-/// A message that waits for the transport. A large one counts against the buffer of its principal.
+/// A message that waits for the transport. A large one comes with a `Buffered`, which counts its bytes against the memory limit
+/// of the client's principal until the transport takes it.
 pub(super) type Unsent<M> = (M, Option<Buffered>);
 
-/// The transport's end of a watch.
+/// The response stream of a watch, which the transport (gRPC or HTTP) reads.
 pub(crate) struct Frames<M> {
     messages: mpsc::Receiver<Unsent<M>>,
     /// The error to send after the last message, if the node ended the watch.
     end: Arc<OnceLock<Status>>,
+    /// True once the transport has taken the error or the end of the stream.
     finished: bool,
 }
 

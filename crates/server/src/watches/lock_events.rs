@@ -14,14 +14,17 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
         let Event::Lock(event) = event else { continue };
         match event {
             event::LockEvent::Queued { acquisition, locks, .. } => {
-                let of = |lock| LockEvent { lock, what: LockEventKind::Queued(who(table, *acquisition)) };
-                converted.extend(locks.iter().cloned().map(of));
+                let queued = |lock| LockEvent {
+                    lock,
+                    what: LockEventKind::Queued(with_client_name(table, *acquisition)),
+                };
+                converted.extend(locks.iter().cloned().map(queued));
             }
             event::LockEvent::Granted { grant, .. } => {
                 converted.extend(grant.parts.iter().map(|part| LockEvent {
                     lock: part.lock.clone(),
                     what: LockEventKind::Granted {
-                        who: who(table, grant.acquisition),
+                        who: with_client_name(table, grant.acquisition),
                         slot: part.slot,
                         token: part.token,
                         mode: part.mode,
@@ -31,8 +34,10 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
                 }))
             }
             event::LockEvent::MetadataSet { acquisition, locks, metadata } => {
-                let what =
-                    LockEventKind::Metadata { who: who(table, *acquisition), metadata: metadata.clone() };
+                let what = LockEventKind::Metadata {
+                    who: with_client_name(table, *acquisition),
+                    metadata: metadata.clone(),
+                };
                 converted.extend(locks.iter().cloned().map(|lock| LockEvent { lock, what: what.clone() }));
             }
             event::LockEvent::Broken { lock, slot, token, by } => converted.push(LockEvent {
@@ -50,7 +55,7 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
                 converted.push(LockEvent {
                     lock: lock.clone(),
                     what: LockEventKind::HoldEnded {
-                        who: who(table, *acquisition),
+                        who: with_client_name(table, *acquisition),
                         slot: *slot,
                         token: *token,
                         ended: *ended,
@@ -58,7 +63,8 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
                 })
             }
             event::LockEvent::WaitEnded { acquisition, locks, ended, .. } => {
-                let what = LockEventKind::WaitEnded { who: who(table, *acquisition), ended: *ended };
+                let what =
+                    LockEventKind::WaitEnded { who: with_client_name(table, *acquisition), ended: *ended };
                 converted.extend(locks.iter().cloned().map(|lock| LockEvent { lock, what: what.clone() }));
             }
             event::LockEvent::DelayStarted { lock, slot, delay, .. } => converted.push(LockEvent {
@@ -67,7 +73,7 @@ pub(super) fn lock_events(events: &[Event], table: &LockTable) -> Vec<LockEvent>
             }),
             event::LockEvent::DelayEnded { lock, slot, began } => converted.push(LockEvent {
                 lock: lock.clone(),
-                what: LockEventKind::DelayEnded { slot: *slot, began: at(table, *began) },
+                what: LockEventKind::DelayEnded { slot: *slot, began: public_index(table, *began) },
             }),
         }
     }
@@ -80,16 +86,16 @@ fn metadata(table: &LockTable, id: AcquisitionId) -> Payload {
 }
 
 /// Returns a log index as clients see it: with the token base.
-fn at(table: &LockTable, index: LogIndex) -> u64 {
+fn public_index(table: &LockTable, index: LogIndex) -> u64 {
     table.header().token_base.at(index)
 }
 
 /// Returns an acquisition with the name of its client. The table still knows the name if this entry ended the session.
-fn who(table: &LockTable, acquisition: AcquisitionId) -> (AcquisitionId, ClientName) {
-    (acquisition, client(table, acquisition.session))
+fn with_client_name(table: &LockTable, acquisition: AcquisitionId) -> (AcquisitionId, ClientName) {
+    (acquisition, client_name(table, acquisition.session))
 }
 
-fn client(table: &LockTable, session: SessionId) -> ClientName {
+fn client_name(table: &LockTable, session: SessionId) -> ClientName {
     let live = table.session(session).map(|session| &session.client);
     let ended = || table.ended_session(session).map(|session| &session.client);
     live.or_else(ended).cloned().unwrap_or_else(ClientName::unnamed)

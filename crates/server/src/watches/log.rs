@@ -9,8 +9,8 @@ use palisade_core::ids::{Incarnation, WallTime};
 use palisade_core::table::LockTable;
 use palisade_proto::convert::watch::LockEvent;
 
-/// Maximum number of events of one entry. The end of a session with very many locks can have more. Watchers then get the current
-/// state of their locks instead, because one message couldn't contain all events.
+/// Maximum number of events of one entry. An entry can have more, for example if it ends a session with very many locks. They
+/// wouldn't fit into one message, so the event log is cleared, and the watches send a snapshot of their locks instead.
 const ENTRY_EVENTS_MAX: usize = 16_384;
 
 /// The lock events of one log entry.
@@ -66,6 +66,7 @@ pub(super) struct EventLog {
     events: usize,
     /// Invariant: `entries` has all events after this index, up to `applied`.
     complete_after: u64,
+    /// The index of the last applied entry, even if it had no events.
     applied: u64,
 }
 
@@ -79,20 +80,22 @@ impl EventLog {
         self.incarnation = table.header().identity.as_ref().map(|identity| identity.incarnation);
     }
 
-    /// Starts again after `index`, because a snapshot replaced the table.
+    /// Clears the event log, because a Raft snapshot has replaced the table with its state at `index`.
     pub(super) fn restart(&mut self, table: &LockTable, index: u64) {
         self.bootstrapped(table);
-        self.forget(index);
+        self.clear_through(index);
     }
 
-    /// Removes all entries. `index` is the last one that is missing.
-    fn forget(&mut self, index: u64) {
+    /// Removes all entries. Afterwards, a watch can only continue from `index` or a later position.
+    fn clear_through(&mut self, index: u64) {
         self.entries.clear();
         self.events = 0;
         self.complete_after = index;
         self.applied = index;
     }
 
+    /// Adds the events and the changed token floors of an applied entry, and removes the oldest entries if there are too many
+    /// events.
     pub(super) fn append(
         &mut self,
         index: u64,
@@ -101,10 +104,10 @@ impl EventLog {
         slots: Vec<SlotFloor>,
     ) {
         if events.len() > ENTRY_EVENTS_MAX {
-            return self.forget(index);
+            return self.clear_through(index);
         }
         self.applied = index;
-        // Token floors change only with such events, so `slots` is then empty as well.
+        // An entry that changes a token floor always has a lock event, so `slots` is empty if `events` is.
         if events.is_empty() {
             return;
         }
@@ -112,7 +115,7 @@ impl EventLog {
         // Remove old entries first. Otherwise the queue would double its memory when it is full. If this entry alone
         // exceeds the maximum, its events are dropped as well.
         while self.events > self.max {
-            let Some(oldest) = self.entries.pop_front() else { return self.forget(index) };
+            let Some(oldest) = self.entries.pop_front() else { return self.clear_through(index) };
             self.events -= oldest.events.len();
             self.complete_after = oldest.index;
         }
@@ -127,7 +130,7 @@ impl EventLog {
         self.applied
     }
 
-    /// Returns the position before the oldest event.
+    /// Returns the oldest position from which a watch can continue.
     pub(super) fn oldest(&self) -> u64 {
         self.complete_after
     }

@@ -1,11 +1,12 @@
 //! Watches: streams of lock events, in log order and without gaps (`docs/spec.md`, section 10).
 //!
-//! The apply loop appends events to a limited log in memory ([`log`]). One task distributes them to the buffers of the watchers
-//! ([`spread`]), and each watch has a task that sends them ([`stream`]). A watcher that reads too slowly loses only its own
-//! stream.
+//! The apply loop appends events to the *event log* ([`log`]), which keeps recent events in memory and is separate from Raft's
+//! log. Each watch has a *watcher*, which is its filter and a buffer. One task distributes new events to the watchers
+//! ([`spread`]), and each watch has a task that sends them to its client ([`stream`]). A client that reads too slowly loses its
+//! watch, but delays nobody else.
 //!
 //! Every node serves watches from its own state, without the leader. Floor watches use the same events in another format
-//! ([`stream_format`]). They continue when there is no leader, because a floor never falls.
+//! ([`stream_format`]). Floor watches continue when there is no leader: a floor never falls, so an outdated one is still valid.
 //!
 //! All indexes in these modules are log indexes plus the token base, as in the API.
 //!
@@ -42,7 +43,7 @@ pub(crate) use self::stream_format::{FloorFormat, StreamFormat, WatchFormat};
 pub struct WatchLimits {
     /// Maximum number of watches and floor watches.
     pub streams_max: usize,
-    /// Maximum number of events in memory. A watch can continue only from a position that they cover.
+    /// Maximum number of events in the event log. A watch that resumes from an older position gets a snapshot instead.
     pub history_max: usize,
     /// Maximum number of events that wait for one watcher. If there are more, its stream ends.
     pub buffer_max: usize,
@@ -71,12 +72,14 @@ pub(crate) struct Watches {
     log: Mutex<EventLog>,
     registry: Mutex<Registry>,
     /// Number of watchers in the registry. Only changed while the registry is locked.
-    watching: AtomicUsize,
+    watcher_count: AtomicUsize,
     /// Notified when there are new events and at least one watcher.
-    arrived: Notify,
-    /// Wakes the requests that wait for an index. They read the applied index from `log`.
+    new_events: Notify,
+    /// Wakes the callers of `caught_up` after each applied entry. They ignore this value, and read the applied index from `log`.
     applied: watch::Sender<u64>,
+    /// Each open watch holds one permit.
     streams: Arc<Semaphore>,
+    /// Each watch that is sending a snapshot holds one permit.
     snapshots: Arc<Semaphore>,
     stopped: CancellationToken,
 }
@@ -92,8 +95,8 @@ impl Watches {
             limits,
             log: Mutex::new(EventLog::new(limits.history_max)),
             registry: Mutex::default(),
-            watching: AtomicUsize::new(0),
-            arrived: Notify::new(),
+            watcher_count: AtomicUsize::new(0),
+            new_events: Notify::new(),
             applied: watch::Sender::new(0),
             streams: Arc::new(Semaphore::new(limits.streams_max)),
             snapshots: Arc::new(Semaphore::new(limits.snapshots_max)),
@@ -113,37 +116,38 @@ impl Watches {
             }
             log.append(index, at.wall, events, slots);
         }
-        self.advance(index);
+        self.notify_applied(index);
     }
 
     /// Notes that a Raft snapshot replaced the table. The events before it are unknown.
     pub(crate) fn installed(&self, table: &LockTable) {
         let index = table.header().token_base.at(table.header().applied);
         self.log.lock().restart(table, index);
-        self.advance(index);
+        self.notify_applied(index);
     }
 
-    fn advance(&self, index: u64) {
+    fn notify_applied(&self, index: u64) {
         if self.applied.receiver_count() > 0 {
             self.applied.send_replace(index);
         }
         // A watcher that registers later reads these events from the log.
-        if self.watching.load(Ordering::Relaxed) > 0 {
-            self.arrived.notify_one();
+        if self.watcher_count.load(Ordering::Relaxed) > 0 {
+            self.new_events.notify_one();
         }
     }
 
-    /// Waits until this node has applied `index` and has the identity of the cluster. Returns false after a timeout.
+    /// Waits until this node has applied `index` and knows the incarnation of the cluster. Returns false if that takes longer
+    /// than `behind_wait`.
     pub(crate) async fn caught_up(&self, index: u64) -> bool {
         let mut applied = self.applied.subscribe();
         let caught_up = async {
             loop {
                 applied.borrow_and_update();
-                let (known, now) = {
+                let (is_bootstrapped, applied_index) = {
                     let log = self.log.lock();
                     (log.incarnation().is_some(), log.applied())
                 };
-                if known && now >= index {
+                if is_bootstrapped && applied_index >= index {
                     return;
                 }
                 if applied.changed().await.is_err() {

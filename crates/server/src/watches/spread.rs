@@ -1,5 +1,8 @@
-//! Distributes new events to the watchers that selected them. This runs outside of the apply loop, so it can't slow down
-//! grants.
+//! Distributes new events to the watches that selected them. This runs outside of the apply loop, so it can't slow down grants.
+//!
+//! Each watch registers a `Watcher`, which is its filter and a buffer. One task (`Watches::run`) reads new entries from the
+//! event log (`log.rs`), and adds each to the buffers of the matching watchers. The task of each watch (`stream.rs`) empties its
+//! buffer and sends the events to the client.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,12 +22,14 @@ const BATCH: usize = 256;
 /// All watchers of this node, by what they watch.
 #[derive(Default)]
 pub(super) struct Registry {
+    /// The watchers of a single lock. The inner keys are their IDs.
     by_lock: HashMap<LockName, BTreeMap<u64, Arc<Watcher>>>,
+    /// The watchers of a prefix, by their IDs.
     by_prefix: BTreeMap<u64, Arc<Watcher>>,
     next_id: u64,
     count: usize,
     /// All events up to this index are in the buffers of their watchers.
-    spread_to: u64,
+    distributed_index: u64,
 }
 
 /// The buffer of one watch. The distributing task fills it, and the task of the watch empties it.
@@ -49,7 +54,7 @@ struct Buffer {
 pub(super) enum Item {
     /// An entry with at least one event for this watcher.
     Entry(Arc<EntryEvents>),
-    /// Events are missing at this place.
+    /// Events were removed from the event log before they were distributed. The watch must send a snapshot.
     Gap,
 }
 
@@ -149,30 +154,30 @@ impl Watches {
     /// Distributes events, forever.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            self.arrived.notified().await;
-            while self.spread() {
+            self.new_events.notified().await;
+            while self.distribute_batch() {
                 tokio::task::yield_now().await;
             }
         }
     }
 
     /// Distributes one batch. Returns whether there may be more.
-    fn spread(&self) -> bool {
+    fn distribute_batch(&self) -> bool {
         let mut registry = self.registry.lock();
         let (batch, applied) = {
             let log = self.log.lock();
             if registry.count == 0 {
-                registry.spread_to = log.applied();
+                registry.distributed_index = log.applied();
                 return false;
             }
-            (log.after(registry.spread_to, BATCH), log.applied())
+            (log.after(registry.distributed_index, BATCH), log.applied())
         };
         let Ok(entries) = batch else {
             // The events are no longer in memory. Each watcher will send a snapshot instead.
             for watcher in registry.all() {
                 watcher.push(Item::Gap, 1, self.limits.buffer_max);
             }
-            registry.spread_to = applied;
+            registry.distributed_index = applied;
             return false;
         };
         let mut closed = Vec::new();
@@ -184,10 +189,11 @@ impl Watches {
             }
         }
         closed.iter().for_each(|watcher| registry.remove(watcher));
-        self.watching.store(registry.count, Ordering::Relaxed);
+        self.watcher_count.store(registry.count, Ordering::Relaxed);
         let more = entries.len() == BATCH;
         // Without a full batch, all entries up to `applied` have been read.
-        registry.spread_to = if more { entries.last().map_or(applied, |entry| entry.index) } else { applied };
+        registry.distributed_index =
+            if more { entries.last().map_or(applied, |entry| entry.index) } else { applied };
         more
     }
 
@@ -199,36 +205,37 @@ impl Watches {
         position: u64,
     ) -> Result<(Arc<Watcher>, Vec<Arc<EntryEvents>>), TooOld> {
         let mut registry = self.registry.lock();
-        let first = registry.count == 0;
+        let is_first = registry.count == 0;
         let watcher = registry.add(filter.clone());
-        // Do this before reading the log, so that the apply loop notifies us of all entries that we don't read here.
-        self.watching.store(registry.count, Ordering::Relaxed);
+        // Raise the count before reading the event log. The apply loop wakes the distributing task only if the count isn't 0.
+        // In the other order, an entry that it appends right after the read could stay undistributed.
+        self.watcher_count.store(registry.count, Ordering::Relaxed);
         let log = self.log.lock();
-        if first {
-            // `spread_to` isn't updated while there are no watchers.
-            registry.spread_to = log.applied();
+        if is_first {
+            // The distributing task isn't woken while there are no watchers, so `distributed_index` may be far behind.
+            registry.distributed_index = log.applied();
         }
         let missed = match log.after(position, usize::MAX) {
             Ok(missed) => missed,
             Err(too_old) => {
                 registry.remove(&watcher);
-                self.watching.store(registry.count, Ordering::Relaxed);
+                self.watcher_count.store(registry.count, Ordering::Relaxed);
                 return Err(too_old);
             }
         };
-        let spread_to = registry.spread_to;
-        Ok((watcher, missed.into_iter().filter(|entry| entry.index <= spread_to).collect()))
+        let distributed_index = registry.distributed_index;
+        Ok((watcher, missed.into_iter().filter(|entry| entry.index <= distributed_index).collect()))
     }
 
     pub(super) fn unregister(&self, watcher: &Watcher) {
         let mut registry = self.registry.lock();
         registry.remove(watcher);
-        self.watching.store(registry.count, Ordering::Relaxed);
+        self.watcher_count.store(registry.count, Ordering::Relaxed);
     }
 
     /// Returns the index up to which all events are in the buffers of their watchers.
-    pub(super) fn spread_to(&self) -> u64 {
-        self.registry.lock().spread_to
+    pub(super) fn distributed_index(&self) -> u64 {
+        self.registry.lock().distributed_index
     }
 }
 
@@ -287,33 +294,34 @@ mod tests {
         append(&watches, 2, &["a/b", "a/c"]);
         append(&watches, 3, &["ab"]);
         append(&watches, 4, &[]);
-        assert!(!watches.spread());
-        let handed: Vec<_> = watchers.iter().map(|watcher| taken(watcher).expect("an open buffer")).collect();
-        assert_eq!(handed, [vec![1], vec![2], vec![2], vec![1, 2, 3], vec![]]);
-        assert_eq!(watches.spread_to(), 4);
+        assert!(!watches.distribute_batch());
+        let received: Vec<_> =
+            watchers.iter().map(|watcher| taken(watcher).expect("an open buffer")).collect();
+        assert_eq!(received, [vec![1], vec![2], vec![2], vec![1, 2, 3], vec![]]);
+        assert_eq!(watches.distributed_index(), 4);
         watches.unregister(&watchers[3]);
         append(&watches, 5, &["a"]);
-        watches.spread();
+        watches.distribute_batch();
         assert_eq!((taken(&watchers[3]), taken(&watchers[0])), (Some(vec![]), Some(vec![5])));
     }
 
     #[test]
     fn a_full_buffer_closes_only_its_own_watcher() {
         let watches = watches(2);
-        let (slow, reads) = (watch(&watches, &prefix(""), 0), watch(&watches, &prefix(""), 0));
+        let (slow, fast) = (watch(&watches, &prefix(""), 0), watch(&watches, &prefix(""), 0));
         for index in 1..=3 {
             append(&watches, index, &["a"]);
-            watches.spread();
-            assert_eq!(taken(&reads), Some(vec![index]));
+            watches.distribute_batch();
+            assert_eq!(taken(&fast), Some(vec![index]));
         }
         assert_eq!(taken(&slow), None);
         append(&watches, 4, &["a"]);
-        watches.spread();
-        assert_eq!((taken(&slow), taken(&reads)), (None, Some(vec![4])));
+        watches.distribute_batch();
+        assert_eq!((taken(&slow), taken(&fast)), (None, Some(vec![4])));
         // One entry alone may be larger than the buffer.
         append(&watches, 5, &["a", "b", "c"]);
-        watches.spread();
-        assert_eq!(taken(&reads), Some(vec![5]));
+        watches.distribute_batch();
+        assert_eq!(taken(&fast), Some(vec![5]));
     }
 
     #[test]
@@ -323,11 +331,13 @@ mod tests {
         for index in 1..=3 {
             append(&watches, index, &["a"]);
         }
-        watches.spread();
+        watches.distribute_batch();
         append(&watches, 4, &["a"]);
-        let Ok((watcher, read)) = watches.register(&lock("a"), 1) else { panic!("the position is too old") };
-        assert_eq!(read.iter().map(|entry| entry.index).collect::<Vec<_>>(), [2, 3]);
-        watches.spread();
+        let Ok((watcher, earlier)) = watches.register(&lock("a"), 1) else {
+            panic!("the position is too old")
+        };
+        assert_eq!(earlier.iter().map(|entry| entry.index).collect::<Vec<_>>(), [2, 3]);
+        watches.distribute_batch();
         assert_eq!(taken(&watcher), Some(vec![4]));
     }
 
@@ -336,17 +346,17 @@ mod tests {
         let watches = watches(100);
         let watcher = watch(&watches, &lock("a"), 0);
         append(&watches, 1, &["a"]);
-        watches.spread();
+        watches.distribute_batch();
         watches.log.lock().restart(&LockTable::new(), 50);
         append(&watches, 51, &["a"]);
-        watches.spread();
+        watches.distribute_batch();
         assert_eq!(taken(&watcher), Some(vec![1, 0]));
         assert!(watches.register(&lock("a"), 49).is_err());
         // These are more events than the log keeps.
         for index in 52..=60 {
             append(&watches, index, &["a"]);
         }
-        watches.spread();
+        watches.distribute_batch();
         assert_eq!(taken(&watcher), Some(vec![0]));
     }
 }

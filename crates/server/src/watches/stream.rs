@@ -1,5 +1,7 @@
-//! Sends the events of one watch: first those that it missed, then new ones. If events are no longer in memory, it sends a
-//! snapshot of the current state instead.
+//! Runs the task that sends the events of one watch to its client. Start reading at `Stream::watch`.
+//!
+//! The task first reads past events from the event log (`log.rs`). Then it registers a watcher, whose buffer gets new events
+//! (`spread.rs`). If events are no longer in memory, it sends a snapshot (the current state of the watched locks) instead.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -33,14 +35,14 @@ const MESSAGES_MAX: usize = 2;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// If a node has no leader for more progress notifications than this, it ends its watches, because it gets no new
-/// events.
+/// A lock watch ends if its node has had no leader for more than this many progress notifications in a row.
 const WITHOUT_LEADER_MAX: u32 = 3;
 /// Maximum number of log entries that are read at once.
 const ENTRIES_MAX: usize = 256;
 /// A message takes no further log entry or lock once it has this many bytes.
 const MESSAGE_BYTES: usize = 16 << 10;
-/// A larger message counts against the buffer of its principal. The number of watches limits the sum of the others.
+/// A larger message counts against its principal's memory limit (`shares.rs`). Smaller ones aren't counted, because only a few
+/// can wait for each watch, and the number of watches is limited.
 const UNCOUNTED_BYTES_MAX: usize = 2 * MESSAGE_BYTES;
 
 /// Number of locks that a snapshot reads before other tasks can run.
@@ -88,7 +90,7 @@ enum End {
 
 /// The client needs a snapshot, because events after its position are missing or its rights have changed. `Unspecified` means
 /// that it requested one.
-struct Missed(Reason);
+struct NeedsSnapshot(Reason);
 
 struct Stream<T: StreamFormat> {
     watches: Arc<Watches>,
@@ -127,29 +129,29 @@ impl<T: StreamFormat> Stream<T> {
     }
 
     async fn watch(&mut self, from: From) -> End {
-        let mut missed = match self.begin(from).await {
-            Ok(missed) => missed,
+        let mut resync = match self.begin(from).await {
+            Ok(resync) => resync,
             Err(end) => return end,
         };
         loop {
-            if let Some(Missed(reason)) = missed
+            if let Some(NeedsSnapshot(reason)) = resync
                 && let Err(end) = self.send_current_state(reason).await
             {
                 return end;
             }
-            missed = match self.follow().await {
-                Ok(missed) => Some(missed),
+            resync = match self.follow().await {
+                Ok(resync) => Some(resync),
                 Err(end) => return end,
             };
         }
     }
 
-    /// Finds the position to begin at, and sends it to the client. Returns `Missed` if the watch must begin with a snapshot.
-    async fn begin(&mut self, from: From) -> Result<Option<Missed>, End> {
+    /// Finds the position to begin at, and sends it to the client. Returns `Some` if the watch must begin with a snapshot.
+    async fn begin(&mut self, from: From) -> Result<Option<NeedsSnapshot>, End> {
         let after = match from {
             // `caught_up` waits until this node has the identity of the cluster.
             From::Snapshot if self.watches.caught_up(0).await => {
-                return Ok(Some(Missed(Reason::Unspecified)));
+                return Ok(Some(NeedsSnapshot(Reason::Unspecified)));
             }
             From::Snapshot => return Err(End::Error(error::behind())),
             From::Now => Position { incarnation: None, index: self.watches.log.lock().applied() },
@@ -157,18 +159,18 @@ impl<T: StreamFormat> Stream<T> {
             From::After(position) => position,
         };
         // Check this before waiting, because this node may never reach an index of another incarnation.
-        if let Some(missed) = self.check_incarnation(after) {
-            return Ok(Some(missed));
+        if let Some(resync) = self.check_incarnation(after) {
+            return Ok(Some(resync));
         }
         if !self.watches.caught_up(after.index).await {
             return Err(End::Error(error::behind()));
         }
         // Check again, because the node may have learned its incarnation while it waited.
-        if let Some(missed) = self.check_incarnation(after) {
-            return Ok(Some(missed));
+        if let Some(resync) = self.check_incarnation(after) {
+            return Ok(Some(resync));
         }
         if self.watches.log.lock().after(after.index, 0).is_err() {
-            return Ok(Some(Missed(Reason::TooOld)));
+            return Ok(Some(NeedsSnapshot(Reason::TooOld)));
         }
         self.position = after.index;
         if T::SENDS_FIRST_POSITION {
@@ -177,40 +179,40 @@ impl<T: StreamFormat> Stream<T> {
         Ok(None)
     }
 
-    fn check_incarnation(&self, position: Position) -> Option<Missed> {
+    fn check_incarnation(&self, position: Position) -> Option<NeedsSnapshot> {
         let current = self.watches.log.lock().incarnation()?;
         let requested = position.incarnation?;
-        (requested != current).then_some(Missed(Reason::Incarnation))
+        (requested != current).then_some(NeedsSnapshot(Reason::Incarnation))
     }
 
     /// Sends all events after the position, forever. Returns only when some of them are missing, or when the caller's rights have
     /// changed.
-    async fn follow(&mut self) -> Result<Missed, End> {
-        // Read the event log directly until little is left, and use a buffer only then.
+    async fn follow(&mut self) -> Result<NeedsSnapshot, End> {
+        // Catch up from the event log before registering a watcher, whose buffer could overflow in the meantime.
         loop {
             let batch = self.watches.log.lock().after(self.position, ENTRIES_MAX);
-            let Ok(entries) = batch else { return Ok(Missed(Reason::TooOld)) };
+            let Ok(entries) = batch else { return Ok(NeedsSnapshot(Reason::TooOld)) };
             let is_last = entries.len() < ENTRIES_MAX;
-            if let Some(missed) = self.send_entries(&entries).await? {
-                return Ok(missed);
+            if let Some(resync) = self.send_entries(&entries).await? {
+                return Ok(resync);
             }
             if is_last {
                 break;
             }
         }
-        let (watcher, read) = match self.watches.register(&self.filter, self.position) {
+        let (watcher, earlier) = match self.watches.register(&self.filter, self.position) {
             Ok(registered) => registered,
-            Err(TooOld) => return Ok(Missed(Reason::TooOld)),
+            Err(TooOld) => return Ok(NeedsSnapshot(Reason::TooOld)),
         };
         let registered = Registered { watches: self.watches.clone(), watcher };
-        if let Some(missed) = self.send_entries(&read).await? {
-            return Ok(missed);
+        if let Some(resync) = self.send_entries(&earlier).await? {
+            return Ok(resync);
         }
-        self.live(&registered.watcher).await
+        self.send_new_events(&registered.watcher).await
     }
 
     /// Sends new events from the buffer, and progress notifications. Returns only when the client needs a snapshot.
-    async fn live(&mut self, watcher: &Watcher) -> Result<Missed, End> {
+    async fn send_new_events(&mut self, watcher: &Watcher) -> Result<NeedsSnapshot, End> {
         let mut progress = tokio::time::interval(PROGRESS_EVERY);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut without_leader = 0_u32;
@@ -220,17 +222,17 @@ impl<T: StreamFormat> Stream<T> {
                 _ = progress.tick() => true,
             };
             if self.coordinator.rights_of(&self.caller) != self.rights {
-                return Ok(Missed(Reason::Rights));
+                return Ok(NeedsSnapshot(Reason::Rights));
             }
             // Read this before the buffer, so that the buffer has all events up to this index.
-            let spread_to = self.watches.spread_to();
+            let distributed_index = self.watches.distributed_index();
             loop {
                 let items = watcher.take().map_err(|BufferClosed| End::Error(error::too_slow()))?;
                 if items.is_empty() {
                     break;
                 }
-                if let Some(missed) = self.deliver(watcher, items).await? {
-                    return Ok(missed);
+                if let Some(resync) = self.deliver(watcher, items).await? {
+                    return Ok(resync);
                 }
             }
             if !is_progress_due {
@@ -240,26 +242,30 @@ impl<T: StreamFormat> Stream<T> {
             if T::ENDS_WITHOUT_LEADER && without_leader > WITHOUT_LEADER_MAX {
                 return Err(End::Error(error::no_quorum()));
             }
-            self.position = self.position.max(spread_to);
+            self.position = self.position.max(distributed_index);
             self.send_progress().await?;
         }
     }
 
-    async fn deliver(&mut self, watcher: &Watcher, items: VecDeque<Item>) -> Result<Option<Missed>, End> {
+    async fn deliver(
+        &mut self,
+        watcher: &Watcher,
+        items: VecDeque<Item>,
+    ) -> Result<Option<NeedsSnapshot>, End> {
         let mut entries = Vec::with_capacity(items.len());
-        let mut missed = None;
+        let mut resync = None;
         for item in items {
             match item {
                 Item::Entry(entry) => entries.push(entry),
                 Item::Gap => {
-                    missed = Some(Missed(Reason::Gap));
+                    resync = Some(NeedsSnapshot(Reason::Gap));
                     break;
                 }
             }
         }
         // Stop waiting for a slow client as soon as its buffer is full, because it can't get all events any more.
         tokio::select! {
-            sent = self.send_entries(&entries) => Ok(sent?.or(missed)),
+            sent = self.send_entries(&entries) => Ok(sent?.or(resync)),
             () = watcher.closed() => Err(End::Error(error::too_slow())),
         }
     }
@@ -269,10 +275,10 @@ impl<T: StreamFormat> Stream<T> {
     }
 
     /// Sends the selected events of these entries, without those that were sent before. Stops at an entry that is too large.
-    async fn send_entries(&mut self, entries: &[Arc<EntryEvents>]) -> Result<Option<Missed>, End> {
+    async fn send_entries(&mut self, entries: &[Arc<EntryEvents>]) -> Result<Option<NeedsSnapshot>, End> {
         let mut rest = &entries[entries.partition_point(|entry| entry.index <= self.position)..];
-        let mut missed = None;
-        while !rest.is_empty() && missed.is_none() {
+        let mut resync = None;
+        while !rest.is_empty() && resync.is_none() {
             let rights = self.coordinator.rights_of(&self.caller);
             let (mut selected, mut bytes) = (Vec::new(), 0);
             while bytes < MESSAGE_BYTES
@@ -281,7 +287,7 @@ impl<T: StreamFormat> Stream<T> {
                 let events = T::select_events(&self.filter, &rights, entry);
                 let size = events.as_ref().map_or(0, Message::encoded_len);
                 if size > ENTRY_BYTES_MAX {
-                    missed = Some(Missed(Reason::Gap));
+                    resync = Some(NeedsSnapshot(Reason::Gap));
                     break;
                 }
                 bytes += size;
@@ -292,7 +298,7 @@ impl<T: StreamFormat> Stream<T> {
                 self.send(T::entries_message(self.position().incarnation, selected)).await?;
             }
         }
-        Ok(missed)
+        Ok(resync)
     }
 
     fn position(&self) -> v1::LogPosition {
@@ -338,7 +344,7 @@ impl<T: StreamFormat> Stream<T> {
         self.send_snapshot(&table, table.locks().map(|(name, _)| name)).await
     }
 
-    /// Sends the state of the selected locks among `names`, in parts. The last part has the position of the table.
+    /// Sends the state of the selected locks among `names`, in one or more messages. The last one is marked as such.
     async fn send_snapshot<'a>(
         &mut self,
         table: &LockTable,

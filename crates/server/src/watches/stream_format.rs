@@ -1,4 +1,6 @@
-//! The two kinds of watches and their messages: lock watches and floor watches.
+//! Defines the messages of the two kinds of watches: lock watches (`WatchFormat`) and floor watches (`FloorFormat`).
+//!
+//! `stream.rs` runs both kinds with the same code. Everything in which they differ is in the trait `StreamFormat`.
 
 use palisade_core::floors::{FloorState, SlotFloor};
 use palisade_core::ids::LockName;
@@ -15,7 +17,8 @@ use crate::api::{Access, Locks};
 /// Maximum size of the events that a watch gets for one log entry. If they are larger, it gets a snapshot instead.
 pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Collects events, and stops once they exceed [`ENTRY_BYTES_MAX`].
+/// Collects events until they exceed [`ENTRY_BYTES_MAX`]. It includes the event that crosses the limit, so that the caller can
+/// see from the size that the entry is too large.
 fn collect_events<M: Message>(events: impl Iterator<Item = M>) -> Vec<M> {
     let mut bytes = 0;
     let had_room = |event: &M| {
@@ -35,19 +38,20 @@ pub(crate) trait StreamFormat: Send + 'static {
     type State: Send + Sync;
     /// True if the node ends the stream after it has had no leader for 3 s.
     const ENDS_WITHOUT_LEADER: bool;
-    /// True if the node first sends the position at which the stream starts. A floor watch treats every position as current,
-    /// so it must not get this one, which can be old.
+    /// True if the watch begins with a progress notification for its start position. The client of a floor watch concludes from a
+    /// progress notification that its floors are up to date. So it must not get one for the start position, which can be old.
     const SENDS_FIRST_POSITION: bool;
-    /// The name of the operation.
+    /// The name of the operation in the API.
     const NAME: &str;
 
-    /// Returns what the caller needs for as long as it watches.
+    /// Returns the right that the caller needs. The watch ends if the caller loses it.
     fn access(filter: &Filter) -> Access<'_>;
 
     /// Returns the events of an entry that the client watches, or `None` if there are none. A result above
     /// [`ENTRY_BYTES_MAX`] may be incomplete.
     fn select_events(filter: &Filter, rights: &Rights, entry: &EntryEvents) -> Option<Self::Entry>;
     fn entries_message(incarnation: String, entries: Vec<Self::Entry>) -> Self::Message;
+    /// Returns the message that announces a snapshot which the client didn't request.
     fn resync_message(reason: Reason) -> Self::Message;
     /// Returns a progress notification: the client has received all events up to `position`. `no_leader` is true if this node
     /// has no leader, so that it may not know the latest events.
@@ -120,8 +124,8 @@ fn watch_message(message: watch_response::Event) -> v1::WatchResponse {
     v1::WatchResponse { event: Some(message) }
 }
 
-/// Watches of token floors (`docs/spec.md`, section 7). They also contain lock-delays that end early if resources confirm a
-/// floor (`docs/spec.md`, section 5).
+/// Watches of token floors (`docs/spec.md`, section 7). They also report lock-delays that wait for early fencing, so that a
+/// resource can confirm the floor and end the lock-delay (`docs/spec.md`, section 5).
 pub(crate) struct FloorFormat;
 
 impl StreamFormat for FloorFormat {
@@ -132,7 +136,8 @@ impl StreamFormat for FloorFormat {
     const SENDS_FIRST_POSITION: bool = false;
     const NAME: &str = "watch_floors";
 
-    /// A floor watch can't leave out locks. The resource would treat them as free, and reject their current holders.
+    /// Requires the right for the whole prefix. A lock watch just leaves out the locks that the caller may not see, but a floor
+    /// watch can't do that. The resource would treat the missing locks as free, and reject their current holders.
     fn access(filter: &Filter) -> Access<'_> {
         match filter {
             Filter::Lock(lock) => Access::To(Verb::Fence, Locks::One(lock.as_str())),

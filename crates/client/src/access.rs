@@ -21,7 +21,8 @@ pub enum CredentialKind {
 }
 
 impl Client {
-    /// Adds a principal, and returns its access token. The cluster can't show it again.
+    /// Adds a principal. With `CredentialKind::AccessToken`, the response contains its access token. Save it, because you can't
+    /// look it up later.
     ///
     /// # Errors
     ///
@@ -34,14 +35,15 @@ impl Client {
     ) -> Result<v1::AddPrincipalResponse, CallError> {
         let request = v1::AddPrincipalRequest {
             principal: principal.to_string(),
-            rights: texts(rights),
+            rights: to_strings(rights),
             certificate: kind == CredentialKind::Certificate,
             request_id: self.handle.host.entropy.number(),
         };
         call!(self, AddPrincipal, request)
     }
 
-    /// Replaces the credential of a principal, even a revoked one. The previous one stays valid during the overlap.
+    /// Replaces the credential of a principal, even if the principal was revoked. `overlap` is how long the previous credential
+    /// stays valid, so that running clients have time to switch.
     ///
     /// # Errors
     ///
@@ -67,27 +69,29 @@ impl Client {
     ///
     /// See [`CallError`].
     pub async fn allow(&self, principal: &Principal, rights: &[Right]) -> Result<(), CallError> {
-        let request = v1::ChangePrincipalRequest { allow: texts(rights), ..unchanged(principal) };
+        let request = v1::ChangePrincipalRequest { allow: to_strings(rights), ..empty_change(principal) };
         call!(self, ChangePrincipal, request).map(drop)
     }
 
-    /// Removes exactly these rights, if the principal has them. Waits that need them end, and holds continue.
+    /// Removes exactly these rights, if the principal has them. Its waiting acquire requests fail if they need a removed right.
+    /// It keeps the locks that it already holds.
     ///
     /// # Errors
     ///
     /// See [`CallError`].
     pub async fn disallow(&self, principal: &Principal, rights: &[Right]) -> Result<(), CallError> {
-        let request = v1::ChangePrincipalRequest { disallow: texts(rights), ..unchanged(principal) };
+        let request = v1::ChangePrincipalRequest { disallow: to_strings(rights), ..empty_change(principal) };
         call!(self, ChangePrincipal, request).map(drop)
     }
 
-    /// Changes the limits that are set in the message. The others stay as they are.
+    /// Limits how many sessions, locks and bytes a principal may use. A field that is `None` in `limits` keeps its current
+    /// limit.
     ///
     /// # Errors
     ///
     /// See [`CallError`].
     pub async fn limit_principal(&self, principal: &Principal, limits: v1::Usage) -> Result<(), CallError> {
-        let request = v1::ChangePrincipalRequest { limits: Some(limits), ..unchanged(principal) };
+        let request = v1::ChangePrincipalRequest { limits: Some(limits), ..empty_change(principal) };
         call!(self, ChangePrincipal, request).map(drop)
     }
 
@@ -138,10 +142,11 @@ impl Client {
     }
 }
 
-fn unchanged(principal: &Principal) -> v1::ChangePrincipalRequest {
+/// Returns a request that names the principal and changes nothing. Callers fill in the field that they want to change.
+fn empty_change(principal: &Principal) -> v1::ChangePrincipalRequest {
     v1::ChangePrincipalRequest { principal: principal.to_string(), ..v1::ChangePrincipalRequest::default() }
 }
 
-fn texts(rights: &[Right]) -> Vec<String> {
+fn to_strings(rights: &[Right]) -> Vec<String> {
     rights.iter().map(Right::to_string).collect()
 }

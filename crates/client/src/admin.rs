@@ -1,6 +1,8 @@
-//! Requests of admins, and confirmations of token floors. They need no session.
+//! Sends the requests with which admins manage locks, sessions, nodes and settings, and with which a resource confirms a token
+//! floor. None of them needs a session.
 //!
-//! The client repeats them until it gets a response:
+//! The client repeats a request until it gets a response or its request timeout ends. So the cluster can receive several
+//! copies:
 //!
 //! - `break_lock`, `end_session` and `confirm_floor` name a token or a session, so a second copy changes nothing. If the response
 //!   to the first copy was lost, the caller can get the error that the hold or the session has already ended.
@@ -18,10 +20,11 @@ use crate::spec::millis;
 use crate::wire::call;
 
 impl Client {
-    /// Takes a slot from all clients that hold it with this token. Nobody can acquire it during the lock-delay that follows.
+    /// Takes a slot of a lock away from the holder with this token. Shared holders have the same token, so they all lose it.
+    /// Nobody can acquire the slot during the lock-delay that follows.
     ///
-    /// If `lock_delay` is `None`, the slot stays locked for the holder's TTL plus its own lock-delay. With a shorter time, the
-    /// old holder and the next one can work at the same time, which is dangerous for resources that don't check tokens.
+    /// If `lock_delay` is `None`, the slot stays locked for the holder's TTL plus the holder's lock-delay. With a shorter time,
+    /// the old holder and the next one can work at the same time, which is dangerous for resources that don't check tokens.
     ///
     /// # Errors
     ///
@@ -74,10 +77,12 @@ impl Client {
         call!(self, MoveLeader, v1::MoveLeaderRequest { name: name.to_owned() })
     }
 
-    /// Sets the capacity of a lock in use. Clients can then request any capacity above 1, but the lock has the one that
-    /// was set here. Requests with a capacity of 1 fail, because they expect to be the only holder.
+    /// Changes the capacity (the number of slots) of a lock that somebody holds or waits for. As long as the lock stays in use,
+    /// this capacity overrides any capacity above 1 that clients request. Requests with a capacity of 1 fail, because they
+    /// expect to be the only holder.
     ///
-    /// Change the capacity at the resources first, because they reject slots that they don't expect.
+    /// If resources such as databases check the tokens of this lock, configure the new capacity there first. They reject slots
+    /// that they don't expect.
     ///
     /// # Errors
     ///
@@ -87,7 +92,9 @@ impl Client {
         call!(self, SetCapacity, request).map(drop)
     }
 
-    /// Sets the range of lock-delays, and the default of `fenced_by`, for all locks with this prefix. `None` removes the rule.
+    /// Sets a rule for all locks with this prefix, or removes it if `rule` is `None`. The rule has the shortest and the longest
+    /// lock-delay that clients may request. It also has the default of `fenced_by`: the resources that can end a lock-delay
+    /// early by confirming that they reject old tokens.
     ///
     /// # Errors
     ///
@@ -110,7 +117,7 @@ impl Client {
         call!(self, GetSettings, v1::GetSettingsRequest {})
     }
 
-    /// Changes the settings that are set in the message. The others stay as they are.
+    /// Changes the settings of the cluster. A field that is `None` in `settings` keeps its current value.
     ///
     /// # Errors
     ///

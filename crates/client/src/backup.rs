@@ -7,7 +7,8 @@ use crate::error::CallError;
 use crate::wire::call;
 
 impl Client {
-    /// Returns a page of a backup. `cursor` is empty for the first page, and otherwise `next` of the previous one.
+    /// Returns a page of a backup. `cursor` is empty for the first page, and otherwise the field `next` of the previous
+    /// response.
     ///
     /// # Errors
     ///

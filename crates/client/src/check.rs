@@ -16,10 +16,10 @@ use crate::client::Client;
 use crate::error::CallError;
 use crate::wire::{self, call};
 
-/// Maximum size of a check. A resource gets sequencers from untrusted callers, and a frame that is too large would end the
-/// stream of all its requests.
+/// Maximum size of one `Check` request. A resource gets sequencers from untrusted callers. If it forwarded a huge one, the node
+/// would close the gRPC stream that all requests of this client share.
 const CHECK_BYTES_MAX: usize = 640 << 10;
-/// Each item counts with this many bytes besides its texts, which also limits the number of items.
+/// Bytes that each item counts in addition to its lock name and sequencer. So the size limit also limits the number of items.
 const ITEM_BYTES: usize = 256;
 
 /// The result of checking a sequencer.
@@ -47,7 +47,8 @@ pub enum CheckResult {
     },
 }
 
-/// The lock that a current sequencer proves. Pass it to a `Fence` of `palisade-fence` like a lock guard.
+/// The hold that a sequencer proves, if its holder still has the lock. Pass it to a `Fence` of `palisade-fence` like a lock
+/// guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentHold {
     /// The lock that the sequencer was issued for.
@@ -81,8 +82,9 @@ impl fmt::Display for CheckResult {
 impl Client {
     /// Asks the cluster whether the holder of this sequencer still has its lock. Linearizable.
     ///
-    /// The result names the lock. If you don't pass it to a `Fence`, compare it with the lock that protects your data, or call
-    /// [`Client::check_lock`]: the sequencer of another lock is current as well.
+    /// A caller can send you a valid sequencer of a different lock, and the result is then `Current` too. So compare the lock
+    /// in the result with the lock that protects your data. [`Client::check_lock`] does this for you, and so does a `Fence` of
+    /// `palisade-fence` if you pass it the result.
     ///
     /// # Errors
     ///
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequencer_without_proof_is_invalid() {
+    fn a_forged_or_foreign_sequencer_is_invalid() {
         for state in [State::UnknownKey, State::InvalidSignature, State::WrongLock, State::NeverGranted] {
             assert_eq!(convert(result(state)), Some(CheckResult::Invalid { message: "why".to_owned() }));
         }

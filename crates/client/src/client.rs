@@ -25,12 +25,12 @@ use crate::state_file::{Saved, StateFile, proves_death};
 use crate::watch::{Filter, From, Watch};
 use crate::wire::{self, call};
 
-/// Maximum number of commands that wait for the client's task.
+/// Maximum number of commands that wait for the client's background task.
 const COMMANDS_MAX: usize = 1_024;
 /// If a node does not respond to a unary call within this time, the client tries the next one.
 const UNARY_TIMEOUT: Duration = Duration::from_secs(2);
-/// If a unary call has failed because of TLS, the credential or a missing right, the client tries all nodes again after this
-/// pause.
+/// After a unary call was denied (TLS failed, the credential is invalid, or a right is missing), the client waits this long and
+/// tries all nodes again. A denial can be temporary, for example if a node doesn't know a new principal yet.
 const DENIAL_PAUSE: Duration = Duration::from_millis(250);
 
 /// A client of one cluster. All its sessions share one connection, and each watch has its own. Clones are the same client.
@@ -76,8 +76,9 @@ impl Client {
         self.open(self.new_key()).await.map(Session::new)
     }
 
-    /// Opens a session in place of the one that an earlier process opened with the same state file. If that process is
-    /// proved to be dead, this closes its session first, which frees its locks without a lock-delay.
+    /// Opens a session after a restart of the program, and frees the locks that its previous process left behind. Each process
+    /// saves the key of its session in the state file (`ClientConfig::state_file`). If the earlier process is proved to be
+    /// dead, this call closes its session first, which frees its locks without a lock-delay.
     ///
     /// The earlier process is dead if this one can lock the state file, and the file was written during the same boot
     /// of this machine. Without this proof (the machine was rebooted, or the file is missing), the locks stay locked
@@ -89,12 +90,12 @@ impl Client {
     /// See [`OpenError`]. After `Unavailable`, call it again.
     pub async fn replace_session(&self) -> Result<Session, OpenError> {
         let Some(state) = &self.handle.state_file else {
-            return Err(no_replacement("no state file is configured: set state_file in the configuration"));
+            return Err(state_file_error("no state file is configured: set state_file in the configuration"));
         };
         let mut state = state.lock().await;
         if state.session.as_ref().is_some_and(|session| !matches!(session.reported(), SessionState::Lost(_)))
         {
-            return Err(no_replacement(
+            return Err(state_file_error(
                 "this process already has a session with this state file: close that session first",
             ));
         }
@@ -109,21 +110,23 @@ impl Client {
         let key = self.new_key();
         let (file, saved) = (state.file.clone(), Saved { key: key.clone(), boot });
         let written = tokio::task::spawn_blocking(move || file.write(&saved)).await;
-        written.unwrap_or_else(|error| Err(no_replacement(&error.to_string())))?;
+        written.unwrap_or_else(|error| Err(state_file_error(&error.to_string())))?;
         let handle = self.open(key).await?;
         state.session = Some(handle.shared.clone());
         Ok(Session::new(handle))
     }
 
-    /// Closes the session of a dead process. `Unlock` then makes the key unusable, so that a delayed request of the dead process
-    /// can't open a session with it. `Unlock` alone would tell the next holder that the process had released its locks.
+    /// Closes the session of a dead process with two requests. `CloseSession` frees its locks. `Unlock` then makes the session
+    /// key unusable, so that a delayed request of the dead process can't open a session with it. `Unlock` alone would free the
+    /// locks too, but with the end reason "released". The next holder would then believe that the process had finished its
+    /// work.
     async fn close_earlier(&self, key: String) -> Result<(), OpenError> {
         let close = Op::CloseSession(v1::CloseSessionRequest { key: key.clone(), if_unused: false });
-        let closed = self.handle.request(None, close).await.map_err(not_opened)?;
+        let closed = self.handle.request(None, close).await.map_err(open_error)?;
         if let Err(v1::Error { name, message, .. }) = closed.result {
             tracing::info!(name, message, "the session of the earlier process had already ended");
         }
-        self.handle.request(None, Op::Unlock(v1::UnlockRequest { key })).await.map(drop).map_err(not_opened)
+        self.handle.request(None, Op::Unlock(v1::UnlockRequest { key })).await.map(drop).map_err(open_error)
     }
 
     /// Returns the key of a new session: a random secret with which the client proves that the session is its own.
@@ -136,7 +139,7 @@ impl Client {
     pub(crate) async fn open(&self, key: String) -> Result<Arc<SessionHandle>, OpenError> {
         let (reply, response) = oneshot::channel();
         let client = self.handle.clone();
-        self.handle.send(Command::Open { client, key, reply }).await.map_err(not_opened)?;
+        self.handle.send(Command::Open { client, key, reply }).await.map_err(open_error)?;
         response.await.unwrap_or(Err(OpenError::ClientClosed))
     }
 
@@ -218,12 +221,12 @@ impl Client {
         call!(self, ListSessions, v1::ListSessionsRequest { client: client.to_owned(), limit, after })
     }
 
-    /// Returns the state of the cluster, as the first endpoint that responds sees it. With `local`, this is the node's own
-    /// view, which needs no quorum.
+    /// Returns the state of the cluster from the first node that responds. With `local`, the node returns only its own view,
+    /// which needs no quorum.
     ///
     /// # Errors
     ///
-    /// `Unavailable` if no endpoint responds in time. `Refused` if the context doesn't fit the cluster.
+    /// `Unavailable` if no endpoint responds in time. `Refused` if TLS fails or the cluster denies the credential.
     pub async fn status(&self, local: bool) -> Result<v1::GetStatusResponse, CallError> {
         let request = |mut node: Node| async move { node.get_status(v1::GetStatusRequest { local }).await };
         self.unary(request).await
@@ -233,7 +236,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `Unavailable` if no endpoint responds in time. `Refused` if the context doesn't fit the cluster.
+    /// `Unavailable` if no endpoint responds in time. `Refused` if TLS fails or the cluster denies the credential.
     pub async fn keys(&self) -> Result<String, CallError> {
         let request = |mut node: Node| async move { node.get_keys(v1::GetKeysRequest {}).await };
         Ok(self.unary(request).await?.jwks)
@@ -249,21 +252,23 @@ impl Client {
         }
     }
 
-    /// Sends a request that needs no session. Despite the name, it can also be an admin's change.
-    pub(crate) async fn read(&self, op: Op) -> Result<ResponseBody, CallError> {
+    /// Sends a request that needs no session, such as a read or an admin's change, and waits for its response.
+    pub(crate) async fn send_request(&self, op: Op) -> Result<ResponseBody, CallError> {
         self.handle.request(None, op).await?.result.map_err(wire::call_error)
     }
 
-    /// Calls the endpoints one after the other until one responds.
+    /// Makes a unary call on a connection of its own. It tries the known nodes one after the other until a call succeeds. Each
+    /// node is tried once, unless a node has denied the call: see `DENIAL_PAUSE`.
     pub(crate) async fn unary<T, F>(&self, request: impl Fn(Node) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let settings = &self.handle.settings;
         let deadline = Instant::now() + settings.request_timeout;
-        let mut last = "no endpoint".to_owned();
-        // The error of an earlier incarnation says more than that of a node that is down.
-        let mut outdated = None;
+        let mut last_error = "no endpoint".to_owned();
+        // Set if a node is left over from an earlier incarnation of the cluster. If all nodes fail, the caller gets this error,
+        // because it helps more than that of a node that is simply down.
+        let mut old_incarnation_error = None;
         let mut denials = Denials::default();
         loop {
             for endpoint in &settings.nodes.all() {
@@ -277,13 +282,13 @@ impl Client {
                 if let Some(error) = no_key.or_else(|| denials.record_failure(&settings.connector, &status)) {
                     return Err(wire::call_error(error));
                 }
-                last = format!("{endpoint}: {}", status.message());
+                last_error = format!("{endpoint}: {}", status.message());
                 if status.code() == tonic::Code::FailedPrecondition {
-                    outdated = Some(last.clone());
+                    old_incarnation_error = Some(last_error.clone());
                 }
             }
             if !denials.has_any() || Instant::now() + DENIAL_PAUSE >= deadline {
-                return Err(CallError::Unavailable { last: outdated.unwrap_or(last) });
+                return Err(CallError::Unavailable { last: old_incarnation_error.unwrap_or(last_error) });
             }
             sleep(DENIAL_PAUSE).await;
         }
@@ -302,12 +307,12 @@ fn open_state_file(path: &Path) -> Result<FileSession, ConfigError> {
     Ok(FileSession { file: Arc::new(file), session: None })
 }
 
-fn no_replacement(message: &str) -> OpenError {
+fn state_file_error(message: &str) -> OpenError {
     OpenError::StateFile { path: None, message: message.to_owned() }
 }
 
-/// Converts the error of a request that names no session.
-fn not_opened(error: CallError) -> OpenError {
+/// Converts the error of a request that was sent without a session, so `SessionLost` can't occur.
+fn open_error(error: CallError) -> OpenError {
     match error {
         CallError::Unavailable { last } => OpenError::Unavailable { last },
         CallError::Refused { name, message } => OpenError::Refused { name, message },

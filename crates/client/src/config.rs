@@ -1,4 +1,5 @@
-//! The settings of a client. [`ClientConfig`] is what the program sets, and `Settings` are the same values after the check.
+//! Defines and validates the settings of a client. The program fills in a [`ClientConfig`], and `Settings` is its validated
+//! form.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,16 +37,17 @@ pub struct ClientConfig {
     /// The TTL of the sessions: 2 s to 24 h, by default 10 s. If this process dies, its locks stay locked for this time, plus
     /// their lock-delay.
     pub ttl: Duration,
-    /// The largest difference between the rates of two clocks, as a share from 0 to 0.5. The default is 0.01. With a larger
-    /// value, the client stops relying on its lease earlier.
+    /// How much faster or slower this machine's clock may run than the leader's, as a fraction from 0 to 0.5. The default is
+    /// 0.01, which is 1 %. With a larger value, the client stops relying on its lease earlier.
     pub drift: f64,
-    /// How much earlier than the cluster the client treats its lease as expired. `None` means a tenth of the TTL, and at least
-    /// 100 ms.
+    /// A safety margin: the client treats its lease as expired this much earlier, in addition to the time for `drift`. At most
+    /// half of the TTL. `None` means a tenth of the TTL, and at least 100 ms.
     pub margin: Option<Duration>,
-    /// Whether to connect to the leader, which is the default. Otherwise the client stays with its node, which forwards the
-    /// requests. It then only connects to `endpoints`, whatever `discovery` says.
+    /// Whether the client connects directly to the leader, which is the default. If false, it stays with the node that it has
+    /// reached, and that node forwards the requests. It then only connects to `endpoints`, whatever `discovery` says.
     pub follow_leader: bool,
-    /// Whether the client also uses other members than `endpoints`. The default is [`Discovery::InMemory`].
+    /// Whether the client also connects to members that it learns from the cluster, and that aren't in `endpoints`. The default
+    /// is [`Discovery::InMemory`].
     pub discovery: Discovery,
     /// How long a call waits until the cluster has committed or refused its request, by default 10 s. The time in the queue of
     /// a lock doesn't count. After this timeout, the call returns `Unavailable`. The client then still repeats a release or a
@@ -106,6 +108,7 @@ impl ClientConfig {
         Ok(Self::of_this_process(ContextInUse::find(named.as_deref().map(Path::new), endpoints)?))
     }
 
+    /// Returns the default configuration, with `HOST/PID` as the name of the client.
     fn of_this_process(context: ContextInUse) -> Self {
         let name = ClientName::new(&palisade_host::process_name()).unwrap_or_else(|_| ClientName::unnamed());
         Self { name, ..context.into() }
@@ -171,7 +174,7 @@ pub enum ConfigError {
     NoRuntime,
 }
 
-/// The checked settings.
+/// A validated `ClientConfig`, and the connector and node list that were built from it.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) connector: Connector,
@@ -207,7 +210,7 @@ impl TryFrom<ClientConfig> for Settings {
         if config.endpoints.is_empty() {
             return Err(ConfigError::NoEndpoints);
         }
-        let endpoints = config.endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, _>>()?;
+        let endpoints = config.endpoints.iter().map(|text| parse_endpoint(text)).collect::<Result<_, _>>()?;
         let millis = config.ttl.as_millis();
         if millis < TTL_MIN.0.into() || millis > TTL_MAX.0.into() {
             return Err(ConfigError::Ttl(config.ttl));
@@ -223,7 +226,8 @@ impl TryFrom<ClientConfig> for Settings {
         if config.request_timeout.is_zero() {
             return Err(ConfigError::RequestTimeout);
         }
-        // This time is short enough to find a dead node and to reach another one within a lease.
+        // The time between two HTTP/2 pings. A dead node is noticed after at most twice this time. With a sixth of the TTL, the
+        // client can then still reach another node before its lease ends.
         let keepalive = (config.ttl / 6).clamp(CONNECTION_KEEPALIVE_MIN, CONNECTION_KEEPALIVE_MAX);
         let discovery = if config.follow_leader { config.discovery } else { Discovery::Off };
         let nodes = Arc::new(KnownNodes::new(endpoints, discovery, NodesFile::of(&config.context)));
@@ -241,7 +245,7 @@ impl TryFrom<ClientConfig> for Settings {
 }
 
 /// Returns `host:port` of an endpoint, which can also be an `http://` URL.
-fn endpoint(text: &str) -> Result<String, ConfigError> {
+fn parse_endpoint(text: &str) -> Result<String, ConfigError> {
     let bare = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
     let port = bare
         .rsplit_once(':')
@@ -258,10 +262,10 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_a_host_and_a_port() {
-        assert_eq!(endpoint("node-1:7170"), Ok("node-1:7170".to_owned()));
-        assert_eq!(endpoint("http://[::1]:7170/"), Ok("[::1]:7170".to_owned()));
+        assert_eq!(parse_endpoint("node-1:7170"), Ok("node-1:7170".to_owned()));
+        assert_eq!(parse_endpoint("http://[::1]:7170/"), Ok("[::1]:7170".to_owned()));
         for bad in ["https://node-1:7170", "node-1", ":7170", "node-1:port", "node-1:70000"] {
-            assert_eq!(endpoint(bad), Err(ConfigError::Endpoint(bad.to_owned())));
+            assert_eq!(parse_endpoint(bad), Err(ConfigError::Endpoint(bad.to_owned())));
         }
     }
 

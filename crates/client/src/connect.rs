@@ -29,7 +29,8 @@ pub fn connect_default() -> Result<Client, ConfigError> {
     Client::new(ClientConfig::from_env()?)
 }
 
-/// Returns a client of the cluster of a context. A value with `/` or `.` is the path of a file. Any other value is a name.
+/// Returns a client for the cluster that a context describes. A value with `/` or `.` is the path of the context file. Any
+/// other value is the name of a context in the user's folder, usually `~/.config/palisade`.
 ///
 /// # Errors
 ///

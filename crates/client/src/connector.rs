@@ -27,20 +27,23 @@ use crate::known_nodes::KnownNodes;
 /// The gRPC client of one node.
 pub(crate) type Node = LockServiceClient<InterceptedService<Channel, Credentials>>;
 
-/// The client reports a denial only after this time, because a new principal or right reaches the nodes one after the other.
+/// The client reports a denial only after it has lasted this long. A principal or right that was just added may not have
+/// reached every node yet.
 const DENIED_MIN: Duration = Duration::from_millis(500);
-/// The same for a credential that has worked before. Its replacement may be about to arrive in the context's file.
+/// Replaces `DENIED_MIN` if TLS or the credential fails although it has worked before. The credential may just have been
+/// renewed, and the new context file may be about to arrive.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);
 /// Maximum time to find out whether a port uses TLS.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// Connects to nodes with the current credentials. All calls and streams of a client share one connector.
 #[derive(Debug)]
 pub(crate) struct Connector {
     credentials: CredentialSource,
     nodes: Arc<KnownNodes>,
-    /// The time between two probes of a silent connection.
+    /// The time between two HTTP/2 pings on a silent connection.
     pub(crate) keepalive: Duration,
-    /// A node has accepted a call of this client.
+    /// Whether any call of this client has succeeded so far.
     was_accepted: AtomicBool,
     /// The address and the error of the last call. `None` if that call succeeded, or if no call has ended yet.
     last_failure: Mutex<Option<String>>,
@@ -61,7 +64,10 @@ impl Connector {
         self.last_failure.lock().clone()
     }
 
-    /// Makes one call on a new connection. Fails if the node belongs to an earlier incarnation. The caller must set a timeout.
+    /// Makes one call on a new connection. The caller must set a timeout.
+    ///
+    /// Fails if the node is left over from an earlier incarnation of the cluster. The client recognizes this by the token base
+    /// in the response, which is then lower than one that it has seen before.
     pub(crate) async fn call<T, F>(
         &self,
         net: &SharedNet,
@@ -102,6 +108,8 @@ impl Connector {
         credentials: &Credentials,
         status: &Status,
     ) -> Option<String> {
+        // TLS can only be the cause if the handshake failed, or if the connection broke after it was established. A status that
+        // the node itself sent has no source error.
         let handshake = handshake_error(status);
         let is_from_node = status.source().is_none();
         let is_unreachable = causes(status).any(|cause| cause.is::<tonic::ConnectError>());
@@ -145,8 +153,8 @@ fn handshake_error(status: &Status) -> Option<String> {
     errors.find(|error| error.kind() == ErrorKind::InvalidData).map(ToString::to_string)
 }
 
-/// Begins HTTP/2 in plain text, without any secret. A TLS port answers with an alert, and a plain one with its settings.
-/// Returns `None` for any other result.
+/// Returns whether the port at `address` uses TLS, or `None` if that is unclear. It sends the HTTP/2 preface in plain text,
+/// which contains no secret. A TLS port answers with a TLS alert, and a plain port with an HTTP/2 `SETTINGS` frame.
 async fn uses_tls(net: &SharedNet, address: &str) -> Option<bool> {
     const TLS_ALERT: u8 = 21;
     const HTTP2_SETTINGS: u8 = 4;
@@ -159,7 +167,7 @@ async fn uses_tls(net: &SharedNet, address: &str) -> Option<bool> {
     }
 }
 
-/// Follows the failed attempts of one stream or call, from its first denial until a success.
+/// Counts the failed attempts of one stream or call, from its first denial until a success.
 #[derive(Debug, Default)]
 pub(crate) struct Denials {
     /// The time of the first denial, and the number of failed attempts after it.
@@ -175,8 +183,10 @@ impl Denials {
         self.first = None;
     }
 
-    /// Returns the error for callers if this failure is a denial, and denials have lasted long enough. All endpoints must have
-    /// failed, because a single node can be misconfigured.
+    /// Records a failed attempt. Returns the error for callers if the client should give up, and `None` if it should try again.
+    ///
+    /// It gives up if this failure is a denial, and the first denial was long enough ago. Since then, as many attempts must
+    /// have failed as there are known nodes, because a single node can be misconfigured.
     pub(crate) fn record_failure(&mut self, connector: &Connector, status: &Status) -> Option<v1::Error> {
         if let Some((_, attempts)) = &mut self.first {
             *attempts += 1;

@@ -1,6 +1,6 @@
 //! Reads and writes contexts. A context is a JSON file with everything that a client needs to connect to a cluster.
 //!
-//! `docs/contexts.md` describes the file. [`ContextFolder`] has the contexts of a user.
+//! `docs/contexts.md` describes the file. [`ContextFolder`] is the folder in which a user keeps named contexts.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -148,8 +148,9 @@ pub struct ContextInUse {
 }
 
 impl ContextInUse {
-    /// Returns the first of these that exists: the `named` context, `endpoints` without TLS, the selected context, and
-    /// 127.0.0.1:7170 without TLS. `named` is a name or a path, as for [`ContextFolder::resolve`].
+    /// Finds the context to use. It is the first of these that exists: the `named` context, `endpoints` without TLS, the
+    /// context that the user has selected in the `ContextFolder`, and 127.0.0.1:7170 without TLS. `named` is a name or a path,
+    /// as for [`ContextFolder::resolve`].
     ///
     /// # Errors
     ///
@@ -169,7 +170,8 @@ impl ContextInUse {
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self, ContextError> {
-        // Links stay in the path, because Kubernetes updates a mounted secret by changing a link.
+        // Don't resolve symbolic links. Kubernetes updates a mounted secret by changing a link, so a resolved path would keep
+        // pointing to the old version.
         let path = std::path::absolute(path).map_err(|error| unreadable(path, &error))?;
         Ok(Self { context: Context::read(&path)?, path: Some(path) })
     }
@@ -197,7 +199,8 @@ impl ContextFolder {
     ///
     /// For a name, as [`ContextFolder::of_user`]. Also if the argument is the content of a context.
     pub fn resolve(name_or_path: &Path) -> Result<PathBuf, ContextError> {
-        // An error about a missing file would print the access token.
+        // The user passed the JSON itself instead of a path. The error "could not read PATH" would then print all of it,
+        // including the access token.
         if name_or_path.to_string_lossy().trim_start().starts_with('{') {
             return Err(ContextError::Invalid(
                 "expected a name or a path, but got JSON; save it to a file".to_owned(),

@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 
 use crate::context::{Context, ContextError, ContextInUse, read_text};
 
-/// What one connection uses. Invariant: there is only an access token if there is TLS.
+/// The TLS settings and the access token of one connection. Invariant: there is only an access token if there is TLS.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     tls: Option<ClientTls>,
@@ -19,7 +19,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files that the context names.
+    /// Builds the credentials of a context, and reads the certificate, key and token files that it names.
     fn of(context: &Context) -> Result<Self, ContextError> {
         let certificate = match (&context.certificate_file, &context.key_file, &context.authority) {
             (None, None, _) => None,
@@ -103,7 +103,7 @@ impl CredentialSource {
         last_valid.clone()
     }
 
-    /// Names the context in a message.
+    /// Returns the words for the context in error messages, with its path if it has one.
     pub(crate) fn describe(&self) -> String {
         match &self.origin.path {
             Some(path) => format!("the context {}", path.display()),

@@ -1,8 +1,8 @@
 //! Calculates how long a client may rely on its session and its locks.
 //!
-//! The client counts from the moment when it sent a request, not from the moment when the response arrived (Gray and
-//! Cheriton 1989). The cluster's lease begins between these two moments, so it always ends later than the client's. The
-//! formula is in [`palisade_core::lease`].
+//! The client counts its lease from the moment when it sent the renewing request, not from the moment when the response arrived
+//! (Gray and Cheriton 1989). The cluster's lease begins between these two moments, so the client's lease ends first. The client
+//! also subtracts time for clock drift and a safety margin. The formula is in [`palisade_core::lease`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,8 +20,8 @@ pub struct LocalLease {
 }
 
 impl LocalLease {
-    /// Creates a lease. `drift` is the largest difference between the rates of two clocks, as a share from 0 to below 1.
-    /// `margin` is how much earlier than the cluster the client stops. `None` means a tenth of the TTL, and at least 100 ms.
+    /// Creates a lease. `drift` is the largest difference between the rates of two clocks, as a fraction: 0.01 is 1 %. `margin`
+    /// is a safety margin by which the lease is shortened further. `None` means a tenth of the TTL, and at least 100 ms.
     pub fn new(ttl: Duration, drift: f64, margin: Option<Duration>) -> Self {
         Self { ttl, drift, margin }
     }
@@ -41,8 +41,8 @@ impl LocalLease {
         sent + self.valid_for()
     }
 
-    /// Returns when the local lease ends if the session's first request was sent at `sent`, and no renewal has
-    /// succeeded. Until then, the cluster keeps the session for at most a minute, even if its TTL is longer.
+    /// Returns when the local lease of a new session ends, if the request to open it was sent at `sent`. Before the first
+    /// renewal, the cluster keeps a session for at most a minute, even if its TTL is longer.
     pub fn initial_deadline(&self, sent: Moment) -> Moment {
         sent + lease::safe_for_with(lease::first_lease(self.ttl), self.drift, self.margin)
     }
@@ -63,9 +63,9 @@ pub(crate) struct HoldDeadlines {
     hold_max: Option<Duration>,
     /// `None` means no limit.
     progress_timeout: Option<Duration>,
-    /// When the first report was sent, in nanoseconds of the clock. [`NEVER`] before it has a response.
+    /// When the first answered progress report was sent, in nanoseconds of the clock. [`NEVER`] if none has a response yet.
     first_report: AtomicU64,
-    /// When the last report was sent that has a response. 0 if there is none.
+    /// When the latest answered progress report was sent, in nanoseconds of the clock. 0 if none has a response yet.
     last_report: AtomicU64,
 }
 
@@ -83,12 +83,13 @@ impl HoldDeadlines {
         }
     }
 
-    /// Returns whether the holder has set any deadline. If so, the client sends a first report before it returns the guard.
+    /// Returns whether the holder has set any deadline. If so, the client sends a first progress report before it returns the
+    /// lock guard, because the deadlines count from that report.
     pub(crate) fn is_set(&self) -> bool {
         self.hold_max.is_some() || self.progress_timeout.is_some()
     }
 
-    /// Records that a report has a response. `sent` is when its first copy was sent.
+    /// Records that the cluster has answered a progress report. `sent` is when the report was first sent, if it was repeated.
     pub(crate) fn record_report(&self, sent: Moment) {
         self.first_report.fetch_min(sent.as_nanos(), Ordering::AcqRel);
         self.last_report.fetch_max(sent.as_nanos(), Ordering::AcqRel);

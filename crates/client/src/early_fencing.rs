@@ -1,8 +1,9 @@
 //! Confirms token floors for a resource, so that lock-delays end early. A floor is the lowest token that can still be valid.
 //! Once the protected storage (the resource) rejects all lower tokens, the next holder needn't wait.
 //!
-//! A floor watch says which lock-delays wait for a confirmation. This task lets the resource store the floor, and then confirms
-//! it. It tries again as long as the delay lasts. If a resource can't confirm, the lock-delay has its normal length.
+//! A floor watch says which lock-delays wait for a confirmation. For each, a background task lets the resource store the floor,
+//! and then confirms the floor to the cluster. After a failure, it tries again as long as the lock-delay lasts. If a resource
+//! can't confirm, the lock-delay has its normal length.
 
 use std::fmt;
 use std::future::Future;
@@ -47,7 +48,8 @@ impl fmt::Debug for EarlyFencing {
 }
 
 impl Client {
-    /// Confirms floors for the resource that holders name in `fenced_by`, if `floors` watches their locks.
+    /// Starts to confirm token floors for `resource`, so that lock-delays end early. `resource` is the name that holders pass
+    /// to `fenced_by` when they acquire a lock. Only the locks that `floors` watches are handled.
     ///
     /// `raise` stores a floor durably. After it returned `Ok`, the resource must reject every lower token, also after a
     /// restart. Together, the resources in `fenced_by` must cover *everything* that the lock protects.
@@ -85,11 +87,11 @@ where
         loop {
             let all = floors.wait_for(|floors| Some(pending(floors)).filter(|all| !all.is_empty())).await;
             let mut running = JoinSet::new();
-            for one in all.clone() {
+            for floor in all.clone() {
                 if running.len() >= PARALLEL_MAX {
                     running.join_next().await;
                 }
-                running.spawn(self.clone().handle(one));
+                running.spawn(self.clone().confirm_and_log(floor));
             }
             while running.join_next().await.is_some() {}
             // A confirmed floor soon disappears from the list. One that failed stays, and is tried again.
@@ -98,7 +100,7 @@ where
         }
     }
 
-    async fn handle(self: Arc<Self>, pending: PendingFloor) {
+    async fn confirm_and_log(self: Arc<Self>, pending: PendingFloor) {
         let (lock, slot, floor) = (pending.lock.clone(), pending.slot.0, pending.floor.get());
         match self.confirm(pending).await {
             Ok(()) => tracing::info!(resource = %self.resource, %lock, slot, floor, "confirmed a floor"),
@@ -109,8 +111,9 @@ where
     }
 
     async fn confirm(&self, PendingFloor { lock, slot, floor, .. }: PendingFloor) -> Result<(), String> {
-        // The last argument is a log index. A floor is one as well, because both include the token base. So a node responds
-        // only after it has applied the log up to this floor.
+        // The last argument is the log index that the node must have applied before it responds. The floor can serve as that
+        // index, because tokens and the log indexes of the API both include the token base. So a node that is behind doesn't
+        // return an older floor.
         let signed =
             self.client.signed_floor(&lock, slot, floor.get()).await.map_err(|why| why.to_string())?;
         if signed.floor < floor.get() {

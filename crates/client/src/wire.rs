@@ -12,7 +12,7 @@ use crate::error::{AcquireError, CallError, DeadlockStep, LostReason, ReleaseErr
 /// Sends a request that needs no session, and returns the response of the same name.
 macro_rules! call {
     ($client:expr, $operation:ident, $request:expr) => {
-        match $client.read(palisade_proto::v1::request::Op::$operation($request)).await {
+        match $client.send_request(palisade_proto::v1::request::Op::$operation($request)).await {
             Ok(palisade_proto::v1::response::Result::$operation(response)) => Ok(response),
             Ok(_) => Err(crate::wire::unexpected()),
             Err(error) => Err(error),

@@ -1,8 +1,8 @@
 //! Binds sessions to a new stream, or to the same stream after a leader change.
 //!
-//! A stream can only send requests for a session after it has presented the session's secret key. This is a *binding*. The
-//! client binds first, and then repeats all requests without a response, with the same numbers. The response to a binding lists
-//! the session's acquisitions:
+//! The node accepts requests for a session only after the client has presented the session's secret key on that stream. This is
+//! a *binding*. The client binds first, and then repeats all requests without a response. Acquire requests keep their numbers,
+//! so the cluster recognizes those that it has already processed. The response to a binding lists the session's acquisitions:
 //!
 //! - If the list has a grant for a waiting caller, the caller gets it.
 //! - If this process neither waits for a listed acquisition nor holds it, the client cancels it.
@@ -56,7 +56,8 @@ impl Driver {
         }
     }
 
-    /// Binds a session again, because the node no longer knows its binding. Then repeats the refused request.
+    /// Binds a session again, because the node has refused a request as not bound. The request is repeated once the session is
+    /// bound.
     pub(super) fn bind_again(&mut self, session: u64, refused: Op) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         record.held_back.push(refused);
@@ -67,8 +68,8 @@ impl Driver {
         }
     }
 
-    /// Binds a session again after a pause, because a keepalive neither renewed nor ended it. Either the node no longer knows
-    /// its binding, or the session is about to expire.
+    /// Binds a session again after a pause. This is for a session that a keepalive didn't renew, although the node named no end
+    /// reason. Either the node no longer knows its binding, or the session is about to expire.
     pub(super) fn bind_later(&mut self, session: u64, now: Instant) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         if std::mem::replace(&mut record.bound, false) {
@@ -76,8 +77,10 @@ impl Driver {
         }
     }
 
-    /// Handles the leader that the node has named, and moves to it if the client follows leaders. Another generation
-    /// means that the leader has changed and knows no bindings. So the client binds all sessions again.
+    /// Handles the message in which the node names the current leader, and connects to that leader if `follow_leader` is set.
+    ///
+    /// The node increases `leader.generation` with each leader change. A new leader knows no bindings, so the client then binds
+    /// all sessions again, even if it stays on this stream.
     pub(super) fn handle_leader(&mut self, leader: &v1::Leader) {
         let now = Instant::now();
         let is_known = leader.is_self || !leader.client_address.is_empty();
@@ -110,6 +113,7 @@ impl Driver {
         self.reconnect = Some(Reconnect::AfterFailure(reason.message().to_owned()));
     }
 
+    /// Handles the response to a binding. `listed` has the acquisitions that the cluster knows for this session.
     pub(super) fn handle_bound(&mut self, session: u64, listed: Vec<v1::BoundAcquisition>) {
         let now = self.host.clock.now();
         let Some(record) = self.sessions.get_mut(&session) else { return };
@@ -125,7 +129,8 @@ impl Driver {
         let Some(record) = self.sessions.get(&session) else { return };
         for op in held_back {
             match &op {
-                // Drop this request: the list has its result, `ask_about_missing` repeats it, or it was cancelled.
+                // Send an acquire request only if it has never had a response and isn't listed. A listed one was handled above.
+                // A queued or granted one that isn't listed is repeated by `ask_about_missing`. A cancelled one isn't needed.
                 Op::Acquire { number, .. }
                     if listed_numbers.contains(number)
                         || !is_requested(record.acquisitions.get(number).map(|a| &a.stage)) => {}
@@ -170,9 +175,13 @@ impl Driver {
         }
     }
 
-    /// Ends the sessions of earlier incarnations. The new one can't say that they are unknown if it denies this client.
+    /// Ends the sessions that were opened before the cluster was bootstrapped again.
+    ///
+    /// Normally the client learns this from the response to a binding, which says that the session is unknown. But if the new
+    /// cluster denies this client's credential, no stream opens. The denial still contains the new token base, which shows
+    /// which sessions are older.
     pub(super) fn lose_outdated_sessions(&mut self) {
-        // A session ID is the token base plus a log index.
+        // A session ID is the token base plus a log index, so the IDs of an earlier incarnation are below the new token base.
         while let Some((&oldest, _)) = self.sessions.first_key_value()
             && self.settings.nodes.check_incarnation(oldest).is_err()
         {

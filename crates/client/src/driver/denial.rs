@@ -1,7 +1,8 @@
 //! Returns an error to all waiting callers if no node accepts this client, so that they don't wait for their timeout. Such a
 //! *denial* means that TLS failed, the credential is invalid, or a right is missing.
 //!
-//! The client keeps its sessions and continues to connect, because a new context can still arrive within their leases.
+//! The client keeps its sessions and continues to connect. Somebody may still replace its context file with a working one
+//! before the leases end.
 
 use palisade_proto::v1;
 
@@ -31,7 +32,8 @@ impl Driver {
                 }
             }
         }
-        // A client that is being closed can't close its sessions, so it has nothing to wait for.
+        // If the client is being closed, end its background task now. It would wait for its sessions to be closed, but no node
+        // accepts the requests for that.
         if self.end_at.is_some() {
             self.end_by(tokio::time::Instant::now());
         }

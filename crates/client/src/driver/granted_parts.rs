@@ -1,4 +1,5 @@
-//! Tracks which parts of a granted acquire request are held, being released or ended. Here, a part is one slot of one lock.
+//! Tracks which parts of a granted acquire request are held, being released or ended. A request can ask for several locks or
+//! slots. Here, a *part* is one slot of one lock, and each part has its own lock guard.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::error::{CallError, LostReason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PartState {
-    /// A guard has it.
+    /// The program holds this part through a lock guard.
     Held,
     /// A release was requested, and the cluster hasn't committed it yet.
     Releasing,
@@ -22,11 +23,11 @@ enum PartState {
     Ended,
 }
 
-/// A release that the task repeats until the cluster responds.
+/// A release that the client's background task repeats until the cluster responds.
 pub(super) struct PendingRelease {
     /// The index of the part in the grant. `None` means all parts.
     pub(super) part_index: Option<usize>,
-    /// The token of one of these parts. The cluster accepts any of them.
+    /// The token to send with the release. If it releases several parts, the cluster accepts the token of any of them.
     pub(super) token: Token,
     /// `None` after the caller got a result, or if no caller waits.
     pub(super) reply: Option<ReleaseReply>,
@@ -43,6 +44,7 @@ impl PendingRelease {
     }
 }
 
+/// The parts of one granted acquisition, and their releases that have no response yet.
 pub(super) struct GrantedParts {
     /// In the order of the grant.
     parts: Vec<(Arc<HeldPart>, PartState)>,
@@ -105,7 +107,7 @@ impl GrantedParts {
         Some(self.releases.remove(at))
     }
 
-    /// Marks the parts as ended that were being released.
+    /// Ends the parts that a release named, after its response has arrived. `part_index` is as in `PendingRelease`.
     pub(super) fn end_released(&mut self, part_index: Option<usize>, ended: Option<EndReason>) {
         for (part, state) in &mut self.parts {
             if *state == PartState::Releasing && part_index.is_none_or(|index| index == part.part_index) {
@@ -153,7 +155,8 @@ impl GrantedParts {
         self.invalidate_guards(reason);
         for mut release in self.releases {
             release.fail(if reason == LostReason::LeaseEnded {
-                // The release began within the lease, and may have taken effect.
+                // The release was requested while the lease was valid, and the cluster may have committed it. So the caller
+                // gets `Unavailable`, which means that the effect is unknown.
                 CallError::Unavailable { last: "the lease ended before the response".to_owned() }
             } else {
                 CallError::SessionLost(reason)
@@ -161,6 +164,7 @@ impl GrantedParts {
         }
     }
 
+    /// Makes the guards of all parts report that their lock is lost. Pending releases continue.
     pub(super) fn invalidate_guards(&self, reason: LostReason) {
         for (part, _) in &self.parts {
             part.lose(reason);

@@ -1,4 +1,5 @@
-//! Handles the responses to acquire requests: queued, granted or refused.
+//! Handles the results of acquire requests in the client's background task (`Driver`): queued, granted or refused. An
+//! acquisition is identified by `session`, the ID of its session, and `number`, its request number in that session.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ impl Driver {
     pub(super) fn handle_queued(&mut self, session: u64, number: u64) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else { return };
-        // The cluster remembers a request in a queue until it ends, so `first_incomplete` can move past this one.
+        // The client no longer has to ask the cluster to remember this request (`first_incomplete`). The cluster remembers a
+        // queued request anyway, until its acquisition ends.
         record.complete(number);
         let stage = match stage {
             Stage::Requested { caller, .. } => Stage::Waiting { caller },
@@ -67,12 +69,16 @@ impl Driver {
         self.forget_if_ended(session, number);
     }
 
+    /// Handles an error for an acquire request, or the end of its wait. For a lock that this process holds, it is the response
+    /// to a request that was repeated after a reconnect, and it says how the hold ended.
     pub(super) fn handle_refused(&mut self, session: u64, number: u64, error: v1::Error) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else {
             return;
         };
-        // The cluster doesn't remember some errors. After such an error, another copy of the request can still acquire the lock.
+        // Normally the cluster gives all copies of a repeated request the same result. But it doesn't remember some errors,
+        // such as a reached limit. If the request was sent more than once, a delayed copy could then acquire the lock although
+        // the caller got an error. The cancel prevents that.
         if wire::is_forgotten(&error) && copies > 1 {
             record.cancelling.insert(number);
             self.queue.push(Op::Cancel { session, number });
@@ -94,7 +100,7 @@ impl Driver {
     }
 }
 
-/// Returns `None` if the grant is invalid.
+/// Converts a grant into the state that the task keeps, and the parts for the caller. Returns `None` if the grant is invalid.
 fn convert(caller: &Caller, mut grant: v1::Grant) -> Option<(GrantedParts, Vec<Arc<HeldPart>>)> {
     let sequencers = grant.parts.iter_mut().map(|part| std::mem::take(&mut part.sequencer)).collect();
     GrantedParts::new(caller.session.clone(), common::grant_from(&grant).ok()?, sequencers)

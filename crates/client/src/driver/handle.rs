@@ -18,7 +18,7 @@ use crate::config::Settings;
 use crate::error::CallError;
 use crate::state_file::StateFile;
 
-/// The state file, and the session that this process opened with it.
+/// The state file of `Client::replace_session`, and the session that this process last opened with it.
 #[derive(Debug)]
 pub(crate) struct FileSession {
     pub(crate) file: Arc<StateFile>,
@@ -114,7 +114,8 @@ impl ClientHandle {
         response.await.unwrap_or(Err(CallError::ClientClosed))
     }
 
-    /// Lets the task end something on the cluster. This never waits, so `drop` can call it.
+    /// Asks the task to cancel a dropped wait, release a dropped guard, or close a dropped session. This never waits, so `drop`
+    /// can call it.
     pub(crate) fn clean_up(&self, dropped: Dropped) {
         self.dropped.push(dropped);
     }

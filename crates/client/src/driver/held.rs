@@ -1,4 +1,7 @@
-//! The state of held locks. The client's task writes it, and the guards read it.
+//! Keeps the state of held locks, which the client's background task writes and the lock guards read.
+//!
+//! One acquire request can be granted several locks or slots, its *parts*. Each has a `HeldPart`, and they all share one
+//! `HeldAcquisition`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -68,12 +71,15 @@ pub(crate) struct HeldPart {
     pub(crate) token: Token,
     pub(crate) grant_index: u64,
     pub(crate) lock_delay: Duration,
+    /// The previous holder of the slot, if the grant named one.
     pub(crate) previous: Option<Arc<PreviousHolder>>,
     /// Empty until the grant or a later request returns one.
     pub(crate) sequencer: OnceLock<String>,
     /// The revision of the checkpoint that was sent last. 0 if this holder has sent none.
     pub(crate) checkpoint_revision: AtomicU64,
+    /// Whether the cluster has reported that another client waits for the lock.
     contended: AtomicBool,
+    /// Why the hold ended, which includes a release. Empty as long as no end is known.
     lost: OnceLock<LostReason>,
     /// Notified when `contended` or `lost` is set.
     pub(crate) changed: Notify,
@@ -105,7 +111,8 @@ impl HeldPart {
         }
     }
 
-    /// Requests the release of one part, or of the whole acquisition if `part_index` is `None`.
+    /// Requests the release of one part, or of the whole acquisition if `part_index` is `None`. Returns the channel on which
+    /// the response arrives.
     pub(crate) async fn request_release(
         &self,
         part_index: Option<usize>,
@@ -123,7 +130,9 @@ impl HeldPart {
 
     /// Releases the slot in the background.
     pub(crate) fn release(&self) {
-        // A write of the interrupted work may still be on its way, so the lock needs its lock-delay.
+        // A lock from `Client::lock` isn't released after its local lease has ended. The work was interrupted, and one of its
+        // writes may still be on its way. A release would give the lock to the next holder immediately. So the client lets the
+        // session expire instead, and the lock-delay follows.
         if self.acquisition.session.shared.lose_if_lease_ended() {
             return;
         }
@@ -169,6 +178,7 @@ impl HeldPart {
         }
     }
 
+    /// Returns the state of this slot. It is also `Suspended` if one of the holder's own deadlines has passed.
     pub(crate) fn state(&self) -> SessionState {
         match self.reason() {
             Some(reason) => SessionState::Lost(reason),

@@ -2,8 +2,8 @@
 //!
 //! A connection to a stopped or isolated node looks intact for a long time. So if a request has no response for
 //! [`RESPONSE_DELAY_MAX`], the client opens a stream to another node. That node names the leader immediately, and again after
-//! each change. The client moves if this leader has a later term than its own. Otherwise it stays, so that a slow leader keeps
-//! its clients. Only one other node is asked at a time.
+//! each change. The client moves to that leader if its term is later than that of the leader that the client knows.
+//! Otherwise the client stays, so that a slow leader keeps its clients. Only one other node is asked at a time.
 //!
 //! A request in the queue of a lock already has a response, which says that it is queued. So while the client waits for a lock,
 //! `timers` sends pings to the node. A ping without a response counts like any other request.
@@ -18,20 +18,21 @@ use tonic::Streaming;
 use super::link::{Link, LinkEvent, Opened, Route};
 use super::{Driver, Reconnect, TICK};
 
-/// The client asks another node if a response is missing for 1 to 1.5 times this time. The factor is random, so that the clients
-/// of one leader don't all ask at the same moment.
+/// The client asks another node if a response is missing for this long, multiplied by a random factor of 1 to 1.5. The factor
+/// keeps the clients of one leader from all asking at the same moment.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(250);
-/// The same for a new stream, if the client has none.
+/// Replaces `RESPONSE_DELAY_MAX` while the client has no stream and waits for one to open.
 const OPENING_DELAY_MAX: Duration = Duration::from_millis(750);
-/// Time that the first other node has to name a leader. It doubles with each further node, up to 2 s. Otherwise many clients
-/// would keep a busy node busy with TLS handshakes that they abandon.
+/// Time limit for opening the stream to the first node that is asked. It doubles with each further node, up to 2 s. With a
+/// fixed short limit, many clients would keep overloading a slow node with TLS handshakes that they abandon.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// After the other node has failed, the client asks the next one after 1 to 2 times this pause. The factor is random.
+/// After the stream to the other node has failed, the client waits before it asks the next one. The pause is this time,
+/// multiplied by a random factor of 1 to 2.
 const PAUSE: Duration = Duration::from_millis(100);
 /// If a node names no newer leader for this time, the client asks the next one. The time doubles with each node.
-const STAY_MIN: Duration = Duration::from_secs(2);
-/// Longest time with one node.
-const STAY_MAX: Duration = Duration::from_secs(8);
+const TIME_PER_NODE_MIN: Duration = Duration::from_secs(2);
+/// The limit of that doubling.
+const TIME_PER_NODE_MAX: Duration = Duration::from_secs(8);
 /// The stream stays open for this time after the last missing response, so that frequent short delays don't open a connection
 /// each.
 const KEEP_OPEN: Duration = Duration::from_secs(10);
@@ -44,12 +45,12 @@ pub(super) struct LeaderProbe {
     stream: Option<OpenStream>,
     /// The leader that the node named last.
     leader: Option<v1::Leader>,
-    /// Selects one of the other endpoints: see [`Route::other`].
+    /// Selects the node to ask, and increases to select the next one: see [`Route::other`].
     number: usize,
     /// When to ask the next node, if a response is still missing.
-    until: Instant,
-    /// How long to stay with the next node.
-    stay: Duration,
+    next_node_at: Instant,
+    /// How long the client waits for a node to name a newer leader, once the stream to that node is open.
+    time_per_node: Duration,
     /// When a response was last missing.
     last_needed: Instant,
 }
@@ -60,7 +61,7 @@ struct OpenStream {
     window: u32,
 }
 
-/// A stream that becomes the client's own.
+/// The stream of the probe, when the client takes it over to send its requests on it.
 struct TakenStream {
     address: String,
     outbound: mpsc::Sender<ClientFrame>,
@@ -79,8 +80,8 @@ impl LeaderProbe {
             stream: None,
             leader: None,
             number,
-            until: now,
-            stay: STAY_MIN,
+            next_node_at: now,
+            time_per_node: TIME_PER_NODE_MIN,
             last_needed: now,
         }
     }
@@ -93,7 +94,7 @@ impl LeaderProbe {
         }
     }
 
-    /// `random` is between 0 and 1.
+    /// Handles an event of the probe's connection. `random` is between 0 and 1, and varies the pause after a failure.
     pub(super) fn handle_event(&mut self, event: LinkEvent, random: f64) {
         let now = Instant::now();
         match event {
@@ -102,7 +103,7 @@ impl LeaderProbe {
                 let Opened { outbound, inbound, first } = *opened;
                 self.stream = Some(OpenStream { outbound, window: first.window });
                 self.link = Some(Link::Up(Box::new(inbound)));
-                self.until = now + self.stay;
+                self.next_node_at = now + self.time_per_node;
                 self.leader = first.leader;
             }
             LinkEvent::Frame(frame) => {
@@ -116,8 +117,9 @@ impl LeaderProbe {
                 let until = now + PAUSE.mul_f64(1.0 + random);
                 self.close();
                 self.link = Some(Link::Paused(until));
-                // The pause must end before `until`. Otherwise `should_begin` would skip the next node.
-                self.until = until + TICK;
+                // The pause must end before `next_node_at`. Otherwise `should_begin` would call `close` again, and
+                // so skip a node.
+                self.next_node_at = until + TICK;
             }
         }
     }
@@ -125,7 +127,8 @@ impl LeaderProbe {
     fn begin(&mut self, now: Instant, address: String, link: Link) {
         self.link = Some(link);
         self.address = address;
-        self.until = now + PROBE_TIMEOUT.mul_f64(self.stay.div_duration_f64(STAY_MIN));
+        self.next_node_at =
+            now + PROBE_TIMEOUT.mul_f64(self.time_per_node.div_duration_f64(TIME_PER_NODE_MIN));
     }
 
     /// Closes the stream and selects the next node.
@@ -138,14 +141,14 @@ impl LeaderProbe {
 
     /// Called while no response is missing. Closes the stream after [`KEEP_OPEN`].
     fn handle_idle(&mut self, now: Instant) {
-        self.stay = STAY_MIN;
+        self.time_per_node = TIME_PER_NODE_MIN;
         if now >= self.last_needed + KEEP_OPEN {
             self.link = None;
             self.stream = None;
             self.leader = None;
         } else if self.stream.is_some() {
             // The time with this node only counts while a response is missing.
-            self.until = now + self.stay;
+            self.next_node_at = now + self.time_per_node;
         }
     }
 
@@ -153,8 +156,8 @@ impl LeaderProbe {
     fn should_begin(&mut self, own_address: &str, now: Instant) -> bool {
         self.last_needed = now;
         // The client may have moved to the probed node in the meantime. Then it has to ask another one.
-        if self.link.is_some() && (now >= self.until || self.address == own_address) {
-            self.stay = (self.stay * 2).min(STAY_MAX);
+        if self.link.is_some() && (now >= self.next_node_at || self.address == own_address) {
+            self.time_per_node = (self.time_per_node * 2).min(TIME_PER_NODE_MAX);
             self.close();
         }
         self.link.is_none()
@@ -200,8 +203,9 @@ impl Driver {
 
     /// If the other node has named a newer leader, moves to that leader.
     ///
-    /// If the other node is that leader itself, the client moves there and uses the stream of the probe. It does the same if it
-    /// can't follow the leader, or if it has no stream now.
+    /// If the other node is that leader itself, the client takes over the stream of the probe, and sends its requests there. It
+    /// does the same if it has no stream of its own, or if it may not connect to the leader (`follow_leader` is off, or
+    /// `Route::follow` declines). The other node then forwards the requests.
     pub(super) fn move_to_newer_leader(
         &mut self,
         probe: &mut LeaderProbe,
@@ -233,12 +237,14 @@ impl Driver {
         self.unanswered_since.is_some_and(|since| now >= since + limit)
     }
 
-    /// Returns whether to move to this leader. With a stream, its term must be later than that of the current leader:
-    /// nodes only name a leader that serves, and each term has at most one. Without a stream, any leader is better as
-    /// soon as opening one takes too long.
+    /// Returns whether to move to this leader. `is_up` says whether the client has a stream of its own.
+    ///
+    /// With a stream, the leader's term must be later than that of the current leader. Comparing terms is enough, because nodes
+    /// only name a leader that serves requests, and each term has at most one leader. Without a stream, any leader will do,
+    /// once the client has tried for too long to open one.
     fn is_newer(&self, leader: &v1::Leader, now: Instant, is_up: bool) -> bool {
         let is_known = leader.is_self || !leader.client_address.is_empty();
-        // Terms start again in each incarnation.
+        // Terms start again when the cluster is bootstrapped again. The token base is then higher, so it is compared first.
         let is_later = (leader.token_base, leader.term) > (self.token_base, self.leader_term);
         let is_current = self.settings.nodes.check_incarnation(leader.token_base).is_ok();
         is_known && is_current && if is_up { is_later } else { self.is_response_late(now, is_up) }

@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// After the client couldn't reach a leader, it doesn't connect to it for this time, even if other nodes name it.
 const AVOID_FOR: Duration = Duration::from_secs(5);
-/// The client leaves a node that has known no leader for 1 to 2 times this time. The factor is random.
+/// The client leaves a node that has known no leader for this long, multiplied by a random factor of 1 to 2.
 const LEADERLESS_MAX: Duration = Duration::from_millis(750);
 
 /// An open stream and its first frame.
@@ -93,8 +93,8 @@ async fn open(host: Host, address: String, settings: Arc<Settings>) -> Result<Op
     }
 }
 
-/// Returns the time limit for opening a stream. With short leases it is shorter, so that a client can try another node before
-/// its lease ends.
+/// Returns the time limit for opening a stream. `keepalive` is the time between two HTTP/2 pings, which depends on the TTL. So
+/// the limit is shorter with short leases, and a client can try another node before its lease ends.
 fn open_timeout(keepalive: Duration) -> Duration {
     OPEN_TIMEOUT_MAX.min(keepalive * 2)
 }
@@ -109,9 +109,9 @@ pub(super) fn describe(status: &Status) -> String {
 /// Chooses the node to connect to: the leader if it is known, or the next known node.
 pub(super) struct Route {
     nodes: Arc<KnownNodes>,
-    /// The address of the current endpoint.
-    current: String,
-    /// The address of the leader, if another node has named it. It replaces the current endpoint.
+    /// The address of the known node that the client uses while `leader` is `None`.
+    endpoint: String,
+    /// The address of the leader, if another node has named it. The client then connects there instead of to `endpoint`.
     leader: Option<String>,
     /// A node to which the client doesn't move until this time, even if other nodes name it as the leader.
     avoided: Option<(String, Instant)>,
@@ -126,7 +126,7 @@ pub(super) struct Route {
 impl Route {
     pub(super) fn new(nodes: Arc<KnownNodes>) -> Self {
         Self {
-            current: nodes.all().swap_remove(0),
+            endpoint: nodes.all().swap_remove(0),
             nodes,
             leader: None,
             avoided: None,
@@ -136,9 +136,9 @@ impl Route {
         }
     }
 
-    /// The address of the current node.
+    /// Returns the address of the current node, which the client is connected to or connects to next.
     pub(super) fn address(&self) -> &str {
-        self.leader.as_ref().unwrap_or(&self.current)
+        self.leader.as_ref().unwrap_or(&self.endpoint)
     }
 
     pub(super) fn connect(&self, host: &Host, settings: &Arc<Settings>) -> Link {
@@ -149,20 +149,21 @@ impl Route {
         Link::Connecting(Box::pin(open(host.clone(), address.to_owned(), settings.clone())))
     }
 
-    /// Returns one of the other endpoints. Any number is valid: it selects them in turn. `None` if there is no other endpoint.
+    /// Returns a known node other than the current one, or `None` if there is none. Any `number` is valid, and consecutive
+    /// numbers select the nodes in turn.
     pub(super) fn other(&self, number: usize) -> Option<String> {
         let mut others = self.nodes.candidates(self.failures as usize);
         others.retain(|other| other != self.address());
         Some(others.swap_remove(number.checked_rem(others.len())?))
     }
 
-    /// Makes another endpoint the current node, because the client already has a stream to it. The old node doesn't
-    /// respond, so the client avoids it for some time.
+    /// Makes `address` the current node, because the client has taken over the stream that `leader_probe` opened to it. The old
+    /// node doesn't respond, so the client avoids it for some time.
     pub(super) fn switch_to(&mut self, address: &str, now: Instant) {
         self.avoided = Some((self.address().to_owned(), now + AVOID_FOR));
         self.leader = None;
         self.leaderless_since = None;
-        address.clone_into(&mut self.current);
+        address.clone_into(&mut self.endpoint);
     }
 
     /// Records that the current node failed and selects the next one. Returns a pause, which gets longer with each failure.
@@ -170,8 +171,8 @@ impl Route {
     pub(super) fn record_failure(&mut self, now: Instant, random: f64) -> Link {
         let failures = self.failures as usize;
         // After a failed leader, the client returns to the node that named it, unless that node was removed since.
-        if self.leader.is_none() || !self.nodes.candidates(failures).contains(&self.current) {
-            self.current = self.nodes.after(self.address(), failures);
+        if self.leader.is_none() || !self.nodes.candidates(failures).contains(&self.endpoint) {
+            self.endpoint = self.nodes.after(self.address(), failures);
         }
         if let Some(leader) = self.leader.take() {
             self.avoided = Some((leader, now + AVOID_FOR));
@@ -182,8 +183,9 @@ impl Route {
         Link::Paused(now + pause)
     }
 
-    /// Records a move to the leader. The first one needs no pause. Later ones do, because two nodes can each name the other one
-    /// as the leader.
+    /// Records that the client moves to the leader, and returns the pause before it connects. The first move has no pause.
+    /// Further moves without a processed request have one. Two nodes can each name the other one as the leader, and the client
+    /// would otherwise switch between them in a tight loop.
     pub(super) fn record_move(&mut self, now: Instant, random: f64) -> Option<Link> {
         let moves = self.moves;
         self.moves = moves.saturating_add(1);

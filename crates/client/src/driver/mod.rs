@@ -1,16 +1,19 @@
 //! The client's background task. It owns the connection to the cluster and all requests without a response.
 //!
-//! Sessions and guards send it a [`Command`], with a channel for the response. Only this task changes the state of
+//! Sessions and lock guards send it a [`Command`], with a channel for the response. Only this task changes the state of
 //! sessions and requests, so it needs no mutex. It uses one gRPC stream, whose messages (*frames*) are batches of requests or
-//! responses.
+//! responses. Read `Driver::run` first. Most of the modules below add methods to `Driver`.
 //!
-//! - State that the task writes and callers read: [`session_state`] and [`held`]. [`handle`] is the way to the task.
+//! - State that the task writes and callers read: [`session_state`] and [`held`]. [`handle`] sends the commands.
 //! - The task's own state: [`record`] for each session, [`granted_parts`] for each granted acquisition, [`request_queue`], and
 //!   the connection in [`link`].
 //! - [`requests`] turns commands into requests, and [`responses`] passes the responses on: [`opening`] opens sessions,
 //!   [`grants`] acquires locks, and [`releases`] releases them.
-//! - [`binding`] continues on a new stream or with a new leader. [`leader_probe`] finds that leader if the node doesn't
-//!   respond. [`timers`] sends keepalives and ends waits. [`denial`] ends them if no node accepts the context.
+//! - [`binding`] resumes the sessions on a new stream or with a new leader. If the connected node doesn't respond,
+//!   [`leader_probe`] asks another node for the leader.
+//! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
+//!
+//! Leases use `Moment`, whose clock also runs while the machine is suspended. Timeouts and pauses use tokio's `Instant`.
 
 mod binding;
 mod denial;
@@ -57,7 +60,7 @@ pub(crate) use self::held::HeldPart;
 pub use self::session_state::SessionState;
 pub(crate) use self::session_state::{SessionHandle, SessionShared};
 
-/// Maximum number of requests in a frame, and of commands that the task takes in one turn.
+/// Maximum number of requests in a frame, and of commands that the task handles in one iteration of its loop.
 const BATCH_MAX: usize = 512;
 /// How often the task checks leases and timeouts.
 const TICK: Duration = Duration::from_millis(100);
@@ -120,22 +123,25 @@ pub(crate) struct Driver {
     dropped: Arc<DropQueue>,
     /// By session ID.
     sessions: BTreeMap<u64, SessionRecord>,
+    /// Sessions that are being opened. They have no ID yet, so the key is a local number from `next_opening`.
     openings: BTreeMap<u64, Opening>,
     next_opening: u64,
     queue: RequestQueue,
     route: Route,
     denials: Denials,
+    /// By the number of the keepalive, which comes from `next_renewal`.
     renewals: BTreeMap<u64, Renewal>,
     next_renewal: u64,
     /// A keepalive is due.
     renew_wanted: bool,
     /// A keepalive is sent even if no session needs one, to find out whether the node responds.
     ping_wanted: bool,
-    /// Increases with each leader change that the node notices. `None` before the stream has named a leader.
+    /// A counter that the connected node increases with each leader change. `None` before it has named a leader on this stream.
     leader_generation: Option<u64>,
     /// The term of the leader that the node named last. 0 if it has named none.
     leader_term: u64,
-    /// The token base of that leader. 0 if the node has named none.
+    /// The token base of that leader, which is higher in each new incarnation of the cluster. 0 if the node has named no
+    /// leader.
     token_base: u64,
     /// When the last frame was received, or when the client took over the stream of the leader probe.
     last_received: Instant,
@@ -146,6 +152,7 @@ pub(crate) struct Driver {
     jitter: f64,
     /// The last error of the connection or the cluster. Callers get it if their request times out.
     last_error: String,
+    /// Detects that this process was frozen, because a tick came late.
     pauses: PauseMeter,
     health: ProcessHealth,
     /// Set if the client has to leave the current stream.
@@ -156,7 +163,7 @@ pub(crate) struct Driver {
     shutdowns: Vec<oneshot::Sender<()>>,
 }
 
-/// An event that changes the connections. `select!` borrows them, so such an event is handled after it.
+/// An event that is handled after the `select!` in `run`. Handling it can replace a connection, which `select!` still borrows.
 enum Next {
     /// The event was already handled.
     Nothing,
@@ -169,7 +176,7 @@ enum Next {
 
 /// Why the client leaves a stream.
 enum Reconnect {
-    /// The route has selected the next node: the leader, or the same node for a new access token.
+    /// Connect to the node that `Route` has selected. That is the leader, or the same node again to present a new access token.
     ToSelected,
     /// The node doesn't work, for this reason.
     AfterFailure(String),
@@ -311,7 +318,8 @@ impl Driver {
                 self.handle_frame(first);
             }
             LinkEvent::Frame(frame) => self.handle_frame(frame),
-            // The access token of an open stream is no longer valid. The context may already have its successor.
+            // The access token of an open stream is no longer valid. The context file may already contain a new one, and each
+            // new connection reads that file again.
             LinkEvent::Failed(status)
                 if outbound.is_some() && status.code() == tonic::Code::Unauthenticated =>
             {
@@ -350,6 +358,7 @@ impl Driver {
         (self.sessions.is_empty() && self.openings.is_empty()) || Instant::now() >= end_at
     }
 
+    /// Makes the task end when all sessions are closed, and at `deadline` at the latest.
     fn end_by(&mut self, deadline: Instant) {
         self.end_at = Some(self.end_at.map_or(deadline, |end_at| end_at.min(deadline)));
     }

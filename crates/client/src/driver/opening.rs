@@ -1,4 +1,5 @@
-//! Opens sessions.
+//! Opens sessions, as a part of the client's background task (`Driver`). A session has no ID before the cluster responds, so an
+//! `Opening` with a local number stands for it until then.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,9 @@ impl Driver {
         self.queue.push(Op::Open { number });
     }
 
-    /// Returns the request. `None` if it was never sent and its caller no longer waits. If it was sent before, the
-    /// cluster may have opened the session. Then the client needs the response to close it.
+    /// Builds the request that opens a session. Returns `None` if it is no longer needed, for example because it was never sent
+    /// and its caller no longer waits. A request that was sent before is repeated even without a caller. The cluster may have
+    /// opened the session, and the client needs the ID from the response to close it.
     pub(super) fn open_message(&mut self, number: u64, sent: Moment) -> Option<Message> {
         let opening = self.openings.get_mut(&number)?;
         if opening.reply.is_closed() && opening.first_sent.is_none() {
@@ -54,6 +56,7 @@ impl Driver {
             }
         };
         let Some(Opening { key, first_sent, client, reply, .. }) = opening else {
+            // The caller has given up in the meantime, so nobody would use this session.
             self.queue.push(Op::CloseUnwanted { session: opened.session });
             return;
         };

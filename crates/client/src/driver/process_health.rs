@@ -9,10 +9,10 @@ use palisade_proto::v1::ProcessHealthReport;
 /// Shorter pauses are normal scheduling and aren't reported.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// The health of this process since the last report that arrived.
+/// The measurements of this process that no keepalive has reported yet.
 pub(super) struct ProcessHealth {
     clock: SharedClock,
-    /// The counters of the operating system at the last report.
+    /// The operating system's counters of throttled and stolen CPU time when the last report was taken.
     reported: CpuStarvation,
     unreported: ProcessHealthReport,
 }

@@ -1,4 +1,5 @@
-//! The client's task keeps one [`SessionRecord`] for each session: its lease, its acquisitions and its pending requests.
+//! Defines what the client's background task keeps for each session. A [`SessionRecord`] has the session's lease, its
+//! acquisitions and its pending requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,9 +58,9 @@ pub(super) struct Closing {
     pub(super) deadline: Instant,
 }
 
-/// A caller of `renew_now`.
+/// A caller of `Session::renew_now`, which waits until a keepalive has renewed the session.
 pub(super) struct RenewWaiter {
-    /// The number of the first keepalive that is sent after the call.
+    /// The number of the first keepalive that is sent after the call. The response to an earlier keepalive doesn't count.
     pub(super) number: u64,
     /// When the caller stops waiting.
     pub(super) deadline: Instant,
@@ -70,7 +71,8 @@ pub(super) struct SessionRecord {
     pub(super) shared: Arc<SessionShared>,
     pub(super) lease: LocalLease,
     pub(super) key: String,
-    /// Whether the current stream has authenticated for this session.
+    /// Whether the session is bound: the client has presented `key` on the current stream, since the last leader change. Only
+    /// then does the node accept requests for the session.
     pub(super) bound: bool,
     /// Requests that wait until the session is bound.
     pub(super) held_back: Vec<Op>,
@@ -79,11 +81,13 @@ pub(super) struct SessionRecord {
     /// The numbers of acquisitions whose cancel has no response yet.
     pub(super) cancelling: BTreeSet<u64>,
     next_number: u64,
-    /// Numbers of requests that this client may still repeat.
+    /// The numbers of acquire requests whose result the client doesn't know yet. The cluster must remember these results,
+    /// because the client may repeat the requests.
     incomplete: BTreeSet<u64>,
     /// When the next keepalive is due.
     pub(super) next_renew: Moment,
-    /// When `Reconnected` was reported. The state changes to `Active` a little later, so that watchers see both.
+    /// When the state changed to `Reconnected`. It changes to `Active` a little later, so that a program that watches the state
+    /// can see both.
     pub(super) reconnected: Option<Instant>,
     pub(super) renew_waiters: Vec<RenewWaiter>,
     pub(super) closing: Option<Closing>,
@@ -119,14 +123,14 @@ impl SessionRecord {
         number
     }
 
-    /// Records that the result of a request is known, so that it won't be repeated.
+    /// Records that the client knows the result of a request, so that `first_incomplete` can move past it.
     pub(super) fn complete(&mut self, number: u64) {
         self.incomplete.remove(&number);
     }
 
-    /// Returns the lowest number that this client may still repeat. It is at most `number`, the request that it is sent
-    /// with. Requests that wait in a queue or hold a lock don't count, because the cluster remembers them until they
-    /// end.
+    /// Returns the field `first_incomplete` for the acquire request with this `number`. It is the lowest request number whose
+    /// result the client still needs, and at most `number`. The cluster may forget the results of lower numbers. Requests that
+    /// wait in a queue or hold a lock don't count, because the cluster remembers them until they end.
     pub(super) fn first_incomplete(&self, number: u64) -> u64 {
         self.incomplete.first().copied().unwrap_or(self.next_number).min(number)
     }
@@ -144,9 +148,11 @@ impl SessionRecord {
         self.acquisitions.values().any(|acquisition| matches!(acquisition.stage, Stage::Waiting { .. }))
     }
 
-    /// Extends the lease, because a request that was sent at `sent` has renewed it.
+    /// Extends the lease, because a request that was sent at `sent` has renewed it. `now` and `instant` are both the current
+    /// time, on the clock for leases and on tokio's clock.
     pub(super) fn extend_lease(&mut self, sent: Moment, now: Moment, instant: Instant) {
-        // The lease may have ended since the last tick. Report that first, so that the session becomes `Reconnected`.
+        // The lease may have ended since the task last checked it. Set `Suspended` first, so that the session becomes
+        // `Reconnected` below, and the program can notice the gap.
         if self.shared.deadline() <= now {
             self.shared.report(SessionState::Suspended);
         }

@@ -1,4 +1,5 @@
-//! Releases locks. The task repeats each release until the cluster has committed it, even if the caller no longer waits.
+//! Releases locks. The client's background task (`Driver`) repeats each release until the cluster responds or the session ends,
+//! even if the caller no longer waits. A release names a whole acquisition, or one *part* of it: one slot of one lock.
 
 use palisade_core::ids::AcquisitionId;
 use palisade_core::reply::EndReason;
@@ -34,7 +35,8 @@ impl Driver {
             parts.releases.push(PendingRelease { part_index, token, reply, deadline });
             self.queue.push(Op::Release { session, number, part_index });
         } else if let Some(reply) = reply {
-            // This error has no end reason. The guard knows the reason and adds it.
+            // Nothing is held any more, so no request is sent. This error doesn't say why the hold ended. The lock guard knows
+            // that, and adds it with `ReleaseError::with_reason`.
             let _ = reply.send(Ok(Err(ErrorName::NotHeld.error("the lock was already lost"))));
         }
     }
@@ -55,7 +57,8 @@ impl Driver {
     ) -> Option<Message> {
         let parts = self.granted_parts(session, number)?;
         let token = parts.releases.iter().find(|release| release.part_index == part_index)?.token.get();
-        // The request names the lock, so that the response to a late release says who holds it now.
+        // The release of one part names its lock. If the hold has already ended, the response can then say who holds the lock
+        // now.
         let part = part_index.and_then(|index| parts.part(index));
         Some(Message::Release(v1::ReleaseRequest {
             // Not needed, because the stream is bound to the session.

@@ -1,7 +1,9 @@
-//! The requests to the node: those that wait to be sent, those without a response, and those that are repeated after a pause.
+//! Keeps the requests of the client's background task: those that wait to be sent, those without a response (*in flight*), and
+//! those that are repeated after a pause.
 //!
 //! A request can be sent several times. Each such *copy* has its own number, the *tag*, so a response says which copy it
-//! belongs to. This matters for leases, which count from the moment when that copy was sent.
+//! belongs to. This matters if the response renews a lease: the new lease counts from the moment when the answered copy was
+//! sent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use crate::error::CallError;
 const UNSENT_MAX: usize = 1_024;
 /// Shortest pause before a request is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// Longest pause before a request is repeated.
+/// The pause doubles up to this limit. Each pause is then extended by up to half at random.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A request. Most variants have only the numbers that identify it. Everything else is in the records of the client's task
@@ -34,7 +36,7 @@ pub(super) enum Op {
     Close {
         session: u64,
     },
-    /// Closes a session whose caller had stopped waiting before it was open. The session has no record.
+    /// Closes a session that was opened after its caller had stopped waiting. The session has no record.
     CloseUnwanted {
         session: u64,
     },
@@ -174,13 +176,15 @@ impl RequestQueue {
         tag
     }
 
-    /// Removes and returns the copy with this tag. `None` if a newer copy has replaced it.
+    /// Removes and returns the copy with this tag. `None` if it is no longer in flight, because the request was queued again
+    /// after a leader change.
     pub(super) fn take_in_flight(&mut self, tag: u64) -> Option<InFlight> {
         self.in_flight.remove(&tag)
     }
 
-    /// Repeats a request after a pause, which all paused requests share. `after` is the pause that the node requested, if
-    /// any. It counts only if this call starts the pause, and is cut to `PAUSE_MAX`.
+    /// Repeats a request after a pause. There is only one pause at a time: if it is already running, the request is repeated at
+    /// its end. Otherwise this call starts a pause. `after` is the length that the node asked for, if any. It is raised to
+    /// `next_pause` and cut to `PAUSE_MAX`.
     pub(super) fn repeat_later(&mut self, op: Op, after: Option<Duration>, now: Instant) {
         self.paused.push(op);
         if self.paused_until.is_none() {
@@ -225,7 +229,8 @@ impl RequestQueue {
         self.unsent.retain(|op| !matches!(op, Op::Bind { .. }));
     }
 
-    /// Returns an error to the caller of each `Op::Call`. There must be no stream, so that all requests are unsent.
+    /// Returns an error to the caller of each unsent `Op::Call`. Call this only without a stream, when no request is in flight
+    /// or paused.
     pub(super) fn fail_calls(&mut self, error: &CallError) {
         for op in &mut self.unsent {
             if let Op::Call(call) = op
@@ -246,7 +251,8 @@ impl RequestQueue {
     ) {
         self.unsent.retain_mut(|op| op.is_wanted(now, last_error) && is_wanted(op));
         self.paused.retain_mut(|op| op.is_wanted(now, last_error) && is_wanted(op));
-        // Requests in flight stay until their response arrives, because the node counts them in the window.
+        // Requests in flight stay until their response arrives, because they count toward the node's limit (`window`).
+        // `is_wanted` is called here only to return `Unavailable` to callers whose deadline has passed.
         for copy in self.in_flight.values_mut() {
             copy.op.is_wanted(now, last_error);
         }

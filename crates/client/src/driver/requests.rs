@@ -1,4 +1,8 @@
-//! Turns commands of sessions and guards into requests, and sends them in frames (messages of the gRPC stream).
+//! Turns the commands that sessions and lock guards send to the client's background task (`Driver`) into requests. Sends these
+//! in frames, which are the messages of the gRPC stream.
+//!
+//! `handle_command` queues a request. `next_frame` later builds its message from the current state, so it can skip a request
+//! that is no longer needed.
 
 use palisade_core::ids::SessionId;
 use palisade_core::reply::EndReason;
@@ -18,7 +22,7 @@ use crate::spec::AcquireSpec;
 /// A frame takes no further request once it has this many bytes. So it stays within a node's limits of bytes and items.
 const FRAME_BYTES: usize = 32 << 10;
 
-/// How to continue with the next request of the queue. Session 0 stands for requests that need no session.
+/// What to do with a request that was taken from the queue. `session` is 0 if the request needs no session.
 enum Prepared {
     Send {
         session: u64,
@@ -106,7 +110,9 @@ impl Driver {
         deadline: Instant,
     ) {
         let Some(record) = self.sessions.get_mut(&id.0) else { return };
-        // The lock of such a session needs its lock-delay. The next tick forgets the session.
+        // Don't close a session of `Client::lock` after its local lease has ended. That would free its lock immediately,
+        // although a write of the interrupted work may still be on its way. The next tick forgets the session, so it expires on
+        // the cluster, and the lock-delay follows.
         if record.shared.lose_if_lease_ended() {
             return;
         }
@@ -119,7 +125,8 @@ impl Driver {
             None => {
                 record.closing = Some(Closing { reply, deadline });
                 self.queue.push(Op::Close { session: id.0 });
-                // The cluster can grant the locks to others before its response arrives here.
+                // Invalidate the guards now. The cluster can grant the locks to other clients before its response to the close
+                // arrives here.
                 for acquisition in record.acquisitions.values() {
                     if let Stage::Holding(parts) = &acquisition.stage {
                         parts.invalidate_guards(LostReason::Ended(EndReason::Closed));
@@ -221,7 +228,7 @@ impl Driver {
                 }
                 None => Prepared::Skip,
             },
-            Op::CloseUnwanted { session } => Prepared::Send { session: *session, message: close() },
+            Op::CloseUnwanted { session } => Prepared::Send { session: *session, message: close_message() },
             Op::Call(call) => match (&call.reply, &call.session) {
                 (Some(reply), None) if !reply.is_closed() => {
                     Prepared::Send { session: 0, message: call.message.clone() }
@@ -231,7 +238,7 @@ impl Driver {
                 }
                 (Some(_) | None, _) => Prepared::Skip,
             },
-            Op::Close { session } => self.prepare_bound(*session, close()),
+            Op::Close { session } => self.prepare_bound(*session, close_message()),
             Op::Cancel { session, number } => {
                 // The key isn't needed, because the stream is bound to the session.
                 let cancel = v1::CancelRequest { key: String::new(), number: *number };
@@ -263,7 +270,8 @@ impl Driver {
         let Some(acquisition) = record.acquisitions.get_mut(&number) else { return Prepared::Skip };
         match &acquisition.stage {
             Stage::Holding(parts) if !parts.is_held() => Prepared::Skip,
-            // A held lock is requested again if a binding didn't list it. The response says how the hold ended.
+            // `Holding` occurs here if the response to a binding didn't list a lock that this process holds. The hold has then
+            // ended, and the client repeats the request only to learn why.
             Stage::Requested { .. } | Stage::Waiting { .. } | Stage::Holding(_) if is_bound => {
                 acquisition.copies = acquisition.copies.saturating_add(1);
                 let message = Message::Acquire(acquisition.spec.message(number, first_incomplete));
@@ -286,6 +294,6 @@ impl Driver {
     }
 }
 
-fn close() -> Message {
+fn close_message() -> Message {
     Message::CloseSession(v1::CloseSessionRequest::default())
 }

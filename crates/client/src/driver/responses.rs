@@ -1,4 +1,5 @@
-//! Handles the node's messages on the gRPC stream (frames). They contain responses to requests, and events of sessions.
+//! Handles the node's messages on the gRPC stream (frames), as a part of the client's background task (`Driver`). They contain
+//! responses to requests, and events of sessions, such as a grant after a wait. Read `handle_frame` first.
 
 use palisade_core::ids::Slot;
 use palisade_core::reply::EndReason;
@@ -17,7 +18,8 @@ impl Driver {
         if let Some(leader) = &frame.leader {
             self.handle_leader(leader);
         }
-        // A watch or a unary call can find a newer incarnation while this stream is open.
+        // Watches and unary calls have their own connections. One of them may have found that the cluster was bootstrapped
+        // again, and that the node of this stream is left over from the old incarnation.
         if let Err(status) = self.settings.nodes.check_incarnation(self.token_base) {
             return self.leave_stream(&status);
         }
@@ -38,7 +40,7 @@ impl Driver {
     }
 
     fn handle_response(&mut self, response: v1::Response, now: Instant) {
-        // Ignore the response to an old copy. The newer copy gets its own response.
+        // If the tag is unknown, the request was queued again after a leader change. Its new copy gets its own response.
         let Some(in_flight) = self.queue.take_in_flight(response.tag) else { return };
         let op = in_flight.op;
         if response.renewed
@@ -68,8 +70,8 @@ impl Driver {
         self.handle_result(op, result, now);
     }
 
-    /// Handles `UNAUTHENTICATED`. After a binding, it means that the key is wrong. After another request of a session,
-    /// it means that the node no longer knows the binding.
+    /// Handles the error `UNAUTHENTICATED`. As the response to `Op::Bind`, it means that the session key is wrong. For any
+    /// other request of a session, it means that the node no longer knows that the session is bound to this stream.
     fn handle_not_bound(&mut self, op: Op, error: v1::Error) {
         match op {
             Op::Bind { session } => self.lose(session, LostReason::KeyRefused),
@@ -88,8 +90,8 @@ impl Driver {
     }
 
     fn handle_session_ended(&mut self, op: Op, reason: LostReason, error: v1::Error) {
-        // The response to a late release can name the next holder. So the caller gets this response, and not only the end of
-        // the session.
+        // If a release comes after the session has ended, the error can name the new holder of the lock. Pass this error to the
+        // caller of the release first. Otherwise it would only learn that the session was lost.
         if let Op::Release { session, number, part_index } = op
             && error.holder.is_some()
         {
@@ -149,7 +151,8 @@ impl Driver {
     ) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         match result {
-            // The cluster doesn't remember this cancel, so a delayed copy of the request can still acquire the lock.
+            // The cluster has refused the cancel without recording it. A delayed copy of the acquire request could still get
+            // the lock, so repeat the cancel.
             Err(error) if wire::is_forgotten(&error) => {
                 self.queue.repeat_later(Op::Cancel { session, number }, None, now);
             }

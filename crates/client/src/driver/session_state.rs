@@ -1,4 +1,4 @@
-//! The state of a session, which the client's task writes and its handles and guards read.
+//! Keeps the state of a session. The client's background task writes it, and sessions and lock guards read it.
 //!
 //! Readers look at the clock as well. So a deadline that has passed counts immediately, even if the task has not run
 //! since, for example because the process was suspended.
@@ -36,7 +36,8 @@ pub(crate) struct SessionShared {
     clock: SharedClock,
     /// The end of the local lease, in nanoseconds of the clock.
     deadline: AtomicU64,
-    /// If true, the session is lost when its local lease ends, instead of being suspended.
+    /// If true, the session is lost when its local lease ends, instead of being suspended. `Client::lock` sets this after the
+    /// grant, for the session that it opens for its lock.
     ends_with_lease: AtomicBool,
     states: watch::Sender<SessionState>,
 }
@@ -77,13 +78,15 @@ impl SessionShared {
         *self.states.borrow()
     }
 
-    /// Makes the end of the local lease final. The client's task then stops renewing the session. It doesn't close it, because
-    /// the work may still run, and needs the lock-delay.
+    /// From now on, the session is lost as soon as its local lease ends, and a late renewal can't bring it back. The client's
+    /// task then stops renewing the session, but doesn't close it. Closing would free the lock immediately, while the work may
+    /// still run. So the session expires on the cluster, and the lock-delay follows.
     pub(crate) fn end_with_lease(&self) {
         self.ends_with_lease.store(true, Ordering::SeqCst);
     }
 
-    /// Returns whether the session is lost because its local lease has ended. This reads the clock.
+    /// Marks the session as lost if `end_with_lease` was called and the local lease has ended. Returns whether the session is
+    /// lost for this reason.
     pub(crate) fn lose_if_lease_ended(&self) -> bool {
         if !self.ends_with_lease.load(Ordering::SeqCst) {
             return false;
@@ -106,7 +109,8 @@ impl SessionShared {
         });
     }
 
-    /// Returns the state, and `Suspended` if the lease has just ended.
+    /// Returns the current state. Unlike `reported`, this checks the clock, so it returns `Suspended` as soon as the lease
+    /// ends.
     pub(crate) fn state(&self) -> SessionState {
         match self.reported() {
             lost @ SessionState::Lost(_) => lost,

@@ -1,5 +1,7 @@
-//! Runs every [`TICK`]: sends keepalives, suspends sessions whose lease has ended, and returns errors to callers whose time is
-//! up.
+//! Does the periodic work of the client's background task (`Driver`), every [`TICK`]. It sends keepalives, suspends sessions
+//! whose lease has ended, and returns errors to callers whose deadline has passed. The code also calls a keepalive a *renewal*.
+//!
+//! `Moment` is a time on the clock for leases, which also runs while the machine is suspended. Timeouts use tokio's `Instant`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,8 +23,9 @@ const PAUSE_FRACTION: u32 = 4;
 /// Shortest and longest time to wait for the response to a keepalive. After it, the client moves to another node.
 const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
-/// If a client waits for a lock and its node sends nothing for 1 to 1.5 times this time, the client pings the node. Otherwise it
-/// would only notice with its next keepalive that the node hangs. A lock that was granted to it would be idle until then.
+/// A client that waits for a lock pings its node if the node sends nothing for this long, multiplied by a random factor of 1 to
+/// 1.5. Otherwise the client would only notice with its next keepalive that the node hangs. If the lock were granted to it in
+/// the meantime, nobody would use the lock until then.
 const PING_AFTER: Duration = Duration::from_secs(1);
 /// If a ping has no response for this time, the client moves to another node. If there is a newer leader, it moves earlier: see
 /// `leader_probe`.
@@ -31,7 +34,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const RENEWAL_SESSIONS_MAX: usize = 16_384;
 
 impl Driver {
-    /// `is_up` says whether there is a stream.
+    /// Does all periodic work once. `is_up` says whether the client has an open stream.
     pub(super) fn tick(&mut self, is_up: bool) {
         let (now, instant) = (self.host.clock.now(), Instant::now());
         let pause = self.pauses.tick(now, TICK);
@@ -77,7 +80,8 @@ impl Driver {
         let number = self.next_renewal;
         let random = self.host.entropy.number();
         let mut sessions = Vec::new();
-        // The sessions that hold locks, and the rest of the local lease of each renewed session.
+        // For the health report: `working` has the sessions that hold locks, and `remaining_ms` the rest of each session's
+        // local lease.
         let (mut working, mut remaining_ms) = (Vec::new(), Vec::new());
         let mut timeout = if is_ping { PING_TIMEOUT } else { RENEWAL_TIMEOUT_MAX };
         for (session, record) in &mut self.sessions {
@@ -121,6 +125,7 @@ impl Driver {
         Some(v1::RenewSessions { number, sessions, health })
     }
 
+    /// Handles the response to a keepalive.
     pub(super) fn handle_renewed(&mut self, renewed: v1::SessionsRenewed) {
         let Some(renewal) = self.renewals.remove(&renewed.number) else { return };
         let now = self.host.clock.now();
@@ -141,6 +146,7 @@ impl Driver {
         for ended in renewed.ended {
             match common::ended_from(ended.ended) {
                 Some(reason) => self.lose(ended.session, LostReason::Ended(reason)),
+                // Without an end reason, the session isn't bound to this stream, or it is about to expire.
                 None => {
                     not_renewed.insert(ended.session);
                     self.bind_later(ended.session, instant);

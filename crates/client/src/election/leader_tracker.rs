@@ -11,7 +11,7 @@ use palisade_proto::v1::lock_event::Kind;
 use super::Leader;
 use crate::watch::WatchUpdate;
 
-/// The leader that an observer was notified of last.
+/// Remembers which leader an `Observer` was last notified of, so that it only gets changes.
 #[derive(Debug)]
 pub(super) struct LeaderTracker {
     lock: LockName,
@@ -26,7 +26,8 @@ impl LeaderTracker {
         Self { lock, current: None, highest: None }
     }
 
-    /// Returns the changes in an update of the watch, in their order.
+    /// Returns the changes in an update of the watch, in their order. Each is a new leader, the same leader with a new value,
+    /// or `None` if there is no leader.
     pub(super) fn update(&mut self, update: WatchUpdate) -> Vec<Option<Leader>> {
         let mut changes = Vec::new();
         match update {
@@ -42,7 +43,8 @@ impl LeaderTracker {
                         continue;
                     }
                     apply(&mut leader, event);
-                    // The same log entry can end the hold again. Observers are still notified of this leader.
+                    // Record a new leader right away. A later event of the same log entry can already end its hold, and
+                    // observers would otherwise never see this leader.
                     if event.kind() == Kind::Granted {
                         self.set_leader(leader.clone(), &mut changes);
                     }
@@ -54,7 +56,7 @@ impl LeaderTracker {
     }
 
     fn set_leader(&mut self, leader: Option<Leader>, changes: &mut Vec<Option<Leader>>) {
-        // Ignore an earlier leader, which a node that is behind can name.
+        // Ignore a leader that is older than one seen before. After a reconnect, the watch can be on a node that is behind.
         if let Some(leader) = &leader {
             if self.highest.is_some_and(|highest| leader.token < highest) {
                 return;

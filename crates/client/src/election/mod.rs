@@ -1,7 +1,7 @@
 //! Elects a leader among clients. The leader is the holder of a lock. It publishes a value, such as its address, as metadata.
 //!
-//! An observer is notified of a leader a moment after the grant. So it can't decide who may write: only the resource can, by
-//! the fencing token.
+//! An observer learns of a new leader with a delay, so its knowledge can be outdated. Don't use it to decide who may write.
+//! Only the protected resource can decide that safely, by checking the fencing token.
 
 mod leader_tracker;
 
@@ -64,7 +64,8 @@ impl Client {
 }
 
 impl Election {
-    /// Waits until this candidate is the leader. Dropping the future withdraws it.
+    /// Waits until this candidate is the leader. `value` is the text that observers then see, for example its address. Dropping
+    /// the future withdraws the candidate.
     ///
     /// # Errors
     ///
@@ -73,8 +74,8 @@ impl Election {
         Ok(self.candidate(session, value).acquire().await?.into())
     }
 
-    /// Returns the request of a candidate, so that you can set a timeout or a lock-delay. Convert its guard into a
-    /// [`Leadership`].
+    /// Returns the acquire request that `campaign` would send, so that you can set a timeout or a lock-delay. After you have
+    /// acquired the lock, convert the guard into a [`Leadership`] with `into()`.
     pub fn candidate(&self, session: &Session, value: &str) -> AcquireBuilder {
         session.lock(self.lock.clone()).metadata(value)
     }
@@ -88,7 +89,7 @@ impl Election {
         Ok(leader_of(&self.client.get_lock(&self.lock).await?))
     }
 
-    /// Returns the current leader and then every later one.
+    /// Returns an observer, which yields the current leader and then every later one.
     pub fn observe(&self) -> Observer {
         let watch = self.client.watch(Filter::Lock(self.lock.clone()), Start::Snapshot);
         Observer { watch, tracker: LeaderTracker::new(self.lock.clone()), changes: VecDeque::new() }
@@ -129,12 +130,12 @@ impl Leadership {
         self.guard.check()
     }
 
-    /// Returns when the lock is lost: see [`LockGuard::lost`].
+    /// Waits until the lock is lost: see [`LockGuard::lost`].
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         self.guard.lost()
     }
 
-    /// Returns when the work must stop: see [`LockGuard::suspended`].
+    /// Waits until the work must stop: see [`LockGuard::suspended`].
     pub fn suspended(&self) -> impl Future<Output = SessionState> + Send + 'static {
         self.guard.suspended()
     }
@@ -176,7 +177,8 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// `Unavailable` if no node sent anything for the client's request timeout. You can call it again.
+    /// `Unavailable` if no node sent anything for the client's request timeout. You can call it again. `Refused` if the
+    /// cluster refuses the watch, for example because a right is missing.
     pub async fn next(&mut self) -> Result<Option<Leader>, CallError> {
         loop {
             if let Some(leader) = self.changes.pop_front() {
@@ -187,7 +189,8 @@ impl Observer {
         }
     }
 
-    /// Continues at the next node, without missing a leader.
+    /// Disconnects from the current node. The observer continues at another node from the same position, so it misses no
+    /// leader.
     pub fn move_on(&mut self) {
         self.watch.move_on();
     }

@@ -47,6 +47,8 @@ pub struct DeadlockStep {
 }
 
 /// The reason why a lock was not acquired.
+///
+/// "No effect" means that the request leaves you with no lock and no place in a queue. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
     /// No effect: the lock is held, and the request doesn't wait.

@@ -4,7 +4,9 @@ use palisade_core::reply::{EndReason, HolderView};
 
 use super::{CallError, Effect, LostReason, by, in_parentheses};
 
-/// The reason why a release did not free the lock.
+/// The reason why a release failed.
+///
+/// "No effect" means that this request certainly changed nothing on the cluster. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReleaseError {
     /// No effect: the hold had already ended.
@@ -69,7 +71,9 @@ impl ReleaseError {
     }
 }
 
-/// The reason why metadata, a checkpoint or a progress report was not stored.
+/// The reason why a request to store metadata, a checkpoint or a progress report failed.
+///
+/// "No effect" means that this request certainly changed nothing on the cluster. `effect()` returns the same information.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HoldError {
     /// No effect: the hold had already ended.

@@ -19,19 +19,20 @@ use crate::driver::{HeldPart, SessionState};
 use crate::error::{CallError, LostReason, ReleaseError};
 use crate::wire;
 
-/// The client checks the holder's own deadlines this often. The runtime's timers don't count the time of a suspended machine.
+/// How often `LockGuard::suspended` checks the maximum hold time and the progress timeout. One long sleep until the deadline
+/// could end too late, because Tokio's timers don't count the time during which the machine is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Released {
-    /// Usually `Released`. `Forgotten` if the client had to repeat the request, and the cluster only remembers that the hold
-    /// has ended.
+    /// Usually `EndReason::Released`. It is `Forgotten` if the client had to repeat the release, and the cluster no longer
+    /// remembers how the hold ended.
     pub ended: EndReason,
 }
 
-/// One held slot of a lock. Dropping the guard releases the slot in the background. [`LockGuard::release`] also says whether
-/// that worked.
+/// One held slot of a lock. An ordinary lock has one slot, and a semaphore has several. Dropping the guard releases the slot in
+/// the background. Call [`LockGuard::release`] instead if you want to know whether the release worked.
 ///
 /// The token never changes. If you acquire the lock again, you get a new guard.
 #[derive(Debug)]
@@ -84,8 +85,8 @@ impl LockGuard {
         self.held.lock_delay
     }
 
-    /// Returns the state of the session. It is also `Lost` if only this lock is lost, and `Suspended` after the maximum hold
-    /// time or the progress timeout.
+    /// Returns the state of the session, as it applies to this lock. It is also `Lost` if only this lock is lost. It is also
+    /// `Suspended` if the maximum hold time or the progress timeout has passed.
     pub fn state(&self) -> SessionState {
         self.held.state()
     }
@@ -101,7 +102,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// If a deadline has passed, a resource rejected the token, or the cluster ended the hold. Stop the work and acquire again.
+    /// Fails if the local lease, the maximum hold time or the progress timeout has run out, if a resource rejected the token,
+    /// or if the cluster ended the hold. Stop the work and acquire the lock again.
     pub fn check(&self) -> Result<(), NotHolding> {
         let (lock, token) = (&self.held.lock, self.held.token);
         match self.held.reason() {
@@ -116,14 +118,18 @@ impl LockGuard {
         }
     }
 
-    /// Returns when the lock is lost or released. A lock from [`Client::lock`](crate::Client::lock) is also lost when its local
-    /// lease ends. Any other deadline that has passed is not a loss: see [`LockGuard::suspended`].
+    /// Waits until the lock is lost or released, and returns the reason.
+    ///
+    /// A lock from [`Client::lock`](crate::Client::lock) is lost as soon as its local lease ends. In all other cases, a missed
+    /// deadline only suspends the lock, and this future continues to wait until the client learns that the hold has ended. To
+    /// stop your work in time, use [`LockGuard::suspended`].
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         let held = self.held.clone();
         async move { held.until(HeldPart::reason).await }
     }
 
-    /// Returns when the work must stop, because a deadline has passed (`Suspended`) or the lock is lost.
+    /// Waits until the work must stop. Returns `Lost` if the lock is lost, and `Suspended` if the local lease, the maximum hold
+    /// time or the progress timeout has run out.
     pub fn suspended(&self) -> impl Future<Output = SessionState> + Send + 'static {
         let held = self.held.clone();
         async move {
@@ -136,18 +142,19 @@ impl LockGuard {
                     Ok(state) => *state,
                     Err(_) => SessionState::Lost(LostReason::ClientClosed),
                 },
-                () = own_deadline(&held) => SessionState::Suspended,
+                () = wait_for_hold_deadline(&held) => SessionState::Suspended,
             }
         }
     }
 
-    /// Returns when another client waits for the lock.
+    /// Waits until another client is waiting for the lock.
     pub fn contended(&self) -> impl Future<Output = ()> + Send + 'static {
         let held = self.held.clone();
         async move { held.until(|held| held.is_contended().then_some(())).await }
     }
 
-    /// Returns the sequencer, a signed JWT that proves this grant to other services. If the grant had none, this fetches it once.
+    /// Returns the sequencer, a signed JWT that proves this grant to other services. Unless you requested it with
+    /// `with_sequencer`, the first call fetches it from the cluster.
     ///
     /// # Errors
     ///
@@ -159,7 +166,8 @@ impl LockGuard {
         self.refresh_sequencer().await
     }
 
-    /// Fetches a new sequencer, for a resource that doesn't know the signing key of the first one.
+    /// Fetches a newly signed sequencer. Use it if a resource doesn't know the key that signed the earlier one, for example
+    /// after a key rotation. Keep the result, because `sequencer` continues to return the first one.
     ///
     /// # Errors
     ///
@@ -168,7 +176,7 @@ impl LockGuard {
         let held = &self.held;
         let session = &held.acquisition.session;
         let message = v1::GetSequencerRequest {
-            // Not needed, because the stream is bound to the session.
+            // The session key isn't needed, because the client has already sent it on this stream (it has bound the session).
             key: String::new(),
             number: held.acquisition.id.number.0,
             lock: held.lock.as_str().to_owned(),
@@ -181,7 +189,7 @@ impl LockGuard {
             Ok(_) => return Err(wire::unexpected()),
             Err(error) => return Err(wire::call_error(error)),
         };
-        // If there is one already, keep it: `HeldLock::sequencer` has returned a reference to it.
+        // An earlier sequencer stays, because callers of `HeldLock::sequencer` may still have a reference to it.
         let _ = self.held.sequencer.set(sequencer.clone());
         Ok(sequencer)
     }
@@ -192,18 +200,20 @@ impl LockGuard {
     ///
     /// See [`ReleaseError`].
     pub async fn release(self) -> Result<Released, ReleaseError> {
-        // If this future is dropped before the task has the request, dropping the guard releases the slot.
+        // `disarm` comes only after the client's background task has received the request. If the caller drops this future
+        // earlier, the guard's `Drop` still releases the slot.
         let response = self.held.request_release(Some(self.held.part_index)).await?;
-        let known = self.held.own_reason();
+        let earlier_loss = self.held.own_reason();
         self.disarm().lose(LostReason::Ended(EndReason::Released));
-        released(response, known).await
+        wait_for_release(response, earlier_loss).await
     }
 }
 
-/// Waits for the outcome of a release. `known` is the reason why the lock had been lost before.
-pub(crate) async fn released(
+/// Waits for the response to a release. `earlier_loss` is the reason why the lock was lost before the release, if it was. A
+/// `NotHeld` error gets this reason if the response names none.
+pub(crate) async fn wait_for_release(
     response: oneshot::Receiver<Result<Result<ResponseBody, v1::Error>, CallError>>,
-    known: Option<LostReason>,
+    earlier_loss: Option<LostReason>,
 ) -> Result<Released, ReleaseError> {
     let outcome = match response.await.unwrap_or(Err(CallError::ClientClosed))? {
         Ok(ResponseBody::Release(released)) => {
@@ -215,11 +225,11 @@ pub(crate) async fn released(
         Ok(_) => Err(ReleaseError::Unavailable),
         Err(error) => Err(wire::release_error(error)),
     };
-    outcome.map_err(|error| error.with_reason(known))
+    outcome.map_err(|error| error.with_reason(earlier_loss))
 }
 
-/// Returns when one of the holder's own deadlines has passed. If it has none, this never returns.
-async fn own_deadline(held: &HeldPart) {
+/// Waits until the maximum hold time or the progress timeout has passed. If the holder has set neither, this waits forever.
+async fn wait_for_hold_deadline(held: &HeldPart) {
     let deadlines = &held.acquisition.deadlines;
     if !deadlines.is_set() {
         return std::future::pending().await;
@@ -239,7 +249,8 @@ impl Drop for LockGuard {
 }
 
 impl HeldLock for LockGuard {
-    // The holder itself writes to the resource, so the resource doesn't check which cluster granted the lock.
+    // The issuer is the cluster that granted the lock. A fence compares it to reject sequencers from other clusters. A guard
+    // comes from the client of the writing process itself, so it returns `None`, which skips that comparison.
     fn issuer(&self) -> Option<&str> {
         None
     }

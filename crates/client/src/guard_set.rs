@@ -11,10 +11,11 @@ use palisade_core::reply::EndReason;
 
 use crate::driver::{HeldPart, SessionState};
 use crate::error::{AcquireError, HoldError, LostReason, ReleaseError, RequestedLocks};
-use crate::guard::{LockGuard, Released, released};
+use crate::guard::{LockGuard, Released, wait_for_release};
 
-/// How often [`GuardSet::ready`] checks the lease. It can't rely on notifications: a lease can end and be extended while the
-/// session is still reported as active. Then its state doesn't change.
+/// How often [`GuardSet::wait_until_usable`] checks the lease. Waiting for a change of the session's state isn't enough. The
+/// local lease can end and be renewed again before the client's background task notices. The state then stays `Active`, and no
+/// notification is sent.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// All slots of one acquisition, each with its own guard. Dropping the set releases them in the background.
@@ -23,6 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 #[must_use = "a dropped set releases its locks"]
 pub struct GuardSet {
+    /// The first guard has its own field, so that a set can't be empty.
     first: LockGuard,
     rest: Vec<LockGuard>,
 }
@@ -44,7 +46,7 @@ impl GuardSet {
         std::iter::once(self.first).chain(self.rest).collect()
     }
 
-    /// Returns the first guard and releases the others. A request for one slot has only this one.
+    /// Returns the first guard and releases any others. It is meant for requests of a single slot, which have no others.
     pub(crate) fn into_first(self) -> LockGuard {
         self.first
     }
@@ -75,7 +77,7 @@ impl GuardSet {
         self.guards().try_for_each(LockGuard::check)
     }
 
-    /// Returns when work that needs all of the locks must stop: see [`LockGuard::suspended`].
+    /// Waits until one of the locks is suspended or lost: see [`LockGuard::suspended`].
     pub fn suspended(&self) -> impl Future<Output = SessionState> + Send + 'static {
         let mut parts: Vec<_> = self.guards().map(|guard| Box::pin(guard.suspended())).collect();
         std::future::poll_fn(move |context| {
@@ -95,16 +97,19 @@ impl GuardSet {
     pub async fn release(self) -> Result<Released, ReleaseError> {
         let response = self.first.held.request_release(None).await?;
         // If the lock was lost earlier, this is the reason. Read it before `lose` sets one.
-        let known = self.first.held.own_reason();
+        let earlier_loss = self.first.held.own_reason();
         for guard in self.into_guards() {
             guard.disarm().lose(LostReason::Ended(EndReason::Released));
         }
-        released(response, known).await
+        wait_for_release(response, earlier_loss).await
     }
 
-    /// Waits until the lease is valid, because a grant can arrive after the local lease has ended. Then sends the first
-    /// progress report, if the holder has set deadlines.
-    pub(crate) async fn ready(self, locks: RequestedLocks) -> Result<Self, AcquireError> {
+    /// Prepares a new grant before the caller gets it.
+    ///
+    /// A grant can arrive after the local lease has ended, so this first waits until a keepalive has renewed the lease. If the
+    /// holder has set a maximum hold time or a progress timeout, this then sends the first progress report, from which both
+    /// count.
+    pub(crate) async fn wait_until_usable(self, locks: RequestedLocks) -> Result<Self, AcquireError> {
         let mut states = self.first.held.acquisition.session.shared.states();
         while self.remaining().is_none() {
             if let Some(reason) = self.guards().find_map(|guard| guard.held.reason()) {
@@ -125,6 +130,7 @@ impl GuardSet {
     }
 }
 
+/// Returns the error for a lock that was granted, but lost before the caller got its guard.
 fn lost_before_use(lock: RequestedLocks, reason: LostReason) -> AcquireError {
     match reason {
         // The cluster ends a hold for these reasons while the session continues.

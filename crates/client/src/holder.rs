@@ -1,7 +1,10 @@
 //! Requests of a holder about its own hold: metadata, checkpoints and progress reports.
 //!
-//! A repeated request changes nothing twice, because it names the token and a revision that this process counts. The
-//! field `key` stays empty, because the stream is bound to the session.
+//! The client may send each of these requests several times, for example after a lost connection. So each request has the token
+//! of the hold and a number that this process counts up (`revision` or `report`). The cluster ignores a request unless its
+//! number is higher than the last one, so a repeated or delayed request can't overwrite a newer value.
+//!
+//! The field `key` (the session key) stays empty, because the client has already sent the key on this stream.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,7 +27,7 @@ impl LockGuard {
     /// Returns the text that an earlier holder saved with [`LockGuard::save_checkpoint`].
     pub fn checkpoint(&self) -> Option<&str> {
         let previous = self.previous()?;
-        // Without this token, no earlier holder has saved a checkpoint.
+        // `checkpoint_token` is the token of the holder that saved the checkpoint. `None` means that there is no checkpoint.
         previous.checkpoint_token?;
         str::from_utf8(previous.checkpoint.as_bytes()).ok()
     }
@@ -41,12 +44,12 @@ impl LockGuard {
             number: acquisition.id.number.0,
             token: self.held.token.get(),
             metadata: metadata.to_owned(),
-            revision: next(&acquisition.metadata_revision),
+            revision: next_number(&acquisition.metadata_revision),
         };
         match self.request(Op::SetMetadata(request)).await?.result {
             Ok(ResponseBody::SetMetadata(_)) => Ok(()),
             Ok(_) => Err(wire::unexpected().into()),
-            Err(error) => Err(self.stale(error)),
+            Err(error) => Err(self.handle_error(error)),
         }
     }
 
@@ -65,17 +68,17 @@ impl LockGuard {
             lock: held.lock.as_str().to_owned(),
             slot: held.slot.0,
             checkpoint: checkpoint.to_owned(),
-            revision: next(&held.checkpoint_revision),
+            revision: next_number(&held.checkpoint_revision),
         };
         match self.request(Op::SetCheckpoint(request)).await?.result {
             Ok(ResponseBody::SetCheckpoint(_)) => Ok(()),
             Ok(_) => Err(wire::unexpected().into()),
-            Err(error) => Err(self.stale(error)),
+            Err(error) => Err(self.handle_error(error)),
         }
     }
 
-    /// Reports that the work is moving, for all slots of the acquisition. The progress timeout starts again when the report is
-    /// sent.
+    /// Reports that the work is making progress, for all slots of the acquisition. If the call succeeds, the progress timeout
+    /// starts again, counted from the moment when the report was sent.
     ///
     /// # Errors
     ///
@@ -86,17 +89,18 @@ impl LockGuard {
             key: String::new(),
             number: acquisition.id.number.0,
             token: self.held.token.get(),
-            report: next(&acquisition.progress_reports),
+            report: next_number(&acquisition.progress_reports),
         };
         let response = self.request(Op::ReportProgress(message)).await?;
         match response.result {
             Ok(ResponseBody::ReportProgress(_)) => {
-                // The leader may have counted the first copy of the request.
+                // If the request was repeated, the leader may have restarted its timeout at the first attempt. The client
+                // counts from that attempt too, so that its own timeout never ends later than the leader's.
                 acquisition.deadlines.record_report(response.first_sent);
                 Ok(())
             }
             Ok(_) => Err(wire::unexpected().into()),
-            Err(error) => Err(self.stale(error)),
+            Err(error) => Err(self.handle_error(error)),
         }
     }
 
@@ -105,8 +109,8 @@ impl LockGuard {
         session.client.request(Some(session.shared.clone()), message).await
     }
 
-    /// Marks the guard as lost if the error says so.
-    fn stale(&self, error: v1::Error) -> HoldError {
+    /// Converts an error of the cluster. If it says that the hold has ended, this also marks the guard as lost.
+    fn handle_error(&self, error: v1::Error) -> HoldError {
         match wire::not_held(&error) {
             Some((ended, superseded_by)) => {
                 self.held.end(ended);
@@ -118,6 +122,6 @@ impl LockGuard {
 }
 
 /// Returns the next number of a counter. The first one is 1.
-fn next(counter: &AtomicU64) -> u64 {
+fn next_number(counter: &AtomicU64) -> u64 {
     counter.fetch_add(1, Ordering::AcqRel) + 1
 }

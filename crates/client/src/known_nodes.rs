@@ -1,7 +1,12 @@
 //! Keeps what a client learns about its cluster: the addresses of the members, and the newest incarnation.
 //!
-//! Members name the addresses that they advertise. A client behind a port mapping can't reach these. So the client uses them
-//! only after it has reached one member at its advertised address.
+//! A client starts with its configured addresses, the *endpoints*. Nodes then send it the addresses that all *members*
+//! advertise. A client behind a port mapping can't reach those addresses. So the client accepts the list only after it has
+//! connected to one address that is on the list.
+//!
+//! Each bootstrap of a cluster begins a new *incarnation*, with a higher token base. Nodes of an earlier incarnation may still
+//! run, and could grant locks that the new cluster grants too. So the client remembers the highest token base that it has seen,
+//! and refuses nodes with a lower one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,14 +19,16 @@ use crate::nodes_file::NodesFile;
 /// Maximum number of learned addresses. It limits the time that the client needs to try all nodes.
 const MEMBERS_MAX: usize = 32;
 
-/// Whether a client uses other members of the cluster than its endpoints.
+/// Whether a client also connects to members of the cluster that aren't among its configured endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Discovery {
     /// The client only uses its endpoints, and the leader if it follows leaders.
     Off,
-    /// The client also uses the members that the nodes name. So it continues when all nodes are replaced.
+    /// The client also uses the members that it learns from the nodes. So it keeps working even after all its endpoints were
+    /// replaced.
     InMemory,
-    /// The client also saves the members and the incarnation next to its context file, for the next process.
+    /// Like `InMemory`, but the client also saves the members and the incarnation next to its context file, for the next
+    /// process.
     Saved,
 }
 
@@ -30,8 +37,9 @@ pub(crate) struct KnownNodes {
     /// The configured addresses. Invariant: there is at least one.
     endpoints: Vec<String>,
     discovery: Discovery,
+    /// Where to save what the client learns. `None` unless `discovery` is `Saved` and the context comes from a file.
     file: Option<NodesFile>,
-    /// The highest token base that a node has named. 0 before the first one.
+    /// The highest token base that a node has sent, or that was saved in the file. 0 if none is known.
     token_base: AtomicU64,
     members: Mutex<Members>,
 }
@@ -39,13 +47,14 @@ pub(crate) struct KnownNodes {
 #[derive(Debug)]
 struct Members {
     addresses: Vec<String>,
-    /// This process has reached a member at its advertised address.
+    /// Whether this process has reached a member at its advertised address.
     are_reachable: bool,
 }
 
 impl KnownNodes {
     pub(crate) fn new(endpoints: Vec<String>, discovery: Discovery, file: Option<NodesFile>) -> Self {
-        // A saved incarnation also applies to a client that asks one certain node.
+        // Read the file even with discovery off. A client that asks only one particular node must still refuse that node if it
+        // belongs to an earlier incarnation.
         let (saved, token_base) = file.as_ref().and_then(NodesFile::read).unwrap_or_default();
         let (file, addresses) =
             if discovery == Discovery::Saved { (file, saved) } else { (None, Vec::new()) };
@@ -58,11 +67,14 @@ impl KnownNodes {
         self.candidates(usize::MAX)
     }
 
-    /// Returns the addresses to try after this number of failures in a row. A removed machine may not even refuse
-    /// connections, so endpoints that aren't members are left out until all members have failed.
+    /// Returns the addresses to try, given the number of attempts that have failed in a row.
+    ///
+    /// An endpoint that isn't a member may be a removed machine, and connecting to it could hang until a timeout. So once the
+    /// members are known to be reachable, such endpoints are left out until there were as many failures as there are other
+    /// addresses.
     pub(crate) fn candidates(&self, failures: usize) -> Vec<String> {
         let members = self.members.lock();
-        // A single endpoint is a load balancer, or the node that the user wants to ask.
+        // A single endpoint always comes first, because it is a load balancer or the one node that the user wants to ask.
         let is_preferred =
             |endpoint: &String| self.endpoints.len() == 1 || members.addresses.contains(endpoint);
         let (mut addresses, others): (Vec<_>, Vec<_>) =
@@ -85,7 +97,7 @@ impl KnownNodes {
         candidates.swap_remove(next % candidates.len())
     }
 
-    /// Records the members that the node at `address` has named.
+    /// Records the list of members in a `Leader` message from the node at `address`.
     pub(crate) fn record_members(&self, address: &str, leader: &v1::Leader) {
         if self.discovery == Discovery::Off || leader.members.is_empty() {
             return;
@@ -99,7 +111,7 @@ impl KnownNodes {
         }
     }
 
-    /// Records the token base that a node has named. Fails if the node belongs to an earlier incarnation.
+    /// Records the token base that a node has sent. Fails if the node belongs to an earlier incarnation.
     pub(crate) fn record_token_base(&self, token_base: u64) -> Result<(), Status> {
         if self.token_base.fetch_max(token_base, Ordering::Relaxed) < token_base {
             self.save(&self.members.lock());
@@ -107,7 +119,9 @@ impl KnownNodes {
         self.check_incarnation(token_base)
     }
 
-    /// Fails if a token base, or the index of a log position, belongs to an earlier incarnation. 0 means unknown, and passes.
+    /// Fails if `index` belongs to an earlier incarnation. It is a token base or the index of a log position. Such an index
+    /// includes the token base of its incarnation, so it can be compared with the newest token base. 0 means unknown and is
+    /// accepted.
     pub(crate) fn check_incarnation(&self, index: u64) -> Result<(), Status> {
         let newest = self.token_base.load(Ordering::Relaxed);
         if index == 0 || index >= newest {

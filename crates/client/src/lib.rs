@@ -13,11 +13,16 @@
 //! - [`connect()`] takes the addresses of the nodes, and [`connect_context`] the name or path of a context.
 //! - A [`Context`] has the addresses of the nodes, their certificate authority, and your access token.
 //! - A [`Client`] has one connection to the cluster. It repeats requests after a lost connection or a leader change.
-//! - A [`Session`] is kept alive in the background. A [`LockGuard`] is one held slot, and a [`GuardSet`] several.
+//! - A [`Session`] is kept alive in the background. A [`LockGuard`] represents one held lock, and a [`GuardSet`] several.
 //! - An [`Election`] chooses a leader, and a [`Watch`] follows the events of locks.
-//! - For resources: [`Client::check`] asks whether a sequencer is current, a [`FloorWatch`] follows the token floors,
-//!   [`EarlyFencing`] confirms them, and a [`RejectionReporter`] reports rejected writes.
-//! - Each operation has its own error type in [`error`]. Each variant says whether the operation took effect.
+//! - Each kind of operation has its own error type in [`error`]. Each variant says whether the operation took effect.
+//!
+//! The rest is for *resources*, the storage or services that a lock protects:
+//!
+//! - [`Client::check`] asks whether a sequencer (a signed proof of a grant) is still current.
+//! - A [`FloorWatch`] follows the token floors, which are the lowest tokens that can still be valid.
+//! - [`EarlyFencing`] confirms to the cluster that the resource rejects old tokens, so that a lock-delay can end early.
+//! - A [`RejectionReporter`] reports rejected writes to the cluster.
 //!
 //! The guard notices when its lease has run out. But a write can already be on its way at that moment, and only the resource
 //! can reject it, by its token.

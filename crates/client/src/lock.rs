@@ -1,5 +1,8 @@
 //! Acquires one lock, or several in one request. [`Client::lock`] and [`Session::lock`](crate::Session::lock) return the
 //! [`AcquireBuilder`].
+//!
+//! Awaiting the builder passes the request to the client's background task (`driver`), which sends it, repeats it if needed, and
+//! returns the grant. Read `acquire_all` first.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -18,8 +21,9 @@ use crate::guard::LockGuard;
 use crate::guard_set::GuardSet;
 use crate::spec::{AcquireSpec, Part, WaitFor};
 
-/// The leader limits the wait, but a change of leader can delay that. So the client counts as well, and gives up this much
-/// later. Normally the leader's response arrives first, and no cancel is needed.
+/// The leader ends a wait when its timeout has passed, but a change of leader can delay that. So the client has its own timer,
+/// which runs longer than the timeout by this time. Normally the leader's response arrives first, and the client doesn't have
+/// to cancel the request.
 const WAIT_GRACE: Duration = Duration::from_millis(500);
 
 /// A request for one slot, whose guard is a [`LockGuard`], or for several, whose guard is a [`GuardSet`]. An ordinary lock has
@@ -27,7 +31,8 @@ const WAIT_GRACE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 #[must_use = "the request is only sent when you await it"]
 pub struct AcquireBuilder<G = LockGuard> {
-    /// An invalid name is reported with the result, so that the caller handles errors in one place.
+    /// `Err` if `Client::lock` got an invalid lock name. The error is only returned when the request is awaited, so that the
+    /// caller handles all errors in one place.
     owner: Result<Owner, NameError>,
     spec: AcquireSpec,
     guard: PhantomData<fn() -> G>,
@@ -43,8 +48,11 @@ enum Owner {
 impl Client {
     /// Prepares a request for a lock. Await it to get the [`LockGuard`].
     ///
-    /// The lock gets its own session, which ends with the guard. Once its local lease has ended, the lock stays lost. If you
-    /// need many locks per second, use [`Client::open_session`]: that halves the number of log entries.
+    /// The lock gets its own session, which ends with the guard. If keepalives fail until the local lease ends, the lock is
+    /// lost for good, even if the cluster becomes reachable again.
+    ///
+    /// If you need many locks per second, share one session from [`Client::open_session`]. That halves the number of log
+    /// entries, because no session is opened and closed for each lock.
     pub fn lock(&self, name: &str) -> AcquireBuilder {
         let (owner, parts) = match LockName::new(name) {
             Ok(lock) => (Ok(Owner::NewSession(self.clone())), vec![lock.into()]),
@@ -60,13 +68,15 @@ impl<G> AcquireBuilder<G> {
     }
 
     /// Waits for at most this time, up to a day. Then `acquire` returns [`AcquireError::TimedOut`], at most about 0.5 s late,
-    /// even if the cluster doesn't respond. Less than 1 ms is the same as [`AcquireBuilder::try_now`].
+    /// even if the cluster doesn't respond. If `Client::lock` couldn't even open its session in this time, the error is
+    /// `Unreachable`. Less than 1 ms is the same as [`AcquireBuilder::try_now`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.spec.wait = if limit.as_millis() == 0 { WaitFor::Nothing } else { WaitFor::Limited(limit) };
         self
     }
 
-    /// Waits in the queue as long as the session lives. This is the default.
+    /// Waits in the queue as long as the session lives. This is the default. If the session of `Client::lock` expires during
+    /// the wait, the client opens a new one and queues again.
     pub fn wait_indefinitely(mut self) -> Self {
         self.spec.wait = WaitFor::Session;
         self
@@ -104,7 +114,8 @@ impl<G> AcquireBuilder<G> {
         self
     }
 
-    /// Names the task that waits. A request that would complete a deadlock of named tasks fails.
+    /// Names the thread or task that makes this request, for deadlock detection. If named tasks would wait for each other's
+    /// locks, the request that completes the cycle fails.
     pub fn task(mut self, task: TaskName) -> Self {
         self.spec.task = Some(task);
         self
@@ -120,14 +131,15 @@ impl<G> AcquireBuilder<G> {
         };
         match owner {
             Owner::Session(session) => wait_in_session(session, spec, deadline).await,
-            // Without the box, the larger future would also be copied for each request of an existing session.
+            // This future is much larger than the one above. Without the box, it would enlarge the future of `acquire_all`, and
+            // requests in an existing session would have to copy those bytes too.
             Owner::NewSession(client) => Box::pin(wait_in_new_session(client, spec, deadline)).await,
         }
     }
 }
 
 impl AcquireBuilder {
-    /// Changes the only part. A request for one slot has no others.
+    /// Changes the options of the requested lock. This kind of builder has exactly one `Part`, or none if the name was invalid.
     fn change_part(mut self, change: impl FnOnce(Part) -> Part) -> Self {
         if let Some(part) = self.spec.parts.pop() {
             self.spec.parts.push(change(part));
@@ -140,7 +152,8 @@ impl AcquireBuilder {
         self.change_part(Part::shared)
     }
 
-    /// Sets the number of slots of a semaphore. It must be the same for all its users. The guard has one of them.
+    /// Makes the lock a semaphore with this number of slots. All users of the lock must pass the same number. The guard holds
+    /// one of the slots.
     pub fn capacity(self, capacity: u32) -> Self {
         self.change_part(|part| part.capacity(capacity))
     }
@@ -175,8 +188,8 @@ impl AcquireBuilder<GuardSet> {
     /// Sends the request and waits until all slots are free. They are granted together, under one token. A shared lock that
     /// others already hold keeps their token.
     ///
-    /// While the request waits, it holds nothing, but all requests behind it in any of its queues wait as well. So limit the
-    /// wait.
+    /// While the request waits, it holds none of the locks. But it has a position in the queue of each, so later requests for
+    /// any of them wait too, even if that lock is free. Set a timeout to limit this.
     ///
     /// # Errors
     ///
@@ -204,8 +217,8 @@ impl IntoFuture for AcquireBuilder<GuardSet> {
     }
 }
 
-/// Returns `None` if there is a deadline, and it passes first.
-async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+/// Awaits `future`. Returns `None` if there is a deadline, and it passes first.
+async fn with_deadline<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match deadline {
         Some(deadline) => timeout_at(deadline, future).await.ok(),
         None => Some(future.await),
@@ -220,7 +233,7 @@ async fn wait_in_session(
     let lock = spec.requested_locks();
     // Dropping `grant` cancels the request in the background. If the lock was granted in this moment, it is released.
     let grant = wait_for_grant(session, spec, lock.clone());
-    until(deadline, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock }))
+    with_deadline(deadline, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock }))
 }
 
 /// Opens a session for this request alone, and waits for the grant.
@@ -229,13 +242,15 @@ async fn wait_in_new_session(
     spec: AcquireSpec,
     deadline: Option<Instant>,
 ) -> Result<GuardSet, AcquireError> {
-    let mut has_waited = false;
+    let mut had_session = false;
     loop {
-        let session = match until(deadline, client.open(client.new_key())).await {
-            // The cluster was reachable before, so a standby continues to wait for it.
-            Some(Err(OpenError::Unavailable { .. })) if has_waited => continue,
+        let session = match with_deadline(deadline, client.open(client.new_key())).await {
+            // An earlier session expired in the queue, so the endpoints are right and the cluster is only down for now. Keep
+            // trying, so that a standby process that waits for the lock survives the outage.
+            Some(Err(OpenError::Unavailable { .. })) if had_session => continue,
             Some(opened) => opened?,
-            // A job that skips its work after a timeout must notice that it never reached the cluster.
+            // This isn't `TimedOut`, because callers take that to mean that somebody else holds the lock. A job would then skip
+            // its work and never notice that the cluster is unreachable.
             None => {
                 let last = client.handle.settings.connector.last_failure();
                 return Err(AcquireError::Unreachable {
@@ -243,9 +258,10 @@ async fn wait_in_new_session(
                 });
             }
         };
-        has_waited = true;
+        had_session = true;
         match wait_in_session(session.clone(), spec.clone(), deadline).await {
-            // The process was paused or cut off while it waited. Its work hasn't begun, so it can queue again.
+            // The session expired while the request waited, because the process was paused or cut off from the cluster. The
+            // caller hasn't begun its work, so it is safe to queue again with a new session.
             Err(AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)) => {}
             Err(error) => return Err(error),
             Ok(granted) => {
@@ -256,7 +272,7 @@ async fn wait_in_new_session(
     }
 }
 
-/// Passes the request to the client's task, and waits for the grant. Dropping the future cancels the request.
+/// Passes the request to the client's background task, and waits for the grant. Dropping the future cancels the request.
 async fn wait_for_grant(
     session: Arc<SessionHandle>,
     spec: AcquireSpec,
@@ -276,8 +292,8 @@ async fn wait_for_grant(
         None => Err(AcquireError::ClientClosed),
     };
     pending.response = None;
-    // The task never grants an empty list.
-    GuardSet::new(granted?).ok_or(AcquireError::ClientClosed)?.ready(locks).await
+    // `GuardSet::new` only fails for an empty list, which the background task never sends.
+    GuardSet::new(granted?).ok_or(AcquireError::ClientClosed)?.wait_until_usable(locks).await
 }
 
 /// A caller that waits for a grant. If it is dropped before the response, the request is cancelled.
@@ -291,7 +307,8 @@ struct PendingGrant {
 impl Drop for PendingGrant {
     fn drop(&mut self) {
         let Some(mut response) = self.response.take() else { return };
-        // After this, the task can no longer send a grant. A grant that it has already sent is released here.
+        // After `close`, the background task can no longer send a grant. If it has already sent one, the locks are released
+        // here. Otherwise the task is told to cancel the request.
         response.close();
         match response.try_recv() {
             Ok(Ok(parts)) => parts.iter().for_each(|part| part.release()),

@@ -1,4 +1,5 @@
-//! Chooses the node for a long stream, such as a watch. Any node can serve it, and the next one takes over if a node fails.
+//! Chooses the node for a long-lived stream, such as a watch. Any node can serve such a stream. If the current node fails, the
+//! stream moves to the next one, and pauses whenever all nodes have failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use crate::driver::ClientHandle;
 use crate::error::CallError;
 use crate::wire::call_error;
 
-/// Base of the pause after all nodes have failed. The first pause is twice as long, and it doubles with each round.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// After all nodes have failed n times each, the pause is this time multiplied by 2^n: 100 ms, 200 ms, and so on.
+const PAUSE_BASE: Duration = Duration::from_millis(50);
 /// Longest pause after all nodes have failed.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -21,8 +22,9 @@ pub(crate) struct Nodes {
     pub(crate) handle: Arc<ClientHandle>,
     /// The address of the current node.
     current: String,
-    /// Failed attempts since a node last sent something.
+    /// The number of failed attempts since the last `record_success`.
     failures: usize,
+    /// Tracks for how long nodes have denied the stream because of TLS, the credential or a missing right.
     denials: Denials,
 }
 
@@ -48,19 +50,21 @@ impl Nodes {
         self.handle.settings.connector.call(&self.handle.host.net, self.endpoint(), request).await
     }
 
-    /// Records why the current node failed. Returns an error if all nodes deny the stream.
+    /// Records why the current node failed. Returns an error for the caller if nodes keep denying the stream, and every node
+    /// was tried since the first denial. A single denial isn't enough, because one node can be misconfigured.
     pub(crate) fn record_failure(&mut self, status: &Status) -> Option<CallError> {
         self.denials.record_failure(&self.handle.settings.connector, status).map(call_error)
     }
 
-    /// Records that the current node sent something.
+    /// Records that the stream works. This resets the pauses and forgets earlier denials.
     pub(crate) fn record_success(&mut self) {
         self.failures = 0;
         self.denials.record_success();
     }
 
-    /// Fails if the index of a log position belongs to an earlier incarnation. The client can learn of a newer one while
-    /// a stream is open.
+    /// Fails if the index of a log position belongs to an earlier incarnation, that is, to the cluster before its latest
+    /// bootstrap. Checking only when a stream opens isn't enough, because the client can learn of the new incarnation later, on
+    /// another connection.
     pub(crate) fn check_incarnation(&self, index: u64) -> Result<(), Status> {
         self.handle.settings.nodes.check_incarnation(index)
     }
@@ -70,16 +74,17 @@ impl Nodes {
         self.current = self.handle.settings.nodes.after(&self.current, self.failures);
     }
 
+    /// Returns whether the client knows more than one node.
     pub(crate) fn has_others(&self) -> bool {
         self.handle.settings.nodes.all().len() > 1
     }
 
-    /// Records that a node failed. Once all of them have failed, this pauses, each time longer.
+    /// Counts a failed attempt. Sleeps after each full pass over all nodes, and longer with each pass.
     pub(crate) async fn pause_after_failure(&mut self) {
         let count = self.handle.settings.nodes.all().len();
         self.failures += 1;
         if self.failures.is_multiple_of(count) {
-            let pause = PAUSE_MIN.saturating_mul(1 << (self.failures / count).min(8));
+            let pause = PAUSE_BASE.saturating_mul(1 << (self.failures / count).min(8));
             sleep(pause.min(PAUSE_MAX)).await;
         }
     }

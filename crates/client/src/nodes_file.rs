@@ -1,6 +1,8 @@
-//! Saves the members and the incarnation of a cluster next to a context.
+//! Saves what a client has learned about its cluster, for later processes: the addresses of the members, and the token base,
+//! which identifies the newest incarnation. `known_nodes.rs` explains how they are used.
 //!
-//! The context itself stays unchanged. Otherwise a client could overwrite an access token that an admin has just renewed.
+//! The file is next to the context file and has the suffix `.nodes`. The client doesn't write to the context file itself,
+//! because it could overwrite an access token that an admin has just renewed.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -20,18 +22,20 @@ pub(crate) struct NodesFile {
 struct Content {
     members: Vec<String>,
     token_base: u64,
-    /// The endpoints and the authority of the context show whether it still belongs to the same cluster.
+    /// The endpoints and the certificate authority that the context had when this file was written. If they differ now, the
+    /// context may point to another cluster, and `read` ignores the saved members or the token base.
     endpoints: Vec<String>,
     authority: Option<String>,
 }
 
 impl NodesFile {
-    /// Returns `None` if the context has no file.
+    /// Returns `None` if the context wasn't loaded from a file.
     pub(crate) fn of(in_use: &ContextInUse) -> Option<Self> {
         Some(Self { context_path: in_use.path.clone()?, context: in_use.context.clone() })
     }
 
-    /// Returns the members and the token base, as far as they apply to the context. `None` if the file is missing or damaged.
+    /// Returns the saved members and the token base. The list is empty, or the token base is 0, if that value may belong to
+    /// another cluster. `None` if the file is missing or damaged, or if it has another owner than the context file.
     pub(crate) fn read(&self) -> Option<(Vec<String>, u64)> {
         let path = Context::nodes_file(&self.context_path);
         // In a shared folder, another user could create this file and choose where the client connects.
@@ -39,8 +43,8 @@ impl NodesFile {
             return None;
         }
         let content: Content = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-        // Another authority means a rotated key or another cluster. Token bases of two clusters can't be compared.
-        // Without an authority, any cluster could have responded.
+        // The token bases of two clusters can't be compared, so the saved one only counts if the cluster is certainly the same.
+        // A different authority means another cluster or a rotated key. Without an authority, nothing identifies the cluster.
         let is_same_cluster = content.authority.is_some() && content.authority == self.context.authority;
         let members = if content.endpoints == self.context.endpoints { content.members } else { Vec::new() };
         Some((members, if is_same_cluster { content.token_base } else { 0 }))

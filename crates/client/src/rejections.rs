@@ -1,7 +1,8 @@
 //! Reports to the cluster which writes a resource has rejected and accepted, so that admins see which holders are stale.
 //!
-//! No write waits for a report. The resource counts its rejections, and the reporter takes the counts at most once a second. If
-//! a report fails, its counts are added to the next one. If only the response was lost, they count twice.
+//! Reports are sent in the background, so they never delay a write. The resource (the storage or service that checks tokens)
+//! counts its writes, and a `RejectionReporter` collects the counts once a second. If the cluster is unavailable, the counts
+//! are added to the next report. So they count twice if the first report arrived and only its response was lost.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,9 +19,10 @@ use crate::floor_watch::Task;
 use crate::spec::millis;
 use crate::wire::call;
 
-/// Time between two reports of one reporter.
+/// Shortest time between two reports of one reporter.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while nothing is rejected. Otherwise a few healthy resources would use up the reports that their address may send.
+/// Shortest time before a report that has only accepted writes. A node limits the reports per second from one IP address. With
+/// a shorter interval, resources that share an address could use up that limit while nothing is wrong.
 const ACCEPTED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports the rejected writes of one resource, until it is dropped.
@@ -52,8 +54,11 @@ impl Client {
         call!(self, ReportRejections, request).map(drop)
     }
 
-    /// Reports rejected writes at most once a second, until the reporter is dropped. `take` returns the rejections since it was
-    /// last called. `FenceStats::take_rejections` of `palisade-fence` does that. Accepted writes are reported every 5 s.
+    /// Starts a task that reports rejected writes at most once a second, until the reporter is dropped. While nothing is
+    /// rejected, it reports accepted writes every 5 s.
+    ///
+    /// `take` must return the counts since its previous call. You can use `FenceStats::take_rejections` of `palisade-fence` for
+    /// it.
     pub fn rejection_reporter(
         &self,
         resource: ResourceName,
@@ -94,7 +99,7 @@ async fn run(client: Client, resource: ResourceName, take: impl Fn() -> Rejectio
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         unreported.add(take(), now());
-        let Some((rejections, ago)) = unreported.next(now()) else { continue };
+        let Some((rejections, ago)) = unreported.due_report(now()) else { continue };
         match client.report_rejections(&resource, rejections, ago).await {
             Ok(()) => unreported.clear(now()),
             // The cluster would refuse the same report again.
@@ -110,33 +115,36 @@ async fn run(client: Client, resource: ResourceName, take: impl Fn() -> Rejectio
     }
 }
 
-/// Rejections that the cluster hasn't received yet. [`Rejections`] limits their number.
+/// The counts of rejected and accepted writes that the cluster hasn't received yet. They can't grow without limit during an
+/// outage, because [`Rejections`] keeps only a limited number of holders.
 #[derive(Default)]
 struct Unreported {
     rejections: Rejections,
-    /// When the last of them was taken. `None` if there are none.
-    last: Option<Moment>,
+    /// When the reporter last collected a rejected write. `None` if `rejections` has no rejected writes.
+    last_rejection: Option<Moment>,
     /// When the previous report was sent. `None` before the first one.
-    reported: Option<Moment>,
+    reported_at: Option<Moment>,
 }
 
 impl Unreported {
     fn add(&mut self, new: Rejections, now: Moment) {
+        // `is_empty` ignores accepted writes.
         if !new.is_empty() {
-            self.last = Some(now);
+            self.last_rejection = Some(now);
         }
         self.rejections.add(new);
     }
 
-    /// Returns the next report, and the time since the last rejection in it. `None` if there is nothing to report.
-    fn next(&self, now: Moment) -> Option<(Rejections, Duration)> {
-        let is_due = self.reported.is_none_or(|reported| now.since(reported) >= ACCEPTED_INTERVAL);
-        let last = self.last.or((is_due && !self.rejections.accepted.is_empty()).then_some(now))?;
+    /// Returns the next report, and the time since the last rejection in it (0 if it has only accepted writes). `None` if no
+    /// report is due.
+    fn due_report(&self, now: Moment) -> Option<(Rejections, Duration)> {
+        let is_due = self.reported_at.is_none_or(|reported| now.since(reported) >= ACCEPTED_INTERVAL);
+        let last = self.last_rejection.or((is_due && !self.rejections.accepted.is_empty()).then_some(now))?;
         Some((self.rejections.clone(), now.since(last)))
     }
 
     fn clear(&mut self, now: Moment) {
-        *self = Self { reported: Some(now), ..Self::default() };
+        *self = Self { reported_at: Some(now), ..Self::default() };
     }
 }
 
@@ -165,9 +173,12 @@ mod tests {
         let mut unreported = Unreported::default();
         unreported.clear(at(0));
         unreported.add(written.clone(), at(1));
-        assert_eq!([4, 5].map(|second| unreported.next(at(second))), [None, Some((written, Duration::ZERO))]);
+        assert_eq!(
+            [4, 5].map(|second| unreported.due_report(at(second))),
+            [None, Some((written, Duration::ZERO))]
+        );
         unreported.add(rejections(1), at(2));
-        assert!(unreported.next(at(2)).is_some_and(|(report, _)| report.accepted.len() == 1));
+        assert!(unreported.due_report(at(2)).is_some_and(|(report, _)| report.accepted.len() == 1));
     }
 
     #[test]
@@ -175,13 +186,13 @@ mod tests {
         let at = |seconds| Moment::from_nanos(1) + Duration::from_secs(seconds);
         let mut unreported = Unreported::default();
         unreported.add(rejections(0), at(1));
-        assert_eq!(unreported.next(at(1)), None, "nothing was rejected");
+        assert_eq!(unreported.due_report(at(1)), None, "nothing was rejected");
         unreported.add(rejections(2), at(2));
-        assert_eq!(unreported.next(at(2)), Some((rejections(2), Duration::ZERO)));
+        assert_eq!(unreported.due_report(at(2)), Some((rejections(2), Duration::ZERO)));
         unreported.add(rejections(3), at(5));
         unreported.add(rejections(0), at(9));
-        assert_eq!(unreported.next(at(9)), Some((rejections(5), Duration::from_secs(4))));
+        assert_eq!(unreported.due_report(at(9)), Some((rejections(5), Duration::from_secs(4))));
         unreported.clear(at(9));
-        assert_eq!(unreported.next(at(10)), None);
+        assert_eq!(unreported.due_report(at(10)), None);
     }
 }

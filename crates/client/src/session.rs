@@ -30,7 +30,8 @@ impl Session {
         self.handle.shared.id()
     }
 
-    /// Returns the current state. This looks at the clock, so it is correct even if the process was just paused.
+    /// Returns the current state. This compares the local lease with the clock, so the result is correct even right after a
+    /// pause of the process.
     pub fn state(&self) -> SessionState {
         self.handle.shared.state()
     }
@@ -59,7 +60,7 @@ impl Session {
     }
 
     /// Closes the session. This frees its locks without a lock-delay and ends its waits. Stop the work first, because the
-    /// guards become invalid immediately. To free locks in a certain order, release them first.
+    /// guards become invalid immediately. If the locks must be freed in a certain order, release them before you call this.
     ///
     /// # Errors
     ///

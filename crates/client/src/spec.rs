@@ -1,4 +1,7 @@
-//! The content of an acquire request. The client keeps it, so that it can repeat the request with the same number.
+//! The content of an acquire request (`AcquireSpec`), and the checks of its arguments.
+//!
+//! The client keeps the content, because it may have to send the request again, for example after a lost connection. Each
+//! attempt has the same request number, by which the cluster recognizes a repetition.
 
 use std::time::Duration;
 
@@ -60,8 +63,9 @@ impl Part {
         self
     }
 
-    /// Names the resources that check tokens. Together they must cover *everything* that the lock protects. The lock-delay ends
-    /// early once all have confirmed that they reject older tokens.
+    /// Names the resources that check the tokens of this lock. If this holder disappears, the lock-delay ends early once all of
+    /// them have confirmed that they reject its token. Together they must cover *everything* that the lock protects, because an
+    /// unnamed resource loses the protection of the lock-delay.
     pub fn fenced_by(mut self, resources: impl IntoIterator<Item = ResourceName>) -> Self {
         self.fenced_by = resources.into_iter().collect();
         self
@@ -147,14 +151,17 @@ impl AcquireSpec {
         RequestedLocks(self.parts.iter().map(|part| part.lock.clone()).collect())
     }
 
+    /// Builds the gRPC request. `number` identifies the request in its session. `first_incomplete` is the lowest number that
+    /// the client may still repeat, so the cluster can forget the results of earlier requests.
     pub(crate) fn message(&self, number: u64, first_incomplete: u64) -> v1::AcquireRequest {
+        // In the message, `wait` means to wait without a timeout.
         let (wait, wait_ms) = match self.wait {
             WaitFor::Nothing => (false, 0),
             WaitFor::Limited(limit) => (false, millis(limit)),
             WaitFor::Session => (true, 0),
         };
         v1::AcquireRequest {
-            // Not needed, because the stream is bound to the session.
+            // The session key isn't needed, because the client has already sent it on this stream (it has bound the session).
             key: String::new(),
             number,
             first_incomplete,

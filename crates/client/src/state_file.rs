@@ -1,7 +1,9 @@
-//! The state file, with which a restarted process frees the locks of the process before it.
+//! The state file, with which a restarted process frees the locks of its dead predecessor (`Client::replace_session`). Without
+//! the file, those locks would stay unavailable until their lease and lock-delay have passed.
 //!
-//! The file contains the secret key of the last session that was opened with it. The key is written before the request that
-//! opens the session is sent. So the next process finds it, no matter when this one dies.
+//! The file contains the secret key of the last session that was opened with it. The next process uses the key to close that
+//! session. A process writes the key before it asks the cluster to open the session, so the next process finds the key no
+//! matter when this one dies.
 
 use std::path::{Path, PathBuf};
 
@@ -11,11 +13,12 @@ use palisade_proto::convert::session::check_key;
 use crate::error::OpenError;
 
 /// The first line. The number is the version of the format.
-const HEAD: &str = "palisade-client-state 1";
+const HEADER: &str = "palisade-client-state 1";
 
 /// The content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Saved {
+    /// The secret key of the session.
     pub(crate) key: String,
     /// The boot ID of the machine when the session was opened. `None` if the system has none.
     pub(crate) boot: Option<String>,
@@ -52,21 +55,22 @@ impl StateFile {
     }
 }
 
-/// Returns whether the process that wrote the file is dead. `then` is the boot ID in the file, and `now` the current one.
+/// Returns whether the process that wrote the file is certainly dead, given the boot ID in the file and the current one.
 ///
-/// This process has locked the file, so no other process of this machine uses it. With another boot ID, the file may come from
-/// another machine, where its process still runs.
-pub(crate) fn proves_death(then: Option<&String>, now: Option<&String>) -> bool {
-    then.is_some() && then == now
+/// A process keeps the file locked for as long as its client exists, and this process has got that lock. So if the file was
+/// written during the same boot of this machine, its writer is gone. With another boot ID, the file may come from another
+/// machine, where its writer still runs.
+pub(crate) fn proves_death(saved_boot: Option<&String>, current_boot: Option<&String>) -> bool {
+    saved_boot.is_some() && saved_boot == current_boot
 }
 
 fn text(Saved { key, boot }: &Saved) -> String {
-    format!("{HEAD}\nsession {key} {}\n", boot.as_deref().unwrap_or("-"))
+    format!("{HEADER}\nsession {key} {}\n", boot.as_deref().unwrap_or("-"))
 }
 
 fn parse(bytes: &[u8]) -> Option<Saved> {
     let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
-    let line = text.strip_prefix(HEAD)?.strip_prefix("\nsession ")?;
+    let line = text.strip_prefix(HEADER)?.strip_prefix("\nsession ")?;
     let (key, boot) = line.split_once(' ')?;
     check_key(key).ok()?;
     Some(Saved { key: key.to_owned(), boot: (boot != "-").then(|| boot.to_owned()) })

@@ -19,10 +19,12 @@ use crate::error::CallError;
 use crate::nodes::Nodes;
 
 /// A node sends something every second. After a silence of this length, the watch continues at another node.
-const SILENCE: Duration = Duration::from_secs(4);
-/// Time for the connection and the first response. A node that is behind catches up in this time.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// Time limit for the connection and the first response. It includes the time that a node needs to catch up, if it hasn't yet
+/// applied the log up to the watch's position.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
-/// Maximum bytes of a message. All events of a log entry are in one, for example the end of a session with many locks.
+/// Maximum size of a message in bytes. It is large, because one message contains all events of a log entry. For example, the
+/// end of a session causes an event for each of its locks.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// An update from [`Watch::next`].
@@ -30,7 +32,7 @@ const MESSAGE_BYTES_MAX: usize = 32 << 20;
 pub enum WatchUpdate {
     /// A log entry, with all its events of the watched locks.
     Entry(v1::LockEntry),
-    /// The current state of the watched locks.
+    /// The current state of the watched locks. It replaces everything that you derived from earlier updates.
     Snapshot {
         /// The reason why earlier events are missing. `None` if the watch began with a snapshot.
         missing: Option<Reason>,
@@ -47,14 +49,15 @@ pub enum WatchUpdate {
 pub struct Watch {
     nodes: Nodes,
     filter: Filter,
-    /// The log position at which the next stream begins.
+    /// Where the next stream begins. Once `next` has returned an update, this is the log position of that update.
     from: From,
     stream: Option<Streaming<v1::WatchResponse>>,
     /// Updates that were received and not returned yet, each with its log position.
     ready: VecDeque<(WatchUpdate, Position)>,
-    /// Received parts of an incomplete snapshot.
-    parts: Vec<v1::Lock>,
-    /// Why the next snapshot replaces events. `None` if it doesn't.
+    /// The locks of a snapshot whose last message hasn't arrived yet.
+    snapshot_so_far: Vec<v1::Lock>,
+    /// `Some` if the node has announced that it can't send the next events and sends a snapshot instead. The value is its
+    /// reason.
     missing: Option<Reason>,
 }
 
@@ -75,12 +78,13 @@ impl Watch {
             from,
             stream: None,
             ready: VecDeque::new(),
-            parts: Vec::new(),
+            snapshot_so_far: Vec::new(),
             missing: None,
         }
     }
 
-    /// Returns the log position up to which [`next`](Self::next) has returned everything. `None` before the first result.
+    /// Returns the log position up to which [`next`](Self::next) has returned everything. Before the first update, it is the
+    /// position from `From::After`, or `None` if the watch began in another way.
     pub fn position(&self) -> Option<Position> {
         match self.from {
             From::After(position) => Some(position),
@@ -98,7 +102,7 @@ impl Watch {
         self.stream = None;
         // The next node sends these updates again.
         self.ready.clear();
-        self.parts.clear();
+        self.snapshot_so_far.clear();
         self.missing = None;
         self.nodes.move_on();
     }
@@ -110,8 +114,8 @@ impl Watch {
     /// `Unavailable` if no node sent anything for the client's request timeout. You can call it again. `Refused` if the filter
     /// or the position is invalid, or if the context doesn't allow the watch.
     pub async fn next(&mut self) -> Result<WatchUpdate, CallError> {
-        // At least `SILENCE`, because the watch only notices after this time that a node is silent.
-        let deadline = Instant::now() + self.nodes.handle.settings.request_timeout.max(SILENCE);
+        // At least `SILENCE_MAX`, because the watch only notices after this time that a node is silent.
+        let deadline = Instant::now() + self.nodes.handle.settings.request_timeout.max(SILENCE_MAX);
         loop {
             if let Some((update, position)) = self.ready.pop_front() {
                 if let Err(status) = self.nodes.check_incarnation(position.index) {
@@ -129,10 +133,10 @@ impl Watch {
                     }
                     Err(status) => status,
                 },
-                Some(stream) => match timeout(SILENCE, stream.message()).await {
+                Some(stream) => match timeout(SILENCE_MAX, stream.message()).await {
                     Ok(Ok(Some(message))) => {
                         self.nodes.record_success();
-                        self.take(message)?;
+                        self.queue_updates(message)?;
                         continue;
                     }
                     Ok(Ok(None)) => tonic::Status::unavailable("the node closed the watch"),
@@ -178,7 +182,7 @@ impl Watch {
     }
 
     fn request(&self) -> v1::WatchRequest {
-        let (lock, prefix) = fields(&self.filter);
+        let (lock, prefix) = filter_fields(&self.filter);
         let after = match self.from {
             From::After(at) => Some(position(at.incarnation, at.index)),
             From::Now | From::Oldest | From::Snapshot => None,
@@ -192,7 +196,8 @@ impl Watch {
         }
     }
 
-    fn take(&mut self, message: v1::WatchResponse) -> Result<(), CallError> {
+    /// Converts a message to updates and appends them to `ready`.
+    fn queue_updates(&mut self, message: v1::WatchResponse) -> Result<(), CallError> {
         match message.event {
             Some(Event::Entries(entries)) => {
                 for entry in entries.entries {
@@ -206,11 +211,11 @@ impl Watch {
             // The node can't continue at the position, so a snapshot follows.
             Some(Event::Resync(why)) => self.missing = Some(why.reason()),
             Some(Event::Snapshot(part)) => {
-                self.parts.extend(part.locks);
+                self.snapshot_so_far.extend(part.locks);
                 if part.last {
                     let at = part.position.unwrap_or_default();
                     let at = position_of(&at.incarnation, at.index)?;
-                    let (missing, locks) = (self.missing.take(), std::mem::take(&mut self.parts));
+                    let (missing, locks) = (self.missing.take(), std::mem::take(&mut self.snapshot_so_far));
                     self.ready.push_back((WatchUpdate::Snapshot { missing, locks }, at));
                 }
             }
@@ -221,7 +226,7 @@ impl Watch {
 }
 
 /// Returns a filter as the fields `lock` and `prefix` of a request.
-pub(crate) fn fields(filter: &Filter) -> (String, String) {
+pub(crate) fn filter_fields(filter: &Filter) -> (String, String) {
     match filter {
         Filter::Lock(name) => (name.as_str().to_owned(), String::new()),
         Filter::Prefix(prefix) => (String::new(), prefix.clone()),

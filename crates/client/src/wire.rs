@@ -9,7 +9,8 @@ use palisade_proto::v1;
 
 use crate::error::{AcquireError, CallError, DeadlockStep, LostReason, ReleaseError, RequestedLocks};
 
-/// Sends a request that needs no session, and returns the response of the same name.
+/// Sends a request that needs no session. `$operation` is the name of a variant in both the request and the response enum.
+/// Returns the content of that response variant, or an error if the node sent another one.
 macro_rules! call {
     ($client:expr, $operation:ident, $request:expr) => {
         match $client.send_request(palisade_proto::v1::request::Op::$operation($request)).await {
@@ -24,18 +25,21 @@ pub(crate) use call;
 /// What the client does after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
-    /// Repeat the request with the same number. `after` is the shortest pause, if the cluster named one.
+    /// Send the request again. It keeps its request number, so that it takes effect only once. `after` is the shortest pause,
+    /// if the cluster named one.
     Repeat { after: Option<Duration> },
     /// The session has ended.
     SessionEnded(LostReason),
-    /// Bind the session to the stream, and then repeat the request.
+    /// The node doesn't know that this stream owns the session. Send the session key (bind the session), and then repeat the
+    /// request.
     NotBound,
     /// Return the error to the caller.
     Final,
 }
 
 pub(crate) fn classify(error: &v1::Error) -> ErrorClass {
-    // A later version can have other errors. The client can't know whether a repeated request would help, so it returns them.
+    // A newer node can return error names that this client doesn't know. The client can't tell whether repeating the request
+    // would help, so the caller gets the error.
     let Some(name) = ErrorName::parse(&error.name) else { return ErrorClass::Final };
     match name {
         ErrorName::NotLeader
@@ -89,7 +93,11 @@ fn retry_after(error: &v1::Error) -> Option<Duration> {
     (error.retry_after_ms > 0).then(|| Duration::from_millis(error.retry_after_ms))
 }
 
-/// Returns whether the cluster forgets that it returned this error. Then another copy of the request can still take effect.
+/// Returns whether the cluster keeps no record that it refused the request with this error.
+///
+/// For most results, the cluster remembers the request number, so a duplicate of the request has no effect. After these errors,
+/// it treats a delayed duplicate as a new request, and may grant the lock although the caller got an error. So the client has
+/// to cancel an acquire request that it has sent more than once.
 pub(crate) fn is_forgotten(error: &v1::Error) -> bool {
     matches!(ErrorName::parse(&error.name), Some(ErrorName::LimitReached | ErrorName::PermissionDenied))
 }
@@ -179,7 +187,7 @@ pub(crate) fn call_error(error: v1::Error) -> CallError {
     CallError::Refused { name: error.name, message: error.message }
 }
 
-/// The error for a response that doesn't fit its request.
+/// Returns the error for a response whose type doesn't match its request.
 pub(crate) fn unexpected() -> CallError {
     CallError::Refused {
         name: "UNEXPECTED".to_owned(),

@@ -1,6 +1,7 @@
-//! Compares the local lease with `clients/vectors.json`, which the clients of all languages share.
+//! Checks that this client calculates the local lease (how long it relies on a session) like the clients of the other
+//! languages. They all test against the expected values in `clients/vectors.json`.
 //!
-//! Only the section `lease` applies. The others describe how the HTTP clients combine two clocks and repeat their calls.
+//! Only the section `lease` of that file applies here. The other sections are for the clients that use HTTP.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! The errors of this client. Each operation has its own type, and each variant says whether the operation took effect.
+//! The errors of this client. Each kind of operation has its own type, and each variant says whether the operation took effect.
 //!
-//! Every operation returns `Refused` if no node accepts the client's context. The name is then `UNAUTHENTICATED`,
-//! `PERMISSION_DENIED` or [`TLS_FAILED`]. A request that was sent on an earlier connection may have taken effect in this case.
+//! Every operation returns `Refused` if no node accepts the client's context (its endpoints, certificate authority and access
+//! token). The field `name` is then `UNAUTHENTICATED`, `PERMISSION_DENIED` or [`TLS_FAILED`]. In this case the operation may
+//! still have taken effect, if the client had already sent it on an earlier connection.
 
 mod acquire;
 mod holding;
@@ -12,7 +13,8 @@ use palisade_core::token::Token;
 pub use self::acquire::{AcquireError, DeadlockStep, RequestedLocks};
 pub use self::holding::{HoldError, ReleaseError};
 
-/// The name in a `Refused` error if a certificate is wrong, or if only one side uses TLS. The client itself reports it.
+/// The name in a `Refused` error if a certificate is wrong, or if only one side uses TLS. Unlike most error names, it comes
+/// from the client and not from the cluster.
 pub const TLS_FAILED: &str = "TLS_FAILED";
 /// The result of [`AcquireError::name`] if the cluster didn't respond in time.
 pub const UNAVAILABLE: &str = "UNAVAILABLE";
@@ -32,13 +34,14 @@ pub enum Effect {
 /// The reason why a session or a lock was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LostReason {
-    /// The cluster ended it for this reason.
+    /// The cluster ended the session or the hold for this reason.
     Ended(EndReason),
-    /// The local lease of a lock from [`Client::lock`](crate::Client::lock) has ended.
+    /// The local lease of a lock from [`Client::lock`](crate::Client::lock) has ended, because no keepalive succeeded in time.
+    /// A session from `Client::open_session` is only suspended in this situation.
     LeaseEnded,
     /// The cluster doesn't know the session.
     Unknown,
-    /// The cluster rejected this client's key for the session.
+    /// The cluster rejected the session key, the secret with which this client proves that it owns the session.
     KeyRefused,
     /// A resource rejected the token, because it has accepted a newer one or knows a higher token floor.
     Rejected {
@@ -84,8 +87,9 @@ pub enum OpenError {
         /// An explanation for people.
         message: String,
     },
-    /// No effect: the state file is missing in the configuration, is in use, or can't be read or written.
-    #[error("could not use the state file{}: {message}", at(path.as_deref()))]
+    /// No effect: `Client::replace_session` could not use the state file. None is configured, an open session of this process
+    /// already uses it, or it can't be read or written.
+    #[error("could not use the state file{}: {message}", path_with_space(path.as_deref()))]
     StateFile {
         /// The path of the file, if reading or writing failed.
         path: Option<std::path::PathBuf>,
@@ -107,7 +111,8 @@ impl OpenError {
     }
 }
 
-/// The reason why another request failed: a read, a keepalive, the close of a session, or an admin's request.
+/// The error of all requests that have no error type of their own, for example a read, a keepalive, the close of a session, or
+/// an admin's request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The effect is unknown, because the cluster didn't respond in time.
@@ -123,8 +128,8 @@ pub enum CallError {
     SessionLost(LostReason),
     /// No effect: the cluster refused the request.
     ///
-    /// There is one exception. The client repeats a request if its connection breaks before the response. The first copy may
-    /// have taken effect then, and this is the error of the second one.
+    /// There is one exception. The client repeats a request if its connection breaks before the response. The first attempt may
+    /// then have taken effect, although the cluster refuses the second.
     #[error("the request failed ({name}): {message}")]
     Refused {
         /// The stable name of the error. `docs/errors.md` lists them.
@@ -157,7 +162,8 @@ pub(crate) fn by(holder: Option<&HolderView>) -> String {
     }
 }
 
-fn at(path: Option<&std::path::Path>) -> String {
+/// Returns a space and the path for an error message, or an empty text without a path.
+fn path_with_space(path: Option<&std::path::Path>) -> String {
     path.map_or_else(String::new, |path| format!(" {}", path.display()))
 }
 

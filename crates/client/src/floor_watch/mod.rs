@@ -1,9 +1,10 @@
 //! Watches the token floors of locks, for resources that check tokens. A floor is the lowest token that can still be
 //! valid.
 //!
-//! A resource compares each token with the floor before it writes. So it rejects a holder whose session has expired even before
-//! the next holder writes. This needs no call to the cluster. It doesn't replace the comparison with the highest accepted token
-//! (the high-water mark), because a floor can be a moment old.
+//! A resource (the storage or service that a lock protects) compares each token with the floor before it writes. So it rejects
+//! a holder whose session has expired, even before the next holder writes. The comparison needs no call to the cluster, because
+//! a background task (`reader.rs`) keeps a local copy of the floors (`state.rs`). That copy can lag behind the cluster, so the
+//! resource must still compare each token with the highest one that it has accepted (the high-water mark).
 //!
 //! If the watch loses its connection, it returns the last floors as [`WatchedFloor::Lost`]. Tokens below them are still stale,
 //! because floors only rise.
@@ -33,7 +34,8 @@ use crate::driver::ClientHandle;
 use crate::error::CallError;
 use crate::nodes::Nodes;
 
-/// A watch is lost if it gets no progress notification for this time, or if this process was paused for longer.
+/// The floors count as `WatchedFloor::Lost` once no node has confirmed for this time that they are current. A node confirms
+/// that with progress notifications. The watch also leaves a node whose messages are further apart than this.
 pub const LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// The floor of one slot.
@@ -41,14 +43,15 @@ pub const LOST_AFTER: Duration = Duration::from_secs(3);
 pub enum WatchedFloor {
     /// The lowest token that can still be valid.
     Known(Token),
-    /// The last known floor. There was no progress notification for 3 s, so the floor may be higher now. Still reject every lower
-    /// token.
+    /// The last known floor. No node has confirmed in the last 3 s that it is current, so the real floor may be higher. Still
+    /// reject every lower token.
     Lost(Token),
     /// Nothing was received yet, or the lock isn't watched.
     Unknown,
 }
 
-/// A lock-delay that ends early once all resources have confirmed its floor.
+/// A floor that resources have yet to confirm. By confirming, a resource promises to reject all lower tokens. Once all
+/// resources that the previous holder named have confirmed, the lock-delay of the slot ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingFloor {
     /// The lock whose slot is in lock-delay.
@@ -68,7 +71,7 @@ pub struct FloorWatch {
     _task: Arc<Task>,
 }
 
-/// A task that ends when this is dropped.
+/// Aborts a background task when this value is dropped.
 pub(crate) struct Task(pub(crate) AbortHandle);
 
 impl Drop for Task {
@@ -77,11 +80,12 @@ impl Drop for Task {
     }
 }
 
+/// The data that the background task and all clones of a `FloorWatch` share.
 struct Shared {
     filter: Filter,
     clock: SharedClock,
     state: RwLock<State>,
-    /// Notified after each message.
+    /// Notified after each message from the node, and when the nodes deny the watch.
     changed: watch::Sender<()>,
 }
 
@@ -95,16 +99,18 @@ impl Client {
     /// Watches the floors of all locks with this prefix. A resource compares tokens with them, in addition to its own
     /// high-water marks.
     pub fn watch_floors(&self, prefix: &LockPrefix) -> FloorWatch {
-        FloorWatch::begin(self.handle.clone(), Filter::Prefix(prefix.as_str().to_owned()))
+        FloorWatch::start(self.handle.clone(), Filter::Prefix(prefix.as_str().to_owned()))
     }
 
     /// Watches the floors of one lock.
     pub fn watch_floors_of(&self, lock: LockName) -> FloorWatch {
-        FloorWatch::begin(self.handle.clone(), Filter::Lock(lock))
+        FloorWatch::start(self.handle.clone(), Filter::Lock(lock))
     }
 
-    /// Returns the floor of a slot, signed by the cluster, from a node that has applied the log entry `index`. With 0, any node
-    /// responds. A resource can verify the floor and raise its high-water mark to it.
+    /// Returns the floor of a slot, signed by the cluster. A resource can verify the floor and raise its high-water mark to it.
+    ///
+    /// Only a node that has applied the log up to `index` responds. The index includes the token base, so you can pass a token.
+    /// With 0, any node responds.
     ///
     /// # Errors
     ///
@@ -125,7 +131,7 @@ impl Client {
 }
 
 impl FloorWatch {
-    pub(crate) fn begin(handle: Arc<ClientHandle>, filter: Filter) -> Self {
+    pub(crate) fn start(handle: Arc<ClientHandle>, filter: Filter) -> Self {
         let shared = Arc::new(Shared {
             filter,
             clock: handle.host.clock.clone(),
@@ -133,7 +139,8 @@ impl FloorWatch {
             changed: watch::Sender::new(()),
         });
         let runtime = handle.runtime.clone();
-        let reader = Reader { nodes: Nodes::new(handle), shared: shared.clone(), parts: Vec::new() };
+        let reader =
+            Reader { nodes: Nodes::new(handle), shared: shared.clone(), snapshot_so_far: Vec::new() };
         let task = runtime.spawn(reader.run());
         Self { shared, _task: Arc::new(Task(task.abort_handle())) }
     }
@@ -146,16 +153,18 @@ impl FloorWatch {
         self.shared.state.read().floor(lock, slot, self.shared.clock.now())
     }
 
-    /// Returns the index of the log entry up to which the floors are current. `None` before the first snapshot.
+    /// Returns the log index (plus the token base) up to which the watch has received all changes. `None` until it has received
+    /// its first snapshot of all watched floors.
     pub fn applied(&self) -> Option<u64> {
         self.shared.state.read().floors.as_ref().map(Floors::applied)
     }
 
-    /// Waits until the floors are current up to this log entry. With 0, it waits for the first snapshot.
+    /// Waits until `applied` has reached `index`. With 0, it waits for the first snapshot.
     ///
     /// # Errors
     ///
-    /// `Refused` if the context doesn't allow the watch. The watch continues to try.
+    /// `Refused` if the nodes deny the watch, for example because this client lacks the right to it. The watch keeps trying in
+    /// the background.
     pub async fn reached(&self, index: u64) -> Result<(), CallError> {
         self.wait_for(|floors| match floors.applied() {
             Some(applied) if applied >= index => Some(Ok(())),
@@ -170,7 +179,7 @@ impl FloorWatch {
         state.pending.values().filter(|pending| pending.resources.contains(resource)).cloned().collect()
     }
 
-    /// Calls `find` after each message until it returns something.
+    /// Calls `find` now and after each message, until it returns `Some`.
     pub(crate) async fn wait_for<T>(&self, mut find: impl FnMut(&Self) -> Option<T>) -> T {
         let mut changed = self.shared.changed.subscribe();
         loop {

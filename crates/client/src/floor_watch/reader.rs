@@ -1,5 +1,12 @@
-//! Receives token floors (the lowest tokens that can still be valid) from one node. If that node fails, it continues with the
-//! next one.
+//! The background task of a `FloorWatch`. It receives token floors (the lowest tokens that can still be valid) from one node
+//! and stores them in `State`. If that node fails, the task continues at the next node, from the same log position.
+//!
+//! A node sends four kinds of messages:
+//!
+//! - `Snapshot`: all watched floors, possibly split over several messages. A new watch begins with it.
+//! - `Entries`: the floors that later log entries have changed.
+//! - `Progress`: a progress notification, which says that nothing else has changed up to a log position.
+//! - `Resync`: the node can't continue from the client's position, so a new snapshot follows.
 
 use std::sync::Arc;
 
@@ -15,24 +22,24 @@ use super::state::missing_snapshot;
 use super::{LOST_AFTER, Shared};
 use crate::error::CallError;
 use crate::nodes::Nodes;
-use crate::watch::fields;
+use crate::watch::filter_fields;
 
-/// Maximum bytes of a message. It contains all floors that a log entry has changed.
+/// Maximum size of a message in bytes. It is large, because one message contains all floors that a log entry has changed.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) struct Reader {
     pub(super) nodes: Nodes,
     pub(super) shared: Arc<Shared>,
-    /// Received parts of an incomplete snapshot.
-    pub(super) parts: Vec<SlotFloor>,
+    /// The floors of a snapshot whose last message hasn't arrived yet.
+    pub(super) snapshot_so_far: Vec<SlotFloor>,
 }
 
 impl Reader {
     pub(super) async fn run(mut self) {
         loop {
-            let opened = self.shared.clock.now();
+            let requested_at = self.shared.clock.now();
             let ended = match self.open().await {
-                Ok(stream) => self.read(stream, opened).await,
+                Ok(stream) => self.read(stream, requested_at).await,
                 Err(status) => status,
             };
             tracing::debug!(
@@ -41,16 +48,17 @@ impl Reader {
                 "the floor watch continues at another node"
             );
             if let Some(denial) = self.nodes.record_failure(&ended) {
-                self.report(denial);
+                self.report_denial(denial);
             }
-            self.parts.clear();
+            self.snapshot_so_far.clear();
             self.nodes.move_on();
             self.nodes.pause_after_failure().await;
         }
     }
 
-    /// Tells callers why no floors arrive. The watch continues, because an admin can add the missing right.
-    fn report(&self, denial: CallError) {
+    /// Stores why the nodes deny the watch, so that `FloorWatch::reached` can return the error. The watch keeps trying, because
+    /// an admin can add the missing right.
+    fn report_denial(&self, denial: CallError) {
         if self.shared.state.write().denial.replace(denial.clone()).is_none() {
             tracing::warn!(%denial, "no node accepts the floor watch");
         }
@@ -70,16 +78,17 @@ impl Reader {
     }
 
     fn request(&self) -> v1::WatchFloorsRequest {
-        let (lock, prefix) = fields(&self.shared.filter);
+        let (lock, prefix) = filter_fields(&self.shared.filter);
         let state = self.shared.state.read();
         let after = state.floors.as_ref().map(|floors| position(state.incarnation, floors.applied()));
         v1::WatchFloorsRequest { lock, prefix, after }
     }
 
-    /// Reads until the stream ends, or until its floors could be too old.
-    async fn read(&mut self, mut stream: Streaming<v1::WatchFloorsResponse>, opened: Moment) -> Status {
+    /// Applies messages until the stream fails or its messages could be outdated, and returns the reason. `requested_at` is
+    /// when the client requested the stream.
+    async fn read(&mut self, mut stream: Streaming<v1::WatchFloorsResponse>, requested_at: Moment) -> Status {
         self.shared.state.write().denial = None;
-        let mut last = opened;
+        let mut last_received = requested_at;
         loop {
             let message = match timeout(LOST_AFTER, stream.message()).await {
                 Ok(Ok(Some(message))) => message,
@@ -88,35 +97,37 @@ impl Reader {
                 Err(_) => return Status::unavailable("the node sent nothing for 3 s"),
             };
             let now = self.shared.clock.now();
-            if now.since(last) > LOST_AFTER {
-                // The process was paused, so the messages in the socket are old.
+            if now.since(last_received) > LOST_AFTER {
+                // The timeout above didn't fire although more time has passed, so this process was probably paused. Messages
+                // that waited in the socket during the pause would make old floors look current.
                 return Status::unavailable("this process was paused");
             }
-            // The first message can be as old as the request. Later ones are read as soon as they arrive.
-            let as_of = if last == opened { opened } else { now };
-            last = now;
-            let taken = self.take(message, as_of);
+            // `as_of` is the time at which the message counts as sent. The node may have sent the first one right after the
+            // request, while this task was still opening the stream. Later ones are read as soon as they arrive.
+            let as_of = if last_received == requested_at { requested_at } else { now };
+            last_received = now;
+            let applied = self.apply_message(message, as_of);
             self.shared.changed.send_replace(());
-            if let Err(status) = taken {
+            if let Err(status) = applied {
                 return status;
             }
         }
     }
 
-    fn take(&mut self, message: v1::WatchFloorsResponse, as_of: Moment) -> Result<(), Status> {
+    fn apply_message(&mut self, message: v1::WatchFloorsResponse, as_of: Moment) -> Result<(), Status> {
         match message.event {
-            Some(Event::Entries(entries)) => self.entries(entries),
-            Some(Event::Progress(progress)) => self.progress(progress, as_of),
+            Some(Event::Entries(entries)) => self.apply_entries(entries),
+            Some(Event::Progress(progress)) => self.apply_progress(progress, as_of),
             Some(Event::Resync(resync)) => {
                 tracing::info!(reason = ?resync.reason(), "the floor watch starts again with a snapshot");
                 Ok(())
             }
-            Some(Event::Snapshot(part)) => self.part(part),
+            Some(Event::Snapshot(part)) => self.add_snapshot_part(part),
             None => Ok(()),
         }
     }
 
-    fn entries(&mut self, entries: v1::FloorEntries) -> Result<(), Status> {
+    fn apply_entries(&mut self, entries: v1::FloorEntries) -> Result<(), Status> {
         let mut state = self.shared.state.write();
         for entry in entries.entries {
             self.nodes.check_incarnation(entry.index)?;
@@ -126,13 +137,14 @@ impl Reader {
         Ok(())
     }
 
-    fn progress(&mut self, progress: v1::FloorProgress, as_of: Moment) -> Result<(), Status> {
+    fn apply_progress(&mut self, progress: v1::FloorProgress, as_of: Moment) -> Result<(), Status> {
         let position = progress.position.unwrap_or_default();
         self.nodes.check_incarnation(position.index)?;
         let mut state = self.shared.state.write();
         let Some(floors) = &mut state.floors else { return Err(missing_snapshot()) };
         floors.progress(position.index);
-        // A node without a leader can be behind. So its notification doesn't prove that the floors are current.
+        // `disconnected` means that the node can't reach a leader and may have missed changes. Its notification then doesn't
+        // prove that the floors are current, so the watch tries another node if there is one.
         if !progress.disconnected {
             state.current_at = state.current_at.max(Some(as_of));
             drop(state);
@@ -143,12 +155,12 @@ impl Reader {
         Ok(())
     }
 
-    fn part(&mut self, part: v1::FloorSnapshot) -> Result<(), Status> {
-        self.parts.extend(slot_floors(&part.slots)?);
+    fn add_snapshot_part(&mut self, part: v1::FloorSnapshot) -> Result<(), Status> {
+        self.snapshot_so_far.extend(slot_floors(&part.slots)?);
         if !part.last {
             return Ok(());
         }
-        let all = std::mem::take(&mut self.parts);
+        let all = std::mem::take(&mut self.snapshot_so_far);
         let position = position_from(&part.position.unwrap_or_default()).map_err(malformed)?;
         self.nodes.check_incarnation(position.index)?;
         self.shared.state.write().apply_snapshot(position.incarnation, position.index, all)

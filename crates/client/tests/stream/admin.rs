@@ -15,6 +15,7 @@ fn token() -> Token {
     Token::new(40).expect("a valid token")
 }
 
+/// The client sends the same request three times: first normally, then after `OUTCOME_UNKNOWN`, and then on a new stream.
 #[tokio::test]
 async fn a_break_is_repeated_and_returns_the_holder() {
     let mut setup = Setup::start().await;
@@ -54,7 +55,7 @@ async fn a_refused_request_returns_the_error_name() {
 }
 
 #[tokio::test]
-async fn without_a_lock_delay_the_cluster_chooses_it() {
+async fn end_session_leaves_the_default_lock_delay_to_the_cluster() {
     let mut setup = Setup::start().await;
     let client = setup.client.clone();
     let id = palisade_core::ids::SessionId(3);

@@ -1,5 +1,5 @@
-//! Tests that the client doesn't have the faults that users of other lock services have reported. The numbers are those
-//! of `tests/CASES.md`.
+//! Tests that the client doesn't have the bugs that users of other lock services have reported. The prefix of each test, such
+//! as `b28`, is the number of the case in `tests/CASES.md` at the root of the repository.
 
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ async fn b29_a_failed_acquire_does_not_keep_its_session_open() {
     assert!(matches!(request.op, Some(Op::CloseSession(_))), "{request:?}");
 }
 
+/// The application closes the session while a keepalive is on its way. The node confirms the keepalive only after the close.
 #[tokio::test]
 async fn b38_a_late_keepalive_response_does_not_revive_a_session() {
     let mut setup = Setup::start().await;

@@ -1,4 +1,5 @@
-//! Tests the deadlines that a holder sets for itself (`docs/spec.md`, section 4).
+//! Tests the progress timeout, a deadline that a holder sets for itself (`docs/spec.md`, section 4). The holder must report
+//! progress within this time, or it loses the lock. The client sends the first report itself, right after the grant.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(4);
 /// The progress timeout as the client counts it: 1 % shorter, because its clock may be slow.
 const LOCAL_TIMEOUT: Duration = Duration::from_millis(3_960);
 
-fn report(request: &v1::Request) -> u64 {
+/// Returns the number of a progress report, counted from 1. Panics for any other request.
+fn report_number(request: &v1::Request) -> u64 {
     match &request.op {
         Some(Op::ReportProgress(report)) => {
             assert_eq!(report.token, 40);
@@ -35,8 +37,8 @@ fn grant() -> v1::Grant {
     v1::Grant { progress_timeout_ms, ..granted(7, 1, 40) }
 }
 
-/// Grants a lock with a progress timeout. Returns the request of the first report. The client returns the lock guard
-/// only after the response to this report.
+/// Requests a lock with a progress timeout and grants it. Returns the task that acquires the lock, and the first progress
+/// report. The task gets its guard only after the test has responded to this report.
 async fn acquire_with_timeout(
     setup: &mut Setup,
 ) -> (JoinHandle<Result<LockGuard, AcquireError>>, v1::Request) {
@@ -44,7 +46,7 @@ async fn acquire_with_timeout(
     let request = setup.stream.next_request().await;
     setup.stream.respond_renewed(&request, ResponseBody::Acquire(grant()), true).await;
     let first = setup.stream.next_request().await;
-    assert_eq!(report(&first), 1);
+    assert_eq!(report_number(&first), 1);
     (acquiring, first)
 }
 
@@ -70,7 +72,8 @@ async fn a_repeated_report_counts_from_its_first_copy() {
     assert_eq!(second.op, first.op);
     stream.respond(&second, reported()).await;
     let guard = finished(acquiring).await.expect("the lock is granted");
-    // The leader may have counted the first copy, which was sent 2 s earlier.
+    // The leader may have received the first attempt and started its timeout then. So the client counts from that attempt,
+    // which it sent 2 s ago.
     assert_eq!(guard.remaining(), Some(LOCAL_TIMEOUT - Duration::from_secs(2)));
 }
 
@@ -83,12 +86,13 @@ async fn a_guard_is_suspended_without_progress_reports() {
     setup.clock.advance(Duration::from_secs(3));
     let reporting = tokio::spawn(async move { (guard.report_progress().await, guard) });
     let second = setup.stream.next_request().await;
-    assert_eq!(report(&second), 2);
+    assert_eq!(report_number(&second), 2);
     setup.stream.respond(&second, reported()).await;
     let (outcome, guard) = finished(reporting).await;
     assert_eq!(outcome, Ok(()));
     setup.clock.advance(Duration::from_secs(3));
     assert!(guard.check().is_ok());
+    // After one more second, the last report is 4 s old, and the progress timeout has passed.
     let suspended = guard.suspended();
     setup.clock.advance(Duration::from_secs(1));
     assert!(matches!(guard.check(), Err(NotHolding::DeadlinePassed { .. })));

@@ -1,5 +1,6 @@
-//! Tests candidates, leaders and observers of elections. The client is real, and the test responds in place of the
-//! nodes.
+//! Tests the election API, with which an application chooses its own leader: the holder of a lock. "Leader" means that holder
+//! here, not the Raft leader. The leader publishes (*proclaims*) a value as the metadata of its lock, and observers follow the
+//! leaders with a watch. The client is real, and the test responds in place of the nodes.
 
 use palisade_client::{HoldError, Leader, Leadership};
 use palisade_core::reply::EndReason;
@@ -13,7 +14,7 @@ use crate::fake::{Node, Setup, acquire, client, finished, orders, release, relea
 use crate::service::Watcher;
 
 /// Lets the client win the election, with token 40.
-async fn leading(setup: &mut Setup) -> Leadership {
+async fn win_election(setup: &mut Setup) -> Leadership {
     let election = setup.client.election(orders());
     let session = setup.session.clone();
     let campaign = tokio::spawn(async move { election.campaign(&session, "10.0.0.3:80").await });
@@ -26,7 +27,7 @@ async fn leading(setup: &mut Setup) -> Leadership {
 #[tokio::test]
 async fn a_leader_proclaims_and_resigns() {
     let mut setup = Setup::start().await;
-    let leadership = leading(&mut setup).await;
+    let leadership = win_election(&mut setup).await;
     let proclaiming = tokio::spawn(async move { (leadership.proclaim("elsewhere").await, leadership) });
     let request = setup.stream.next_request().await;
     assert!(matches!(&request.op, Some(Op::SetMetadata(sent)) if sent.metadata == "elsewhere"));
@@ -43,7 +44,7 @@ async fn a_leader_proclaims_and_resigns() {
 #[tokio::test]
 async fn a_replaced_leader_cannot_proclaim_a_value() {
     let mut setup = Setup::start().await;
-    let leadership = leading(&mut setup).await;
+    let leadership = win_election(&mut setup).await;
     let proclaiming = tokio::spawn(async move { (leadership.proclaim("late").await, leadership) });
     let request = setup.stream.next_request().await;
     setup.stream.refuse(&request, "NOT_HELD").await;
@@ -57,7 +58,8 @@ async fn a_replaced_leader_cannot_proclaim_a_value() {
     );
 }
 
-fn held(session: u64, token: u64) -> v1::Lock {
+/// Returns the state of the lock `orders` while this session holds it.
+fn held_lock(session: u64, token: u64) -> v1::Lock {
     let holder = v1::Holder { session, number: 1, ..v1::Holder::default() };
     let mode = v1::Mode::Exclusive.into();
     let held = Some(v1::HeldSlot { token, mode, holders: vec![holder], ..v1::HeldSlot::default() });
@@ -90,7 +92,7 @@ fn event(kind: Kind, session: u64, token: u64) -> v1::LockEvent {
 }
 
 /// Waits for the next watch at either of the two nodes.
-async fn watch(one: &mut Node, other: &mut Node) -> Watcher {
+async fn next_watch(one: &mut Node, other: &mut Node) -> Watcher {
     let watcher = within_timeout(async {
         tokio::select! {
             watcher = one.watches.recv() => watcher,
@@ -100,6 +102,8 @@ async fn watch(one: &mut Node, other: &mut Node) -> Watcher {
     watcher.await.expect("a watch")
 }
 
+/// The watch breaks twice while the leader changes from token 40 to 60, to nobody, and to 95. The observer must return each of
+/// these once, although a snapshot repeats the leader with token 60.
 #[tokio::test]
 async fn an_observer_returns_each_leader_once_after_lost_watches() {
     let (mut one, mut other) = (Node::start().await, Node::start().await);
@@ -114,24 +118,24 @@ async fn an_observer_returns_each_leader_once_after_lost_watches() {
         }
     });
 
-    let watcher = watch(&mut one, &mut other).await;
+    let watcher = next_watch(&mut one, &mut other).await;
     assert_eq!((watcher.request.snapshot, watcher.request.after.is_none()), (true, true));
-    watcher.send(snapshot(held(3, 40), 50)).await;
+    watcher.send(snapshot(held_lock(3, 40), 50)).await;
     assert_eq!(within_timeout(tokens.recv()).await, Some(40));
     drop(watcher);
 
     // The watch continues at the other node from the same position.
-    let watcher = watch(&mut one, &mut other).await;
+    let watcher = next_watch(&mut one, &mut other).await;
     assert!(watcher.request.after.as_ref().is_some_and(|after| after.index == 50));
     watcher.send(entry(60, vec![event(Kind::HoldEnded, 3, 40), event(Kind::Granted, 4, 60)])).await;
     assert_eq!(within_timeout(tokens.recv()).await, Some(60));
     drop(watcher);
 
     // This node no longer has the events, so it sends a snapshot.
-    let watcher = watch(&mut one, &mut other).await;
+    let watcher = next_watch(&mut one, &mut other).await;
     let reason = v1::resync::Reason::TooOld.into();
     watcher.send(Event::Resync(v1::Resync { reason })).await;
-    watcher.send(snapshot(held(4, 60), 80)).await;
+    watcher.send(snapshot(held_lock(4, 60), 80)).await;
     watcher.send(entry(90, vec![event(Kind::HoldEnded, 4, 60)])).await;
     assert_eq!(
         within_timeout(tokens.recv()).await,

@@ -1,5 +1,9 @@
-//! Tests that each request takes effect once (`docs/spec.md`, section 6). The client repeats it with the same number,
-//! and leaves nothing locked on the cluster.
+//! Tests that each request takes effect once (`docs/spec.md`, section 6). The client repeats a request with the same request
+//! number, by which the cluster recognizes it. If a caller gives up, the client cancels the request, so that nothing stays
+//! locked.
+//!
+//! On each new stream and after each leader change, the client *binds* its sessions: it sends their secret keys, and the
+//! response lists what each session holds and waits for. The tests announce a leader change with `send_leader(leader(2, ..))`.
 
 use std::time::Duration;
 
@@ -70,6 +74,8 @@ async fn a_grant_in_the_response_to_a_binding_ends_a_wait() {
     assert_eq!(guard.token().get(), 42);
 }
 
+/// The response to the bind request says that the session holds a lock under request 99. No caller waits for that request, so
+/// nobody would ever release the lock.
 #[tokio::test]
 async fn a_listed_acquisition_that_no_task_wants_is_cancelled() {
     let mut setup = Setup::start().await;
@@ -114,19 +120,22 @@ async fn a_dropped_acquire_is_cancelled_until_the_cluster_responds() {
     assert_eq!(cancel(&again), number);
     setup.stream.respond(&again, cancelled(State::Holding)).await;
     setup.sync().await;
-    // The cancel is complete, so the next request allows the cluster to forget its number.
+    // The cancel has its response, so the client will never repeat the cancelled request. The next request says so with
+    // `first_incomplete`, the lowest number that the client may still repeat.
     let _acquiring = tokio::spawn(setup.session.lock(orders()).acquire());
     let next = setup.stream.next_request().await;
     assert_eq!((acquire(&next).number, acquire(&next).first_incomplete), (number + 1, number + 1));
 }
 
+/// `first_incomplete` lets the cluster forget the results of all lower request numbers. So it must not pass a request that the
+/// client may still repeat.
 #[tokio::test]
 async fn first_incomplete_stays_at_a_request_without_a_response() {
     let mut setup = Setup::start().await;
     let first = tokio::spawn(setup.session.lock(orders()).acquire());
-    let undecided = acquire(&setup.stream.next_request().await).number;
+    let unanswered = acquire(&setup.stream.next_request().await).number;
     let _second = tokio::spawn(setup.session.lock(orders()).acquire());
-    assert_eq!(acquire(&setup.stream.next_request().await).first_incomplete, undecided);
+    assert_eq!(acquire(&setup.stream.next_request().await).first_incomplete, unanswered);
     first.abort();
 }
 

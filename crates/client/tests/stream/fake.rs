@@ -1,4 +1,12 @@
 //! A fake node, whose responses the test chooses. The client, the connection and the messages are real.
+//!
+//! A typical test calls `Setup::start`, which connects a client and opens session 7. It spawns a call of the client, takes the
+//! resulting request with `Stream::next_request`, responds with a helper such as `Stream::grant`, and gets the result of the
+//! call with `finished`.
+//!
+//! The client sends its requests over one gRPC stream. Each message of the stream is a *frame*, which can carry several
+//! requests or responses, and a keepalive. On each new stream and after each leader change, the client *binds* its sessions: it
+//! sends their secret keys, and the response lists what each session holds and waits for.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -74,7 +82,7 @@ pub(crate) struct Stream {
     outbound: mpsc::Sender<Result<v1::ServerFrame, Status>>,
     /// Requests that were received and not yet returned by [`Stream::next_request`].
     requests: VecDeque<v1::Request>,
-    /// Whether the node responds to keepalives that the test doesn't wait for.
+    /// Whether keepalives are confirmed automatically while the test waits for something else.
     pub(crate) renews: bool,
     /// The number of requests in each received frame.
     pub(crate) frames: Vec<usize>,
@@ -92,13 +100,14 @@ impl Stream {
         self.outbound.send(Ok(frame)).await.expect("the client still has the stream");
     }
 
-    /// Sends the first frame of a leader. `window` is the number of requests that the client may send before it has to
-    /// wait for a response.
+    /// Sends the first frame of a stream, which says that this node is the leader. `window` is the number of requests that the
+    /// client may send before it has to wait for a response.
     pub(crate) async fn send_hello(&self, window: u32) {
         let leader = Some(leader(1, true, ""));
         self.send(v1::ServerFrame { window, leader, ..v1::ServerFrame::default() }).await;
     }
 
+    /// Tells the client who the leader is. With a higher generation, this announces a leader change.
     pub(crate) async fn send_leader(&self, leader: v1::Leader) {
         self.send(v1::ServerFrame { leader: Some(leader), ..v1::ServerFrame::default() }).await;
     }
@@ -144,7 +153,8 @@ impl Stream {
         }
     }
 
-    /// Waits for the next keepalive, which can be a ping without sessions, and doesn't respond to it.
+    /// Waits for the next keepalive, and doesn't respond to it. It can be a ping: a keepalive without sessions, with which the
+    /// client only checks that the node responds.
     pub(crate) async fn next_renewal_or_ping(&mut self) -> v1::RenewSessions {
         loop {
             let frame = self.expect_frame().await;
@@ -191,13 +201,14 @@ impl Stream {
         self.send(v1::ServerFrame { items, ..v1::ServerFrame::default() }).await;
     }
 
-    /// Grants the lock `orders` under this token.
+    /// Grants the lock `orders` under this token. The response also says that the request has renewed the lease.
     pub(crate) async fn grant(&self, to: &v1::Request, token: u64) {
         let number = acquire(to).number;
         self.respond_renewed(to, ResponseBody::Acquire(granted(to.session, number, token)), true).await;
     }
 
-    /// Closes this stream, as if the node had died. Returns the client's next stream, after it has bound one session.
+    /// Closes this stream, as if the node had died. Accepts the client's next stream, responds to the bind request of its
+    /// session with the acquisitions in `listed`, and returns that stream.
     pub(crate) async fn reconnect(self, node: &mut Node, listed: Vec<v1::BoundAcquisition>) -> Self {
         drop(self);
         let mut stream = node.accept_as_leader().await;
@@ -223,7 +234,7 @@ impl Stream {
         self.respond(to, ResponseBody::OpenSession(opened)).await;
     }
 
-    /// Waits for the binding of a session, and responds with these acquisitions.
+    /// Waits for the request that binds a session. Responds that the session has these acquisitions, and returns the request.
     pub(crate) async fn bind(&mut self, acquisitions: Vec<v1::BoundAcquisition>) -> v1::Request {
         let request = self.next_request().await;
         assert!(matches!(request.op, Some(Op::Bind(_))), "{request:?}");
@@ -232,6 +243,8 @@ impl Stream {
     }
 }
 
+/// Returns a message about the leader. A node raises `generation` with each leader change. `is_self` says that the node itself
+/// leads. Otherwise `client_address` is the leader's address, or empty if the node knows no leader.
 pub(crate) fn leader(generation: u64, is_self: bool, client_address: &str) -> v1::Leader {
     let client_address = client_address.to_owned();
     v1::Leader { generation, is_self, client_address, ..v1::Leader::default() }
@@ -248,11 +261,13 @@ pub(crate) fn part(lock: &str, slot: u32, token: u64) -> v1::GrantedPart {
     }
 }
 
+/// Returns the grant of the lock `orders` for the acquire request with this number.
 pub(crate) fn granted(session: u64, number: u64, token: u64) -> v1::Grant {
     let parts = vec![part("orders", 0, token)];
     v1::Grant { session, number, token, grant_index: token, parts, ..v1::Grant::default() }
 }
 
+/// Returns the content of an acquire request. Panics for any other request.
 pub(crate) fn acquire(request: &v1::Request) -> &v1::AcquireRequest {
     match &request.op {
         Some(Op::Acquire(acquire)) => acquire,
@@ -260,6 +275,7 @@ pub(crate) fn acquire(request: &v1::Request) -> &v1::AcquireRequest {
     }
 }
 
+/// Returns the content of a release request. Panics for any other request.
 pub(crate) fn release(request: &v1::Request) -> &v1::ReleaseRequest {
     match &request.op {
         Some(Op::Release(release)) => release,
@@ -293,7 +309,7 @@ pub(crate) fn client_with(config: ClientConfig, clock: &Arc<ManualClock>) -> Cli
     Client::with_host(config, host).expect("a valid configuration")
 }
 
-/// A node, a client, and its open session 7. The first keepalive has a response.
+/// A fake node, and a client that has opened session 7 there with a TTL of 10 s. The node has confirmed the first keepalive.
 pub(crate) struct Setup {
     pub(crate) node: Node,
     pub(crate) stream: Stream,
@@ -321,8 +337,8 @@ impl Setup {
         Self { node, stream, client, session: session.expect("an open session"), clock }
     }
 
-    /// Waits until the client has processed all frames that were sent before. For this, the client reads the state of a
-    /// lock.
+    /// Waits until the client has processed all frames that the node has sent so far. The client processes frames in order, so
+    /// one more request and its response prove that. Any request would do, and this uses `get_lock`.
     pub(crate) async fn sync(&mut self) {
         let reading = tokio::spawn({
             let client = self.client.clone();

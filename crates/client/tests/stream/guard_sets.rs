@@ -13,30 +13,32 @@ fn stock() -> LockName {
     LockName::new("stock").expect("a valid name")
 }
 
-fn both(token: u64) -> v1::Grant {
+/// Returns a grant of both locks, `orders` and `stock`.
+fn grant_of_both(token: u64) -> v1::Grant {
     v1::Grant { parts: vec![part("orders", 0, token), part("stock", 0, token)], ..granted(7, 1, token) }
 }
 
-async fn held(setup: &mut Setup) -> GuardSet {
+/// Acquires `orders` and `stock` in one request, under token 40.
+async fn acquire_both(setup: &mut Setup) -> GuardSet {
     let acquiring = tokio::spawn(setup.session.lock_all([orders(), stock()]).acquire());
     let request = setup.stream.next_request().await;
     let names: Vec<&str> = acquire(&request).locks.iter().map(|part| part.lock.as_str()).collect();
     assert_eq!(names, ["orders", "stock"]);
-    setup.stream.respond_renewed(&request, ResponseBody::Acquire(both(40)), true).await;
+    setup.stream.respond_renewed(&request, ResponseBody::Acquire(grant_of_both(40)), true).await;
     finished(acquiring).await.expect("the locks are granted")
 }
 
 #[tokio::test]
 async fn several_locks_are_acquired_and_released_in_one_request() {
     let mut setup = Setup::start().await;
-    let guards = held(&mut setup).await;
+    let guards = acquire_both(&mut setup).await;
     assert!(guards.guards().all(|guard| guard.token().get() == 40));
     assert!(guards.check().is_ok() && guards.of(&stock()).is_some());
     let releasing = tokio::spawn(guards.release());
     let first = setup.stream.next_request().await;
     // Without the name of a lock, the request releases all of them.
     assert_eq!((release(&first).lock.as_str(), release(&first).token), ("", 40));
-    let listed = vec![v1::BoundAcquisition { number: 1, grant: Some(both(40)) }];
+    let listed = vec![v1::BoundAcquisition { number: 1, grant: Some(grant_of_both(40)) }];
     let mut stream = setup.stream.reconnect(&mut setup.node, listed).await;
     let second = stream.next_request().await;
     assert_eq!(second.op, first.op);
@@ -47,7 +49,7 @@ async fn several_locks_are_acquired_and_released_in_one_request() {
 #[tokio::test]
 async fn each_guard_of_a_set_is_released_or_lost_on_its_own() {
     let mut setup = Setup::start().await;
-    let mut guards = held(&mut setup).await.into_guards();
+    let mut guards = acquire_both(&mut setup).await.into_guards();
     let (second, first) = (guards.pop().expect("a guard of stock"), guards.pop().expect("a guard of orders"));
     let releasing = tokio::spawn(first.release());
     let request = setup.stream.next_request().await;
@@ -55,12 +57,14 @@ async fn each_guard_of_a_set_is_released_or_lost_on_its_own() {
     setup.stream.respond(&request, released()).await;
     assert!(finished(releasing).await.is_ok());
     assert!(second.check().is_ok());
-    // The first binding still lists the second lock, and the next one doesn't.
+    // After each reconnect, the node lists what the session holds. The first time, the list has `stock`, so its guard stays
+    // valid.
     let left = v1::Grant { parts: vec![part("stock", 0, 40)], ..granted(7, 1, 40) };
     let listed = vec![v1::BoundAcquisition { number: 1, grant: Some(left) }];
     setup.stream = setup.stream.reconnect(&mut setup.node, listed).await;
     setup.sync().await;
     assert!(second.check().is_ok());
+    // The second time, `stock` is missing from the list, so its guard is lost.
     let other = v1::Grant { parts: vec![part("orders", 0, 40)], ..granted(7, 1, 40) };
     let listed = vec![v1::BoundAcquisition { number: 1, grant: Some(other) }];
     setup.stream = setup.stream.reconnect(&mut setup.node, listed).await;
@@ -70,7 +74,7 @@ async fn each_guard_of_a_set_is_released_or_lost_on_its_own() {
 #[tokio::test]
 async fn a_guard_set_fails_its_check_after_losing_one_lock() {
     let mut setup = Setup::start().await;
-    let guards = held(&mut setup).await;
+    let guards = acquire_both(&mut setup).await;
     let suspended = guards.suspended();
     let ended = v1::HoldEnded {
         number: 1,

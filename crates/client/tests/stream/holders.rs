@@ -10,19 +10,19 @@ use palisade_proto::v1::response::Result as ResponseBody;
 use crate::fake::{Setup, finished, granted, orders, within_timeout};
 
 /// Acquires the lock with request 1, under token 40.
-async fn held(setup: &mut Setup) -> LockGuard {
+async fn acquire_lock(setup: &mut Setup) -> LockGuard {
     let acquiring = tokio::spawn(setup.session.lock(orders()).acquire());
     let request = setup.stream.next_request().await;
     setup.stream.grant(&request, 40).await;
     finished(acquiring).await.expect("the lock is granted")
 }
 
-/// Returns the response to a binding that lists this grant.
+/// Returns the list with which the node tells a reconnected client that its session still has this grant.
 fn listed(grant: v1::Grant) -> Vec<v1::BoundAcquisition> {
     vec![v1::BoundAcquisition { number: 1, grant: Some(grant) }]
 }
 
-fn written(revision: u64) -> ResponseBody {
+fn metadata_response(revision: u64) -> ResponseBody {
     ResponseBody::SetMetadata(v1::SetMetadataResponse { revision })
 }
 
@@ -48,10 +48,12 @@ async fn a_grant_has_the_previous_holder_and_its_checkpoint() {
     assert_eq!(guard.checkpoint(), Some("page 7"));
 }
 
+/// The cluster uses the revision to ignore duplicates. So a request that is repeated after a reconnect must keep its revision,
+/// and the next call must use a higher one.
 #[tokio::test]
 async fn repeated_metadata_keeps_its_revision() {
     let mut setup = Setup::start().await;
-    let guard = held(&mut setup).await;
+    let guard = acquire_lock(&mut setup).await;
     let writing = tokio::spawn(async move { (guard.set_metadata("10.0.0.3:80").await, guard) });
     let first = setup.stream.next_request().await;
     let mut stream = setup.stream.reconnect(&mut setup.node, listed(granted(7, 1, 40))).await;
@@ -59,21 +61,21 @@ async fn repeated_metadata_keeps_its_revision() {
     assert_eq!(second.op, first.op);
     let Some(Op::SetMetadata(sent)) = &second.op else { panic!("{second:?}") };
     assert_eq!((sent.token, sent.revision), (40, 1));
-    stream.respond(&second, written(1)).await;
+    stream.respond(&second, metadata_response(1)).await;
     let (outcome, guard) = finished(writing).await;
     assert_eq!(outcome, Ok(()));
     let writing = tokio::spawn(async move { (guard.set_metadata("elsewhere").await, guard) });
     let third = stream.next_request().await;
     assert!(matches!(&third.op, Some(Op::SetMetadata(sent)) if sent.revision == 2), "{third:?}");
-    stream.respond(&third, written(2)).await;
+    stream.respond(&third, metadata_response(2)).await;
     assert_eq!(finished(writing).await.0, Ok(()));
 }
 
 #[tokio::test]
-async fn a_stale_checkpoint_fails_and_the_guard_is_lost() {
+async fn a_checkpoint_after_a_break_fails_and_loses_the_guard() {
     let mut setup = Setup::start().await;
-    let guard = held(&mut setup).await;
-    let leaving = tokio::spawn(async move { (guard.save_checkpoint("page 8").await, guard) });
+    let guard = acquire_lock(&mut setup).await;
+    let saving = tokio::spawn(async move { (guard.save_checkpoint("page 8").await, guard) });
     let request = setup.stream.next_request().await;
     let Some(Op::SetCheckpoint(sent)) = &request.op else { panic!("{request:?}") };
     assert_eq!((sent.lock.as_str(), sent.slot, sent.token, sent.revision), ("orders", 0, 40, 1));
@@ -83,7 +85,7 @@ async fn a_stale_checkpoint_fails_and_the_guard_is_lost() {
         ..v1::Error::default()
     };
     setup.stream.respond(&request, ResponseBody::Error(error)).await;
-    let (outcome, guard) = finished(leaving).await;
+    let (outcome, guard) = finished(saving).await;
     assert!(matches!(outcome, Err(HoldError::NotHeld { ended: Some(EndReason::Broken), .. })), "{outcome:?}");
     assert_eq!(within_timeout(guard.lost()).await, LostReason::Ended(EndReason::Broken));
 }
@@ -94,7 +96,7 @@ async fn a_guard_is_lost_when_the_cluster_ends_its_hold() {
         [(v1::EndReason::Overdue, EndReason::Overdue), (v1::EndReason::Broken, EndReason::Broken)]
     {
         let mut setup = Setup::start().await;
-        let guard = held(&mut setup).await;
+        let guard = acquire_lock(&mut setup).await;
         let lost = guard.lost();
         let ended =
             v1::HoldEnded { number: 1, lock: "orders".to_owned(), slot: 0, token: 40, ended: sent.into() };

@@ -1,4 +1,4 @@
-//! Tests that the client keeps its frames within the limits of a node.
+//! Tests that the client keeps its frames (the messages of its gRPC stream) within the size limits of a node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,9 +17,11 @@ async fn large_requests_are_spread_over_several_frames() {
     for _ in 0..60 {
         setup.stream.next_request().await;
     }
+    // A frame takes no further request once it has 32 KiB, which 8 requests with 4 KiB of metadata reach.
     assert!(setup.stream.frames.iter().all(|requests| *requests <= 8), "{:?}", setup.stream.frames);
 }
 
+/// Opens 17,000 sessions, which is more than the 16,384 that one keepalive may name.
 #[tokio::test]
 async fn many_sessions_are_renewed_in_several_frames() {
     let mut setup = Setup::start().await;
@@ -33,6 +35,7 @@ async fn many_sessions_are_renewed_in_several_frames() {
         }
         sessions.extend(within_timeout(opening.join_all()).await);
     }
+    // Keepalives are at most a third of the TTL apart (3.3 s), so all sessions are due after this.
     setup.clock.advance(Duration::from_secs(4));
     while !due.is_empty() {
         let renew = setup.stream.next_renewal().await;

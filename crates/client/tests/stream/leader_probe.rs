@@ -1,4 +1,9 @@
-//! Tests when the client leaves a node that doesn't respond.
+//! Tests when the client leaves a node that doesn't respond (`src/driver/leader_probe.rs`).
+//!
+//! If a response is late, the client opens a second stream and asks another node who the leader is. It moves if that node names
+//! a leader of a later Raft term. Otherwise it stays, because its own leader may only be slow. While a request waits in the
+//! queue of a lock, no response is due. The client then sends *pings* (keepalives without sessions) to notice that its node
+//! hangs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +16,8 @@ use tokio::time::timeout;
 
 use crate::fake::{Node, Stream, acquire, client_with, finished, granted, orders};
 
-/// How long a test observes that nothing happens. A client without a response asks another node for the leader earlier
-/// than this (within 0.5 s), and asks the next node later (after 2 s).
+/// How long `expect_silence` checks that the client sends nothing to the node that it has asked for the leader. It must be less
+/// than 2 s, because the client then closes that stream and asks the next node.
 const SILENCE: Duration = Duration::from_millis(700);
 
 type Acquiring = JoinHandle<Result<LockGuard, AcquireError>>;
@@ -27,6 +32,7 @@ fn leader(term: u64, is_self: bool, client_address: &str) -> v1::Leader {
     }
 }
 
+/// Sends the first frame of a stream, which names the leader.
 async fn send_hello(stream: &Stream, leader: v1::Leader) {
     stream.send(v1::ServerFrame { window: 64, leader: Some(leader), ..Default::default() }).await;
 }
@@ -43,7 +49,9 @@ impl Setup {
     async fn start(node: &mut Node, others: &[&Node]) -> Self {
         let endpoints = std::iter::once(&*node).chain(others.iter().copied());
         let mut config = ClientConfig::new(endpoints.map(|node| node.address.clone()));
-        // With a long TTL, HTTP/2 pings are rare. The fake node still grants 10 s, but keepalives follow the manual clock.
+        // The client derives the interval of HTTP/2 pings from the configured TTL, so a long TTL keeps them out of the test.
+        // The session still gets the fake node's TTL of 10 s. It doesn't expire, because leases and keepalives use the manual
+        // clock.
         config.ttl = Duration::from_secs(600);
         let clock = Arc::new(ManualClock::default());
         clock.advance(Duration::from_secs(1_000));
@@ -208,6 +216,7 @@ async fn a_waiting_client_stays_until_a_keepalive_is_unanswered() {
     acquiring.abort();
 }
 
+/// The first node accepts the connection, but never sends the first frame of the stream.
 #[tokio::test]
 async fn a_client_leaves_a_node_that_opens_no_stream() {
     let (mut node, mut other) = (Node::start().await, Node::start().await);

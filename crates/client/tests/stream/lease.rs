@@ -1,4 +1,5 @@
-//! Tests how the client counts its lease (`docs/spec.md`, section 9).
+//! Tests the local lease: the time for which the client relies on its session (`docs/spec.md`, section 9). It counts from the
+//! moment when the client sent the last request that renewed the session, because the cluster's lease can't have begun earlier.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ async fn renew(setup: &mut Setup) {
     finished(renewing).await.expect("the session is renewed");
 }
 
-async fn until(setup: &Setup, wanted: SessionState) {
+async fn wait_for_state(setup: &Setup, wanted: SessionState) {
     let mut states = setup.session.states();
     within_timeout(states.wait_for(|state| *state == wanted)).await.expect("the client runs");
 }
@@ -42,6 +43,8 @@ async fn a_lease_counts_from_sending_the_keepalive() {
     assert_eq!(setup.session.remaining(), Some(LOCAL_LEASE - Duration::from_secs(3)));
 }
 
+/// The response to the acquire request has the flag `renewed`, and the response to the release doesn't. So the lease counts
+/// from sending the acquire request, also after the release.
 #[tokio::test]
 async fn only_a_response_marked_as_renewed_extends_the_lease() {
     let mut setup = Setup::start().await;
@@ -88,7 +91,8 @@ async fn a_session_is_suspended_until_a_keepalive_succeeds() {
     setup.stream.grant(&request, 40).await;
     let guard = finished(acquiring).await.expect("the lock is granted");
     setup.clock.advance(LOCAL_LEASE);
-    // The guard looks at the clock, so it doesn't depend on the client's task.
+    // The session and the guard read the clock themselves, so they report this even before the client's background task has
+    // run.
     assert_eq!(setup.session.state(), SessionState::Suspended);
     assert!(matches!(guard.check(), Err(NotHolding::DeadlinePassed { .. })));
     assert_eq!(within_timeout(guard.suspended()).await, SessionState::Suspended);
@@ -107,13 +111,13 @@ async fn a_session_is_suspended_until_a_keepalive_succeeds() {
 async fn a_suspended_session_is_lost_if_the_cluster_has_ended_it() {
     let mut setup = Setup::start().await;
     setup.clock.advance(Duration::from_secs(60));
-    until(&setup, SessionState::Suspended).await;
+    wait_for_state(&setup, SessionState::Suspended).await;
     let renew = setup.stream.next_renewal().await;
     let ended = vec![v1::EndedSession { session: 7, ended: v1::EndReason::Expired.into() }];
     let renewed = Some(v1::SessionsRenewed { number: renew.number, ended, error: None });
     setup.stream.send(v1::ServerFrame { renewed, ..v1::ServerFrame::default() }).await;
     let expired = LostReason::Ended(EndReason::Expired);
-    until(&setup, SessionState::Lost(expired)).await;
+    wait_for_state(&setup, SessionState::Lost(expired)).await;
     assert_eq!(within_timeout(setup.session.renew_now()).await, Err(CallError::SessionLost(expired)));
 }
 
@@ -123,7 +127,8 @@ async fn a_session_that_is_neither_renewed_nor_ended_is_bound_again() {
     renew(&mut setup).await;
     setup.clock.advance(Duration::from_secs(4));
     let renew = setup.stream.next_renewal().await;
-    // Without an end reason, the session is still live, but isn't bound to this stream.
+    // A session that is listed as ended without a reason still exists. The node only doesn't know that this stream owns it, so
+    // the client must send the session key again (bind the session).
     let ended = vec![v1::EndedSession { session: 7, ended: v1::EndReason::Unspecified.into() }];
     let renewed = Some(v1::SessionsRenewed { number: renew.number, ended, error: None });
     setup.stream.send(v1::ServerFrame { renewed, ..v1::ServerFrame::default() }).await;
@@ -141,8 +146,9 @@ async fn a_grant_in_a_suspended_session_waits_for_a_keepalive() {
     let request = setup.stream.next_request().await;
     setup.stream.renews = false;
     setup.clock.advance(Duration::from_secs(20));
-    until(&setup, SessionState::Suspended).await;
-    // The request has renewed the session, but it was sent 20 s ago. So the lease has already ended.
+    wait_for_state(&setup, SessionState::Suspended).await;
+    // The grant says that the request has renewed the session. But the local lease counts from sending the request, 20 s ago,
+    // so it has already ended. `acquire` must not return the guard until a keepalive succeeds.
     setup.stream.grant(&request, 40).await;
     let renew = setup.stream.next_renewal().await;
     setup.sync().await;
@@ -158,7 +164,7 @@ async fn acquire_fails_if_the_session_has_ended_since_the_grant() {
     let acquiring = tokio::spawn(setup.session.lock(orders()).acquire());
     let request = setup.stream.next_request().await;
     setup.clock.advance(Duration::from_secs(20));
-    until(&setup, SessionState::Suspended).await;
+    wait_for_state(&setup, SessionState::Suspended).await;
     setup.stream.grant(&request, 40).await;
     let ended = v1::SessionEnded { ended: v1::EndReason::Expired.into() };
     setup.stream.send_event(7, v1::event::Event::SessionEnded(ended)).await;

@@ -1,4 +1,5 @@
-//! Tests the client with a fake node, whose responses each test chooses. The connections are real, and the clock is manual.
+//! Tests the client with a fake node, whose responses each test chooses. The connections are real. Leases use a manual clock
+//! that the test advances, while timeouts of requests use real time. Read `fake.rs` first: it has the helpers of all tests.
 
 mod admin;
 mod cases;

@@ -1,4 +1,5 @@
-//! Tests that a restarted process closes the session of the process before it.
+//! Tests `Client::replace_session`, with which a restarted process closes the session of its dead predecessor. The process
+//! finds the secret key of that session in a state file, which each process locks while it runs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ fn key(request: &v1::Request) -> String {
 
 /// Waits until the state file is unlocked. The runtime of a dropped `Process` ends in the background, and keeps the
 /// lock until then.
-async fn unlocked(dir: &StateDir) {
+async fn wait_until_unlocked(dir: &StateDir) {
     within_timeout(async {
         while palisade_host::LockedFile::take(&dir.file()).is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
@@ -87,7 +88,9 @@ async fn unlocked(dir: &StateDir) {
     .await;
 }
 
-/// Confirms that a session is closed, and waits for the `Unlock` request that retires its key. Returns the key and that request.
+/// Expects the two requests that end the session of a dead process. Responds to the first, `CloseSession`. The second,
+/// `Unlock`, makes the session key unusable, so that a delayed request of the dead process can't open a session with it.
+/// Returns that key and the unanswered `Unlock` request.
 async fn next_unlock(stream: &mut Stream) -> (String, v1::Request) {
     let close = stream.next_request().await;
     assert!(matches!(close.op, Some(Op::CloseSession(_))), "{close:?}");
@@ -116,7 +119,7 @@ async fn a_restarted_process_closes_the_earlier_session_first() {
     );
     drop(first);
     drop(session);
-    unlocked(&dir).await;
+    wait_until_unlocked(&dir).await;
 
     let second = dir.start_process(&node);
     let mut stream = node.accept_as_leader().await;
@@ -139,7 +142,7 @@ async fn a_session_whose_process_died_before_the_response_is_closed() {
     let unanswered = key(&stream.next_request().await);
     drop(first);
     drop(replacing);
-    unlocked(&dir).await;
+    wait_until_unlocked(&dir).await;
 
     let second = dir.start_process(&node);
     let mut stream = node.accept_as_leader().await;

@@ -33,7 +33,7 @@ pub(crate) struct Service {
 
 type Messages<T> = Pin<Box<dyn tokio_stream::Stream<Item = Result<T, Status>> + Send>>;
 
-/// Implements the service. The client sends none of the listed requests as a unary call.
+/// Implements the service. The listed unary methods all fail, because these tests expect requests on the stream.
 macro_rules! service {
     ($($method:ident($request:ident) -> $response:ident,)*) => {
         #[tonic::async_trait]
@@ -70,7 +70,7 @@ macro_rules! service {
             }
 
             $(async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
-                Err(Status::unimplemented("clients use the stream"))
+                Err(Status::unimplemented("the fake node serves no unary calls"))
             })*
         }
     };

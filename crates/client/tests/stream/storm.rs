@@ -1,5 +1,8 @@
-//! Tests many tasks on one stream that breaks, loses responses and changes leaders. The fake node uses the real lock
-//! table, which recognizes repeated requests (`docs/spec.md`, section 6).
+//! A stress test: many tasks compete for a few locks over one stream that breaks, loses responses and changes leaders at
+//! random. The fake node (`Leader`) uses the real lock table, which recognizes repeated requests (`docs/spec.md`, section 6).
+//!
+//! The test checks that each lock has one holder at a time, that its tokens increase, and that nothing stays held or queued at
+//! the end.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,9 +33,11 @@ use crate::fake::{Node, Stream, client, leader};
 const LOCKS: usize = 4;
 const SESSIONS: usize = 3;
 const TASKS_PER_SESSION: usize = 6;
+/// The number of acquire requests of each task.
 const ROUNDS: usize = 40;
 /// On average, one in this many frames has a fault.
 const FRAMES_PER_FAULT: u64 = 8;
+/// After this many faults, the stream is reliable, so that the test ends in time.
 const FAULTS_MAX: u32 = 30;
 
 /// A random number generator that repeats its numbers for the same seed (Knuth's MMIX generator).
@@ -62,12 +67,15 @@ enum Fault {
 /// The leader of a cluster with one node, and the state of its stream.
 struct Leader {
     table: LockTable,
+    /// The log index of the last applied command.
     index: u64,
     /// Increases with each leader change.
     generation: u64,
-    /// The sessions that are bound to the stream. A new leader knows none of them.
+    /// The sessions that the client has opened or bound (claimed with their key) on this stream. The node refuses requests of
+    /// other sessions. A new stream or a leader change empties the set.
     bound: BTreeSet<u64>,
     random: Random,
+    /// The number of faults so far.
     faults: u32,
     /// The number of held slots and waiting requests.
     busy: watch::Sender<u64>,
@@ -137,8 +145,12 @@ impl Leader {
                 | Fault::StreamBreaksAfter
                 | Fault::OutcomeUnknown
                 | Fault::LeaderChangesAfter => {
-                    let is_known = fault != Fault::OutcomeUnknown;
-                    frame.requests.iter().flat_map(|request| self.apply_request(request, is_known)).collect()
+                    let reports_outcome = fault != Fault::OutcomeUnknown;
+                    frame
+                        .requests
+                        .iter()
+                        .flat_map(|request| self.apply_request(request, reports_outcome))
+                        .collect()
                 }
             };
             match fault {
@@ -161,9 +173,9 @@ impl Leader {
         true
     }
 
-    /// Applies a request and returns its events and its response. If `is_known` is false, the response is
+    /// Applies a request and returns its events and its response. If `reports_outcome` is false, the response is
     /// `OUTCOME_UNKNOWN`.
-    fn apply_request(&mut self, request: &v1::Request, is_known: bool) -> Vec<Item> {
+    fn apply_request(&mut self, request: &v1::Request, reports_outcome: bool) -> Vec<Item> {
         let session = SessionId(request.session);
         let respond = |result, renewed| {
             let response = v1::Response {
@@ -191,10 +203,10 @@ impl Leader {
             Reply::SessionClosed => ResponseBody::CloseSession(v1::CloseSessionResponse {}),
             reply => convert::session::reply(reply).expect("a valid response"),
         };
-        if let (ResponseBody::OpenSession(opened), true) = (&result, is_known) {
+        if let (ResponseBody::OpenSession(opened), true) = (&result, reports_outcome) {
             self.bound.insert(opened.session);
         }
-        items.extend(match is_known {
+        items.extend(match reports_outcome {
             true => vec![respond(result, applied.renewed.is_some())],
             false => refused(std::slice::from_ref(request), "OUTCOME_UNKNOWN"),
         });
@@ -249,23 +261,23 @@ fn refused(requests: &[v1::Request], name: &str) -> Vec<Item> {
 /// the last.
 #[derive(Default)]
 struct Resource {
-    used: AtomicBool,
-    lowest_accepted: AtomicU64,
+    in_use: AtomicBool,
+    last_token: AtomicU64,
     uses: AtomicU64,
 }
 
 impl Resource {
     async fn use_under(&self, guard: &LockGuard) {
-        assert!(!self.used.swap(true, Ordering::SeqCst), "the lock has two holders");
+        assert!(!self.in_use.swap(true, Ordering::SeqCst), "the lock has two holders");
         let token = guard.token().get();
         assert!(
-            self.lowest_accepted.swap(token, Ordering::SeqCst) < token,
+            self.last_token.swap(token, Ordering::SeqCst) < token,
             "the token is not higher than the last one"
         );
         assert_eq!(guard.check(), Ok(()));
         tokio::task::yield_now().await;
         self.uses.fetch_add(1, Ordering::SeqCst);
-        self.used.store(false, Ordering::SeqCst);
+        self.in_use.store(false, Ordering::SeqCst);
     }
 }
 
@@ -280,20 +292,21 @@ async fn yield_turns(turns: u64) {
 async fn work(session: Session, resources: Arc<Vec<Resource>>, seed: u64) {
     let mut random = Random(seed);
     for _ in 0..ROUNDS {
-        let at = usize::try_from(random.below(LOCKS as u64)).expect("a small number");
-        let request = session.lock(LockName::new(&format!("lock-{at}")).expect("a valid name"));
-        let (tries, turns) = (random.below(4) == 0, 5 + random.below(200));
-        let request = if tries { request.try_now() } else { request };
+        let lock_index = usize::try_from(random.below(LOCKS as u64)).expect("a small number");
+        let request = session.lock(LockName::new(&format!("lock-{lock_index}")).expect("a valid name"));
+        let (is_try_now, turns) = (random.below(4) == 0, 5 + random.below(200));
+        let request = if is_try_now { request.try_now() } else { request };
+        // Half of the requests are dropped if they have no result after this task has yielded `turns` times.
         let granted = tokio::select! {
             granted = request.acquire() => granted,
             () = yield_turns(turns), if random.below(2) == 0 => continue,
         };
         let guard = match granted {
             Ok(guard) => guard,
-            Err(AcquireError::Held { .. } | AcquireError::HasWaiters { .. }) if tries => continue,
+            Err(AcquireError::Held { .. } | AcquireError::HasWaiters { .. }) if is_try_now => continue,
             Err(other) => panic!("{other}"),
         };
-        resources[at].use_under(&guard).await;
+        resources[lock_index].use_under(&guard).await;
         match random.below(4) {
             0 => drop(guard),
             _ => assert!(guard.release().await.is_ok()),

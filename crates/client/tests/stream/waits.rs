@@ -1,4 +1,4 @@
-//! Tests waits for locks, the limit of requests without a response, and moves to the leader.
+//! Tests three things: waiting for a lock, the limit on unanswered requests, and how the client finds the leader.
 
 use palisade_client::{AcquireError, Client, ClientConfig, LostReason, SessionState};
 use palisade_core::reply::EndReason;
@@ -38,7 +38,7 @@ async fn a_limited_wait_times_out() {
     let limit = std::time::Duration::from_secs(5);
     let acquiring = tokio::spawn(setup.session.lock(orders()).timeout(limit).acquire());
     let request = setup.stream.next_request().await;
-    // `wait` would mean to wait without a timeout.
+    // The flag `wait` means to wait without a timeout, so it must be false here.
     assert_eq!((acquire(&request).wait, acquire(&request).wait_ms), (false, 5_000));
     setup.stream.queue(&request).await;
     let error = Some(v1::Error { name: "WAIT_TIMED_OUT".to_owned(), ..v1::Error::default() });
@@ -136,6 +136,7 @@ async fn a_holder_is_notified_of_a_waiter() {
     within_timeout(guard.contended()).await;
 }
 
+/// The window is the number of unanswered requests that a node allows on a stream. Here it is 3, and 8 requests are ready.
 #[tokio::test]
 async fn a_client_respects_the_window_of_its_node() {
     let mut node = Node::start().await;
@@ -154,7 +155,7 @@ async fn a_client_respects_the_window_of_its_node() {
     clock.advance(std::time::Duration::from_secs(4));
     let renew = stream.next_renewal().await;
     stream.confirm_renewal(renew.number).await;
-    // The request to open the session, and three for locks.
+    // So far the client has sent the request that opened the session, and only three acquire requests.
     assert_eq!(stream.frames.iter().sum::<usize>(), 1 + 3);
     // A queued request has a response, so the client can send another one.
     for _ in 0..5 {
@@ -205,10 +206,10 @@ async fn a_client_can_stay_with_a_follower() {
 
 #[tokio::test]
 async fn a_client_leaves_a_node_that_knows_no_leader() {
-    let (mut lost, mut leading) = (Node::start().await, Node::start().await);
+    let (mut leaderless, mut leading) = (Node::start().await, Node::start().await);
     let clock = std::sync::Arc::new(palisade_host::ManualClock::default());
-    let client = client(&[&lost, &leading], &clock);
-    let stream = lost.accept().await;
+    let client = client(&[&leaderless, &leading], &clock);
+    let stream = leaderless.accept().await;
     let first =
         v1::ServerFrame { window: 64, leader: Some(leader(1, false, "")), ..v1::ServerFrame::default() };
     stream.send(first).await;
@@ -220,7 +221,8 @@ async fn a_client_leaves_a_node_that_knows_no_leader() {
 #[tokio::test]
 async fn timeout_without_a_cluster_names_the_address() {
     let client = Client::new(ClientConfig::new(["127.0.0.1:1"])).expect("a client");
-    // This waits for a refused connection, which could take longer than the timeout on a busy machine.
+    // The error below names the address only if a connection attempt has already failed. On a busy machine, that could take
+    // longer than the timeout, so this call waits for a failure first.
     client.keys().await.expect_err("no node listens");
     let error = client
         .lock("orders")

@@ -327,8 +327,12 @@ impl Node {
     pub async fn stop(mut self) {
         self.coordinator.is_stopping.store(true, Ordering::Relaxed);
         if self.serves() && self.coordinator.replica.membership().voters.len() > 1 {
-            let moved = self.coordinator.replica.transfer_leadership(TRANSFER_TIMEOUT).await;
-            tracing::info!(node = %self.coordinator.config.name, moved, "transferred the leadership");
+            let node = &self.coordinator.config.name;
+            if self.coordinator.replica.transfer_leadership(TRANSFER_TIMEOUT).await {
+                tracing::info!(%node, "transferred the leadership");
+            } else {
+                tracing::warn!(%node, "could not transfer the leadership; the other nodes must elect a leader");
+            }
         }
         // Requests that are still open get their responses now.
         tokio::time::sleep(DRAIN_WAIT).await;

@@ -20,7 +20,7 @@ pub(crate) async fn a_stopped_leader_transfers_its_leadership(cluster: &Cluster,
     let container = cluster.container(leader).await;
     assert_eq!(docker(&["inspect", "--format", "{{.State.ExitCode}}", &container]).await, "0");
     let log = cluster.compose(&["logs", leader]).await;
-    assert!(log.contains("transferred the leadership") && log.contains("moved=true"), "{log}");
+    assert!(log.contains("transferred the leadership"), "{log}");
     wait_for_new_leader(cluster, leader, term).await;
     grants.wait_for_grants().await;
     grants.assert_no_long_gap_since(fault, "the leader is stopped");

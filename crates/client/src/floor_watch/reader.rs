@@ -100,7 +100,9 @@ impl Reader {
             if now.since(last_received) > LOST_AFTER {
                 // The timeout above didn't fire although more time has passed, so this process was probably paused. Messages
                 // that waited in the socket during the pause would make old floors look current.
-                return Status::unavailable("this process was paused");
+                return Status::unavailable(
+                    "a message arrived more than 3 s late; this process may have been paused",
+                );
             }
             // `as_of` is the time at which the message counts as sent. The node may have sent the first one right after the
             // request, while this task was still opening the stream. Later ones are read as soon as they arrive.

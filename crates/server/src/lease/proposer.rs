@@ -38,7 +38,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
             let extension = coordinator.clock.lock().paused(now, late);
             coordinator.metrics.leader_paused(late, extension);
             if coordinator.serving().is_some() {
-                tracing::warn!(?late, "this node was paused; extended all leases by the same time");
+                tracing::warn!(?late, ?extension, "this node was paused, so it extended all leases");
             }
             // Skip this check, so that other tasks can first read the keepalives that arrived during the pause. But never skip
             // two checks in a row, so that sessions still expire if this node is always late.

@@ -1,4 +1,4 @@
-//! The errors of this crate. They replace openraft's nested errors.
+//! The errors of this crate. Callers get these instead of the deeply nested errors of openraft, the Raft library.
 
 use std::io;
 use std::path::PathBuf;
@@ -57,7 +57,8 @@ pub enum ConfirmError {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// No majority responded in time, or the read index was not applied in time.
+    /// No majority responded in time. Or a majority responded, but this node didn't apply the committed entries in
+    /// time.
     #[error("no majority responded in time")]
     NoQuorum,
     #[error(transparent)]
@@ -67,7 +68,7 @@ pub enum ConfirmError {
 /// The reason why a cluster could not be bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// This node has a vote, a log or a snapshot.
+    /// This node isn't new: it already has a vote, a log or a snapshot.
     #[error("this node is already part of a cluster")]
     NotPristine,
     #[error("the list of members does not contain this node")]
@@ -118,7 +119,8 @@ impl OpenError {
 pub enum StartError {
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// [`save_identity`](crate::save_identity) must run first, so that a node never uses an ID that it may lose.
+    /// [`save_identity`](crate::save_identity) must run before the replica starts. Otherwise the node could vote under
+    /// an ID that it forgets in a crash.
     #[error("the storage does not contain the identity of a node")]
     NoIdentity,
     #[error("the storage belongs to node {recorded} of cluster {cluster}, not to this node")]
@@ -129,12 +131,13 @@ pub enum StartError {
     Raft(String),
 }
 
-/// The reason why a node could not be identified.
+/// The reason why `Replica::identify` could not get the name and the ID of another node.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentifyError {
     #[error("could not reach {address}: {why}")]
     Unreachable { address: String, why: String },
-    /// The node belongs to another cluster, or the caller is no member and lacks the cluster key.
+    /// The called node belongs to another cluster. Or it doesn't know the caller as a member, and the caller could not
+    /// prove that it has the cluster key.
     #[error("{address} rejected the request: {why}")]
     Refused { address: String, why: String },
 }

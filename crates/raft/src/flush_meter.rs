@@ -1,4 +1,7 @@
-//! Measures how long fsyncs take.
+//! Measures how long the fsyncs (flushes) of the Raft log take.
+//!
+//! The storage engine calls `begin` before each fsync, and `record` after it. The server reads the results to report a
+//! slow or stalled disk.
 
 use std::time::Duration;
 
@@ -17,9 +20,9 @@ pub struct FlushMeter {
 #[derive(Debug)]
 struct State {
     count: u64,
-    /// The latest durations. When it is full, each new one replaces the oldest.
+    /// The latest `WINDOW` durations in microseconds. This is a ring buffer: each new duration replaces the oldest.
     micros: Vec<u32>,
-    /// The start of the fsync that runs now.
+    /// When the running fsync began. `None` if no fsync runs.
     began: Option<Instant>,
 }
 
@@ -46,10 +49,12 @@ impl FlushMeter {
         self.state.lock().began = Some(Instant::now());
     }
 
+    /// Returns how long the running fsync has taken so far, or zero if none runs.
     pub(crate) fn pending_for(&self) -> Duration {
         self.state.lock().began.map_or(Duration::ZERO, |began| began.elapsed())
     }
 
+    /// Notes that an fsync has ended, and how long it took.
     pub fn record(&self, took: Duration) {
         let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
         let mut state = self.state.lock();
@@ -62,6 +67,7 @@ impl FlushMeter {
         state.began = None;
     }
 
+    /// Returns the count and the percentiles. All are 0 before the first fsync.
     pub fn times(&self) -> FlushTimes {
         let (count, mut micros) = {
             let state = self.state.lock();

@@ -1,10 +1,14 @@
 //! The replicated log: it stores commands on a majority of the nodes, and applies them to the lock table on each node.
 //!
-//! Start with [`Replica`], one node's part of the log. Its [`Observer`] sees every command that is applied to the
-//! [`LockTable`](palisade_core::table::LockTable).
+//! The library openraft implements the Raft algorithm. This crate gives it storage, a network and a state machine.
+//!
+//! Start with [`Replica`], one node's part of the log. The server proposes commands to it, and passes it an
+//! [`Observer`]: a callback for every command that is applied to the [`LockTable`](palisade_core::table::LockTable).
 //!
 //! - [`engine`] stores the log, the vote and the node's identity. [`snapshot_store`] stores snapshots.
 //! - [`codec`] defines the bytes of everything that is stored or sent.
+//! - `raft_replica` implements `Replica`. `replica` has the types that it exchanges with the server.
+//! - `log_store` and `state_machine` implement openraft's storage traits.
 //! - `network` connects the nodes.
 //! - `types` binds openraft's generic types to Palisade's. No other crate depends on openraft.
 

@@ -1,7 +1,9 @@
 //! Stores openraft's log and vote in an [`Engine`], and keeps the newest entries in memory.
 //!
+//! `LogStore` implements openraft's `RaftLogStorage`. The entries in memory are called the *window* (`log_window.rs`).
+//!
 //! Appending doesn't wait for the disk: the engine calls back when the entries are durable. Only saving a vote and
-//! reading old entries wait.
+//! reading entries that are older than the window wait for it.
 
 use std::fmt::Debug;
 use std::io;
@@ -31,8 +33,10 @@ struct State {
     /// The last entry that is known to be committed.
     committed: Option<LogPoint>,
     vote: Option<Vote>,
-    /// Number of truncations so far. A callback from before a truncation must not mark newer entries as durable.
-    epoch: u64,
+    /// Number of truncations so far. An append can complete after its entries were truncated and replaced by others
+    /// with the same indexes. Its callback sees that this number has changed, and doesn't mark the new entries as
+    /// durable.
+    truncations: u64,
 }
 
 impl LogStore {
@@ -42,37 +46,38 @@ impl LogStore {
             purged: recovered.purged,
             committed: recovered.committed,
             vote: recovered.vote.map(Into::into),
-            epoch: 0,
+            truncations: 0,
         };
         Self { engine, state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Reads entries from memory, and older ones from the engine. Returns at least one entry, and otherwise at most
-    /// `bytes_max` bytes.
+    /// Returns the first entries of `range` that are in the log, with a total of about `bytes_max` bytes. The first
+    /// entry is returned even if it is larger.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         // Purged entries are skipped. A snapshot covers them.
         let mut next = range.start.max(self.state.lock().window.span().start);
         let mut entries = Vec::new();
         let mut bytes = 0;
-        // Each round reads either older entries from the engine, or the newest ones from memory. Nothing comes after
-        // those, so a read from memory is the last.
+        // Each iteration reads either older entries from the engine, or the newest ones from the window. The window is
+        // the end of the log, so the loop ends after reading from it.
         loop {
-            let room = bytes_max.saturating_sub(bytes);
+            let bytes_left = bytes_max.saturating_sub(bytes);
+            // Either the range to read from the engine, or an empty range and the records from the window.
             let (on_disk, records) = {
                 let state = self.state.lock();
                 let end = range.end.min(state.window.end());
-                if next >= end || (room == 0 && !entries.is_empty()) {
+                if next >= end || (bytes_left == 0 && !entries.is_empty()) {
                     return Ok(entries);
                 }
                 let first = state.window.first();
                 if next >= first {
-                    (next..next, state.window.read(next..end, room))
+                    (next..next, state.window.read(next..end, bytes_left))
                 } else {
                     (next..end.min(first), Vec::new())
                 }
             };
             let in_memory = on_disk.is_empty();
-            let records = if in_memory { records } else { self.read_engine(on_disk, room).await? };
+            let records = if in_memory { records } else { self.read_engine(on_disk, bytes_left).await? };
             for (index, record) in (next..).zip(&records) {
                 bytes += record.stored_bytes();
                 entries.push(record.to_entry(index).map_err(io::Error::other)?);
@@ -175,7 +180,7 @@ impl RaftLogStorage<Types> for LogStore {
             return Ok(());
         };
         let end = first + records.len() as u64;
-        let epoch = {
+        let truncations = {
             let mut state = self.state.lock();
             let span = state.window.span();
             if !span.is_empty() && span.end != first {
@@ -185,13 +190,13 @@ impl RaftLogStorage<Types> for LogStore {
                 )));
             }
             state.window.push(first, &records);
-            state.epoch
+            state.truncations
         };
         let state = self.state.clone();
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 let mut state = state.lock();
-                if state.epoch == epoch {
+                if state.truncations == truncations {
                     state.window.mark_durable(end);
                 }
             }
@@ -205,13 +210,14 @@ impl RaftLogStorage<Types> for LogStore {
         let last = last.map(|id| id.index);
         let refill = {
             let mut state = self.state.lock();
-            state.epoch += 1;
+            state.truncations += 1;
             state.window.truncate(last.map_or(0, |last| last + 1));
             state.window.needs_refill()
         };
         self.engine.truncate_after(last);
-        // The truncation removed all entries that were in memory. Read the last remaining ones from the engine, because
-        // `get_log_state` needs the last one. They are durable, because other entries never leave the memory.
+        // If the truncation emptied the window, read the last remaining entries from the engine, because
+        // `get_log_state` takes the last entry from the window. The engine has them, because only durable entries leave
+        // the window.
         if let Some(range) = refill {
             let records = self.read_engine(range.clone(), usize::MAX).await?;
             self.state.lock().window.refill(range.start, records);

@@ -1,8 +1,10 @@
 //! Keeps the newest entries of the log in memory.
 //!
-//! The apply loop reads from this window. So does the leader when it sends recent entries to followers.
-//! Entries that aren't durable yet exist only here. So an
-//! entry is removed only if it is durable and the window is full.
+//! These entries are the *window*. `LogStore` reads from it when committed entries are applied, and when the leader
+//! sends recent entries to followers. Older entries must be read from the storage engine.
+//!
+//! The window normally holds up to `TAIL_BYTES`, and drops its oldest entries to make room. But an entry that isn't
+//! durable yet can't be read from the engine. So it stays, even if the window grows beyond that size.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,12 +18,14 @@ pub(crate) struct LogWindow {
     /// The index of the first record in the window.
     first: u64,
     records: VecDeque<Record>,
+    /// The total size of `records`.
     bytes: usize,
     /// All entries before this index are durable.
     durable_end: u64,
 }
 
 impl LogWindow {
+    /// Creates the window from the data that the engine found at the start. Takes the entries out of `recovered.tail`.
     pub(crate) fn new(recovered: &mut Recovered) -> Self {
         let Some((log_first, last)) = recovered.log else {
             let next = recovered.purged.map_or(0, |point| point.index + 1);
@@ -47,6 +51,7 @@ impl LogWindow {
         self.first
     }
 
+    /// Returns the index after the last entry. The window and the log end at the same index.
     pub(crate) fn end(&self) -> u64 {
         self.first + self.records.len() as u64
     }
@@ -55,6 +60,7 @@ impl LogWindow {
         self.records.back().map(|record| LogPoint { term: record.term, index: self.end() - 1 })
     }
 
+    /// Appends records. The first one has the index `first`, which must be the end of the log unless the log is empty.
     pub(crate) fn push(&mut self, first: u64, records: &[Record]) {
         // An empty log can begin at any index, for example after a snapshot.
         if self.records.is_empty() && self.span().is_empty() {
@@ -71,6 +77,7 @@ impl LogWindow {
         self.shrink();
     }
 
+    /// Drops the oldest durable entries while the window is too large. The last entry always stays.
     fn shrink(&mut self) {
         while self.bytes > TAIL_BYTES && self.records.len() > 1 && self.first < self.durable_end {
             if let Some(oldest) = self.records.pop_front() {
@@ -89,7 +96,7 @@ impl LogWindow {
                 self.bytes -= newest.stored_bytes();
             }
         }
-        // If the window is empty now, it is at the new end of the log.
+        // If `end` was before the window, move the empty window back to the new end of the log.
         self.first = self.first.min(end).max(self.log_first.min(end));
         self.durable_end = self.durable_end.min(end);
     }
@@ -97,12 +104,13 @@ impl LogWindow {
     /// Returns the entries that must be read from the engine, if the window is empty but the log isn't. The window must
     /// contain at least the last entry, because `last` returns its term.
     pub(crate) fn needs_refill(&self) -> Option<Range<u64>> {
-        const REFILL: u64 = 64;
+        const REFILL_ENTRIES: u64 = 64;
         let span = self.span();
         let empty = self.records.is_empty() && !span.is_empty();
-        empty.then(|| span.end.saturating_sub(REFILL).max(span.start)..span.end)
+        empty.then(|| span.end.saturating_sub(REFILL_ENTRIES).max(span.start)..span.end)
     }
 
+    /// Fills the empty window with the entries that `needs_refill` asked for. The first one has the index `first`.
     pub(crate) fn refill(&mut self, first: u64, records: Vec<Record>) {
         self.bytes = records.iter().map(Record::stored_bytes).sum();
         self.first = first;

@@ -1,4 +1,5 @@
-//! Builds the lock table from the storage of a stopped node, without Raft.
+//! Builds the lock table from the storage of a stopped node, without Raft. This works even if the cluster has lost its
+//! quorum.
 
 use openraft::EntryPayload;
 use palisade_core::ids::LogIndex;
@@ -10,12 +11,14 @@ use crate::engine::{Engine, LogPoint};
 use crate::error::OpenError;
 use crate::snapshot_store::SnapshotStore;
 
-/// The log is read in pieces of this size.
+/// The log is read in pieces of this many bytes.
 const READ_BYTES: usize = 1 << 20;
 
-/// Applies the whole log to the newest snapshot. This blocks.
+/// Loads the newest snapshot, and applies all later entries of the log to it. This blocks.
 ///
-/// The result includes entries that may not be committed, because a node learns of a commit later than the client.
+/// This also applies entries that this node doesn't know to be committed. A follower learns of a commit only after the
+/// leader, so a client may already have got the result of such an entry. But some of these entries may never have been
+/// committed.
 pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<LockTable, OpenError> {
     let recovered = engine.load()?;
     let snapshot = snapshots.newest()?.map(|bytes| decode_snapshot(&bytes)).transpose();

@@ -1,4 +1,8 @@
-//! The types that the server and a [`Replica`](crate::Replica) exchange.
+//! The types that the server and a [`Replica`](crate::Replica) exchange. `Replica` itself is in `raft_replica/`.
+//!
+//! The server starts a replica with a `ReplicaConfig` and an `Observer`, and submits `Proposal`s. The *apply loop* is
+//! the task that applies committed commands to the lock table. For each command it calls the observer, and then passes
+//! the `Outcome` to the proposal's `Sink`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +26,8 @@ pub struct ReplicaConfig {
     pub heartbeat: Duration,
     /// Shortest random delay before an election.
     pub election_min: Duration,
-    /// Longest random delay before an election, and also the length of the leader's lease. So a follower starts an
+    /// Longest random delay before an election. It is also the length of the leader's lease: the time after a heartbeat
+    /// in which a follower still trusts its leader. The random delay follows the lease, so a follower starts an
     /// election at most twice this time after the last heartbeat.
     pub election_max: Duration,
     /// Number of entries between two snapshots.
@@ -40,8 +45,10 @@ pub trait PeerKeys: Send + Sync {
     fn secure(&self, net: SharedNet, name: Option<&str>) -> SharedNet;
     /// Returns a text that proves that this node has the cluster key. It is only valid for this node's name.
     fn proof(&self) -> Option<String>;
+    /// Returns whether `proof` shows that the node `name` has the cluster key.
     fn is_proof_of(&self, name: &str, proof: &str) -> bool;
-    /// Returns the IDs of the keys in this node's cluster key.
+    /// Returns the IDs of the keys in this node's file `cluster.key`. During a key rotation, the file has more than
+    /// one.
     fn key_ids(&self) -> Vec<String>;
 }
 
@@ -89,10 +96,11 @@ pub struct PeerNode {
     pub peer_address: String,
     /// Address for clients, `host:port`.
     pub client_address: String,
-    /// The node's clock when the cluster was bootstrapped, or its `--tokens-above` if that is higher. The highest value
-    /// of all members determines the token base. 0 if the node isn't an initial member.
+    /// The node's wall clock when the cluster was bootstrapped, or its `--tokens-above` if that is higher. The highest
+    /// value of all members determines the token base. 0 if the node isn't an initial member.
     pub bootstrap_clock: WallTime,
-    /// A removed voter stays a member until it has become a learner. This mark tells the next leader to finish the removal.
+    /// Whether the removal of this member has begun. Removing a voter takes two changes: it first becomes a learner,
+    /// and is then dropped. If the leader changes in between, this flag tells the new leader to finish the removal.
     pub is_leaving: bool,
 }
 
@@ -110,7 +118,7 @@ pub trait Observer: Send + 'static {
 /// A command to be committed.
 pub struct Proposal {
     pub command: Command,
-    /// `None` for the commands of the cluster itself.
+    /// The client that sent the command. `None` for the commands of the cluster itself.
     pub caller: Option<Caller>,
     pub sink: Sink,
 }
@@ -120,7 +128,7 @@ pub struct Proposal {
 pub struct Sink(Option<Box<dyn FnOnce(Outcome) + Send>>);
 
 impl Sink {
-    /// Creates a sink that calls `f`. The apply loop may do this, so `f` must not block.
+    /// Creates a sink that calls `f` with the outcome. `f` may run in the apply loop, so it must not block.
     pub fn new(f: impl FnOnce(Outcome) + Send + 'static) -> Self {
         Self(Some(Box::new(f)))
     }
@@ -187,7 +195,7 @@ pub enum LoadLevel {
     Normal,
     /// Only commands that continue or end work that has begun.
     NoNewWork,
-    /// Only commands that renew or end leases.
+    /// Only commands that renew or end leases, and the few others that the server never refuses, such as revocations.
     LeasesOnly,
 }
 

@@ -9,13 +9,15 @@ use tokio::sync::oneshot;
 /// The niceness of the thread. 19 is the lowest priority.
 const NICENESS: i32 = 10;
 
-/// Runs `work` and returns its result. If `blocks` is false, `work` runs on the current thread, because simulations
-/// have only one.
+/// Runs `work` on a new thread, and returns its result.
+///
+/// Callers pass `SnapshotStore::blocks` as `use_thread`. It is false for the store in memory, which simulations use.
+/// Then `work` runs on the current thread, because a simulation must have only one thread to be repeatable.
 pub(crate) async fn run_in_background<T: Send + 'static>(
-    blocks: bool,
+    use_thread: bool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if !blocks {
+    if !use_thread {
         return Ok(work());
     }
     let (done, result) = oneshot::channel();

@@ -13,6 +13,7 @@ use openraft_rt_tokio::TokioRuntime;
 use palisade_host::{Entropy, SystemEntropy};
 
 thread_local! {
+    /// The state of this thread's generator. `None` until it is seeded or first used.
     static GENERATOR: Cell<Option<u64>> = const { Cell::new(None) };
 }
 

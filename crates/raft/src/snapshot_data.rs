@@ -1,7 +1,8 @@
 //! The bytes of a snapshot, in memory or still in their store.
 //!
-//! openraft's apply loop requests the newest snapshot just to see which entries it covers. If it read all the bytes
-//! there, no lock could be granted meanwhile. So they are read when they are needed.
+//! openraft sometimes requests the newest snapshot only to see which entries it covers. It does so in the task that
+//! also applies commands. If that task read the whole file, no lock could be granted meanwhile. So `SnapshotData` can
+//! be just a reference to a stored snapshot, which is read only when somebody calls `bytes`.
 
 use std::fmt;
 use std::io;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use crate::run_in_background::run_in_background;
 use crate::snapshot_store::SnapshotStore;
 
-/// A snapshot as openraft passes it on.
+/// The contents of a snapshot. openraft only passes this value between the state machine and the network.
 #[derive(Clone)]
 pub(crate) struct SnapshotData(Source);
 
@@ -32,6 +33,8 @@ impl SnapshotData {
         Self(Source::Store { store, index })
     }
 
+    /// Returns the bytes, and reads them from the store if necessary. Fails if the store has deleted the snapshot
+    /// meanwhile.
     pub(crate) async fn bytes(self) -> io::Result<Bytes> {
         match self.0 {
             Source::Memory(bytes) => Ok(bytes),

@@ -1,8 +1,11 @@
-//! Stores snapshots.
+//! Stores the snapshots of the lock table, which replace the older part of the Raft log.
+//!
+//! `SnapshotStore` treats a snapshot as plain bytes. `FileSnapshots` implements it with files, and `MemorySnapshots` in
+//! memory.
 //!
 //! A snapshot file is written under a temporary name, synced and renamed, so it is complete or doesn't exist. Each
 //! block of 64 KiB has a checksum. The two newest snapshots are kept. If the newest one is damaged, the node doesn't
-//! start, because the log may no longer have the entries that an older one needs.
+//! start. It can't fall back to the older one, because the log entries between the two may have been purged.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -15,13 +18,16 @@ use parking_lot::Mutex;
 use crate::codec::{DecodeError, FIRST, versioned};
 use crate::error::OpenError;
 
-/// Writes a snapshot in pieces.
+/// A callback that writes the bytes of a snapshot to the given writer. So the encoded snapshot never has to be in
+/// memory as a whole.
 pub type WriteSnapshot<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
 
+/// Stores the snapshots of one node. Each is identified by the index of the last log entry that it covers.
 pub trait SnapshotStore: Send + Sync + 'static {
     /// Returns the location of the snapshots, for messages.
     fn path(&self) -> PathBuf;
 
+    /// Returns the newest snapshot, or `None` if there is none.
     fn newest(&self) -> Result<Option<Bytes>, OpenError>;
 
     /// Returns the snapshot that covers the entries up to `index`, or `None` if it was deleted.
@@ -69,9 +75,10 @@ impl SnapshotStore for MemorySnapshots {
 const MAGIC: &[u8; 8] = b"PALISNAP";
 /// Size of the header: `[magic][version][length u64][checksum]`.
 const HEAD: usize = 8 + 1 + 8 + 4;
+/// Number of snapshot bytes in a block. A checksum of 4 bytes follows each block. The last block can be shorter.
 const BLOCK: usize = 64 << 10;
-/// The file is synced after this number of blocks. Otherwise an fsync of the log could have to wait for a whole
-/// snapshot.
+/// The file is synced each time this number of blocks (4 MiB) was written. With only one sync at the end, the disk
+/// would get the whole snapshot at once, and an fsync of the log could have to wait behind it.
 const SYNC_BLOCKS: usize = 64;
 /// Number of snapshots that are kept. openraft may still have to send the older one when a new one is saved.
 const KEPT: usize = 2;
@@ -87,7 +94,8 @@ impl FileSnapshots {
     pub fn open(dir: &Path) -> Result<Self, OpenError> {
         let failed = |source| OpenError::io(dir, source);
         fs::create_dir_all(dir).map_err(failed)?;
-        // The directory must survive a power failure, because the log is purged after a snapshot.
+        // Sync the parent, so that a new directory survives a power failure. The log is purged after a snapshot, so
+        // losing the directory would lose data.
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
         }
@@ -235,6 +243,7 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
     if crc32fast::hash(head).to_le_bytes() != checksum {
         return Err(damaged("the checksum of its header does not match"));
     }
+    // The length follows the 8 bytes of `MAGIC` and the version byte. It is little-endian.
     let len = head[9..].iter().rev().fold(0, |len, byte| len << 8 | u64::from(*byte));
     let len = usize::try_from(len).map_err(|_| damaged("it is too large for this machine"))?;
     if bytes.len() != HEAD + len + 4 * len.div_ceil(BLOCK) {
@@ -305,6 +314,8 @@ mod tests {
         save(&store, 9, 150_000);
         let path = store.file_path(9);
         let whole = fs::read(&path).expect("the snapshot is readable");
+        // Flip a bit in the magic, the length, the header's checksum, the first block, the second block, and the last
+        // checksum.
         for at in [0, 9, 20, 30, 70_000, whole.len() - 1] {
             let mut bytes = whole.clone();
             bytes[at] ^= 1;
@@ -313,6 +324,7 @@ mod tests {
             assert!(error.contains("snap-00000000000000000009 is damaged"), "byte {at}: {error}");
             assert!(error.contains("must not continue with this data"), "{error}");
         }
+        // Cut the file off in the header, right after it, in a block, and in the last checksum.
         for len in [0, 8, 20, 21, 70_000, whole.len() - 1] {
             fs::write(&path, &whole[..len]).expect("the file is written");
             assert!(matches!(store.newest(), Err(OpenError::Damaged { .. })), "{len} bytes");

@@ -9,8 +9,8 @@ use crate::run_in_background::run_in_background;
 use crate::snapshot_store::SnapshotStore;
 use crate::types::SnapshotMeta;
 
-/// The size and the CRC-32 of an encoded lock table. It finds bugs and damaged memory. Nodes trust each other, so it doesn't
-/// have to resist an attacker.
+/// The size and the CRC-32 of an encoded lock table. If two nodes have different hashes at the same log index, there is
+/// a bug or damaged memory. Nodes trust each other, so the hash doesn't have to resist an attacker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateHash {
     pub bytes: u64,
@@ -18,7 +18,8 @@ pub struct StateHash {
 }
 
 impl StateHash {
-    /// Hashes a table. Like a snapshot for `store`, this runs on another thread, except in simulations.
+    /// Hashes a table. Nothing is written to `store`: it only decides where the work runs. With a store on disk, the
+    /// work runs on another thread. With the store in memory, which simulations use, it runs on the current thread.
     pub async fn of(table: LockTable, store: &dyn SnapshotStore) -> io::Result<Self> {
         let hash = move || {
             let mut writer = Writer(Self::default());
@@ -28,6 +29,7 @@ impl StateHash {
     }
 }
 
+/// Hashes the bytes that are written to it, and discards them.
 struct Writer(StateHash);
 
 impl Write for Writer {

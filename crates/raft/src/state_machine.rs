@@ -1,8 +1,13 @@
 //! Applies committed entries to the lock table, and reports the results.
 //!
-//! Each entry is applied in log order. Then the observer is called, and after it the sink of the proposer, if this node
-//! has proposed the entry. The observer is the server's callback for all commands, and a sink is the callback of one
-//! proposal. The leader and the followers do the same.
+//! openraft calls `StateMachine::apply` with the committed entries in log order, on the leader and on the followers
+//! alike. The task that does this is called the *apply loop*. For each command, it:
+//!
+//! 1. applies the command to the table,
+//! 2. calls the `Observer`, which is the server's callback for all commands,
+//! 3. calls the `Sink`, which is the callback of one proposal, if this node has proposed the command.
+//!
+//! This module also builds snapshots of the table, and installs those that the leader sends.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -35,14 +40,15 @@ pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 /// The state that the apply loop shares with [`Replica`](crate::Replica).
 pub(crate) struct Shared {
     pub(crate) table: Mutex<LockTable>,
-    /// The last applied entry. Updated after each batch.
+    /// The index of the last applied entry, or 0. Updated after each batch of entries.
     pub(crate) applied: watch::Sender<u64>,
-    /// Set when the leader sends data of a newer cluster version. The errors of openraft would keep only the text.
+    /// Set when an entry or a snapshot has a cluster version that this program doesn't support. This is a separate
+    /// channel, because an error that passes through openraft keeps only its text and loses its type.
     pub(crate) too_old: watch::Sender<Option<TooOld>>,
 }
 
 impl Shared {
-    /// Lets the replica fail if a newer cluster version is the reason for `error`.
+    /// Makes the replica fail with `TooOld`, if `error` says that the data has an unsupported cluster version.
     pub(crate) fn fail_if_too_old(&self, error: &DecodeError) {
         if let Some(too_old) = error.too_old() {
             self.too_old.send_replace(Some(too_old));
@@ -52,12 +58,14 @@ impl Shared {
 
 pub(crate) struct StateMachine {
     shared: Arc<Shared>,
-    /// The mutex is never locked. openraft requires a `Sync` state machine, and an observer doesn't have to be `Sync`.
+    /// The mutex is never locked, only accessed with `get_mut`. It exists because openraft requires a `Sync` state
+    /// machine, and an observer doesn't have to be `Sync`.
     observer: Mutex<Box<dyn Observer>>,
     store: Arc<dyn SnapshotStore>,
     credentials: Arc<Credentials>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// Describes the newest snapshot in `store`. A `SnapshotBuilder` updates it when it has saved a new one.
     newest_snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
 }
 
@@ -174,14 +182,14 @@ impl RaftStateMachine<Types> for StateMachine {
         *self.newest_snapshot.lock() = Some(found.clone());
         self.applied = found.last_log_id;
         self.membership = found.last_membership;
-        let earlier = {
+        let old_table = {
             let mut current = self.shared.table.lock();
-            let earlier = std::mem::replace(&mut *current, table);
+            let old_table = std::mem::replace(&mut *current, table);
             self.observer.get_mut().installed(&current);
-            earlier
+            old_table
         };
-        // Freeing a large table takes long as well.
-        run_in_background(self.store.blocks(), move || drop(earlier)).await?;
+        // Freeing a large table takes long, so do it on another thread.
+        run_in_background(self.store.blocks(), move || drop(old_table)).await?;
         self.shared.applied.send_replace(self.applied.map_or(0, |id| id.index));
         Ok(())
     }
@@ -196,6 +204,7 @@ impl RaftStateMachine<Types> for StateMachine {
 /// Writes a snapshot from a copy-on-write view of the table, while more entries are applied.
 pub(crate) struct SnapshotBuilder {
     meta: SnapshotMeta,
+    /// `None` after `build_snapshot` has taken it.
     table: Option<LockTable>,
     store: Arc<dyn SnapshotStore>,
     newest: Arc<Mutex<Option<SnapshotMeta>>>,

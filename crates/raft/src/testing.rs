@@ -1,6 +1,7 @@
 //! Access to a replica's internals for the tests in `tests/`. It isn't part of the API.
 //!
-//! These tests live outside the crate because its unit tests would otherwise compile all of openraft a second time.
+//! Those tests aren't unit tests, because compiling them as part of this crate would compile all of openraft's generic
+//! code a second time.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -15,27 +16,30 @@ use crate::types::{
     AppendRequest, Entry, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id,
 };
 
-/// Returns whether openraft's timer ticks are paused on this node.
+/// Returns whether this node has paused openraft's periodic timer checks (see `raft_replica/heartbeat.rs`).
 pub fn ticks_are_paused(replica: &Replica) -> bool {
     replica.leader_contact().ticks_paused()
 }
 
-/// Sends messages to a replica like a leader with node ID 1 of a cluster with three voters.
+/// Pretends to be the leader, and passes Raft messages to `replica` without a network. It acts as node 1 of a cluster
+/// with three voters. All entries that it sends have term 1.
 #[derive(Clone)]
 pub struct FakeLeader {
     pub replica: Replica,
-    /// Whether messages go directly to openraft, and not through the gate that separates snapshots from entries.
+    /// If true, entries and snapshots go directly to openraft. If false, they go through the `AppendGate`, which keeps
+    /// entries and a snapshot from arriving at the same time.
     pub bypass_gate: bool,
 }
 
 impl FakeLeader {
-    /// Sends a heartbeat that follows the entry `prev`.
+    /// Sends a heartbeat as the leader of `term`. It says that the leader's log contains the entry with the index
+    /// `prev`.
     pub fn heartbeat(&self, term: u64, prev: u64) -> BoxFuture<'static, ()> {
         let raft = self.replica.raft().clone();
         Box::pin(async move { drop(raft.append_entries(append(term, prev, prev)).await) })
     }
 
-    /// Sends the blank entries after `prev`, up to `last`.
+    /// Sends entries without commands, with the indexes from `prev + 1` to `last`.
     pub fn entries(&self, prev: u64, last: u64) -> BoxFuture<'static, ()> {
         let (raft, request) = (self.replica.raft().clone(), append(1, prev, last));
         if self.bypass_gate {
@@ -45,8 +49,9 @@ impl FakeLeader {
         Box::pin(async move { raft.stream_append(requests).for_each(|_| std::future::ready(())).await })
     }
 
-    /// Waits until the gate would let entries pass.
-    pub fn gate_is_open(&self, prev: u64, last: u64) -> BoxFuture<'static, ()> {
+    /// Waits until the gate lets a request with the entries from `prev + 1` to `last` pass. The request isn't
+    /// delivered.
+    pub fn wait_for_open_gate(&self, prev: u64, last: u64) -> BoxFuture<'static, ()> {
         let requests = self.replica.append_gate().appends(stream::iter([append(1, prev, last)]));
         Box::pin(async move { drop(Box::pin(requests).next().await) })
     }

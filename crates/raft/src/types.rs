@@ -1,4 +1,7 @@
-//! openraft's generic types with Palisade's parameters.
+//! Configures the Raft library openraft for Palisade.
+//!
+//! Most of openraft's types are generic. `Types` chooses their parameters, and the aliases below it are short names for
+//! the results. `SinkResponder` returns the result of a command to the code that proposed it.
 
 use std::fmt;
 
@@ -78,17 +81,20 @@ impl fmt::Display for EncodedCommand {
     }
 }
 
-/// The result that the apply loop returns to the proposer.
+/// The result of applying one log entry. The state machine returns it to the proposer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ApplyResult {
     /// `None` for entries that contain no command.
     pub(crate) committed: Option<Committed>,
 }
 
-/// Passes openraft's response to a sink. If it is dropped, the sink gets [`Outcome::Unknown`].
+/// Passes openraft's response for a command to the command's `Sink`, which is the proposer's callback. If openraft
+/// drops the responder without a response, the sink gets [`Outcome::Unknown`].
 pub(crate) struct SinkResponder<T> {
+    /// The sink, and the memory that is reserved for the command while it is pending.
     admitted: Admitted,
-    /// Converts the response. This is a function pointer, because openraft requires a responder for any `T`.
+    /// Converts the response, and calls the sink. openraft requires that the responder exists for any `T`, but the
+    /// conversion only exists for `ClientWriteResult`. So `new`, where `T` is known, stores the conversion here.
     deliver: fn(Admitted, T),
 }
 

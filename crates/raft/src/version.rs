@@ -1,13 +1,15 @@
-//! Says which cluster versions this program supports.
+//! Says which cluster versions this program supports. The cluster version is the version of the lock table's rules and
+//! data.
 //!
-//! Tests of upgrades need a newer program. So a debug build acts as the next release if `PALISADE_TEST_NEXT_VERSION=1` is set.
-//! That release supports one more cluster version, whose data differs only in the version byte. Release builds ignore the variable.
+//! Upgrade tests need a release that is newer than the current one. So a debug build acts as the next release if
+//! `PALISADE_TEST_NEXT_VERSION=1` is set. It then supports one more cluster version, whose data differs only in the
+//! version byte. Optimized builds (`--release`) ignore the variable.
 
 use std::sync::LazyLock;
 
 use palisade_core::command::ClusterVersion;
 
-/// The cluster has a version that this program doesn't support. A restart doesn't help.
+/// This program is too old: it doesn't support the version of the cluster. Only an upgrade helps, not a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster uses version {}, but this program ({}) knows only version {}; start a newer release of Palisade",

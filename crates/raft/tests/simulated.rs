@@ -1,4 +1,7 @@
 //! Tests that a simulation of three replicas is repeatable: the same seed gives the same history.
+//!
+//! The library turmoil runs all nodes on one thread, with simulated time and a simulated network. The *history* lists
+//! which node applied which command at what time. Start with the function `history`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +30,8 @@ compile_error!(
      setting: unset it, or add the flag to it, as in RUSTFLAGS=\"--cfg tokio_unstable\""
 );
 
-/// `palisade-testkit` has a similar network, but that crate depends on this one.
+/// Connects the replicas through turmoil's network. `palisade-testkit` has a similar type, but that crate depends on
+/// this one.
 struct SimulatedNet;
 
 impl Net for SimulatedNet {
@@ -61,7 +65,7 @@ impl Listener for SimulatedListener {
     }
 }
 
-/// All applied entries: the node, the time and the index.
+/// One item for each command that a node has applied: the node's ID, the simulated time and the log index.
 type History = Arc<Mutex<Vec<(u64, Duration, u64)>>>;
 
 struct Recorder {
@@ -120,6 +124,7 @@ impl Node {
     }
 }
 
+/// Returns the replicas of the running nodes, each with its position in `nodes`.
 fn running(nodes: &[Node]) -> Vec<(usize, Replica)> {
     let replica = |node: &Node| node.replica.lock().expect("no thread panicked").clone();
     nodes.iter().enumerate().filter_map(|(at, node)| Some((at, replica(node)?))).collect()
@@ -137,7 +142,8 @@ async fn propose(nodes: &[Node], command: Command) -> usize {
     }
 }
 
-fn open(secret: u8) -> Command {
+/// Returns a command that opens a session. A repeated command with the same secret returns the existing session.
+fn open_session(secret: u8) -> Command {
     Command::OpenSession(OpenSession {
         key: KeyHash([secret; 32]),
         principal: Principal::anonymous(),
@@ -160,8 +166,10 @@ fn bootstrap() -> Command {
 
 /// Makes runs in the same process repeatable.
 ///
-/// When a node crashes, tokio ends its tasks shard by shard. The ID of a task determines its shard, and the IDs count
-/// up in the whole process. So this spawns tasks until the next one belongs to the same shard as in the other runs.
+/// tokio keeps its tasks in several lists, called shards, and the ID of a task determines its shard. When a node
+/// crashes, tokio drops its tasks shard by shard, so the order depends on their IDs. But the IDs count up across the
+/// whole process, so a second run would get other IDs and another order. This function spawns empty tasks until the ID
+/// is a multiple of `SHARDS`. Then every run starts in the same shard.
 fn align_task_ids() {
     // A multiple of tokio's number of shards, which is a smaller power of 2.
     const SHARDS: u64 = 1 << 10;
@@ -193,7 +201,7 @@ fn history(seed: u64) -> Vec<(u64, Duration, u64)> {
     }
     // The position of the node to crash. The client sets it to the leader.
     let crash = Arc::new(Mutex::new(None));
-    let (leader, cluster) = (crash.clone(), nodes.clone());
+    let (request_crash, cluster) = (crash.clone(), nodes.clone());
     sim.client("client", async move {
         while running(&cluster).len() < 3 {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -204,14 +212,14 @@ fn history(seed: u64) -> Vec<(u64, Duration, u64)> {
         };
         let members: BTreeMap<_, _> = cluster.iter().map(member).collect();
         running(&cluster)[0].1.bootstrap(members).await?;
-        let mut leads = propose(&cluster, bootstrap()).await;
+        let mut leader_at = propose(&cluster, bootstrap()).await;
         for secret in 0..20 {
-            leads = propose(&cluster, open(secret)).await;
+            leader_at = propose(&cluster, open_session(secret)).await;
         }
-        *leader.lock().expect("no thread panicked") = Some(leads);
-        // The first ten sessions exist already, so there are 40 in the end.
+        *request_crash.lock().expect("no thread panicked") = Some(leader_at);
+        // The sessions with the secrets 10 to 19 exist already and aren't opened twice, so there are 40 in the end.
         for secret in 10..40 {
-            propose(&cluster, open(secret)).await;
+            propose(&cluster, open_session(secret)).await;
         }
         let counts =
             || running(&cluster).iter().map(|(_, node)| node.read(LockTable::session_count)).collect();
@@ -223,6 +231,7 @@ fn history(seed: u64) -> Vec<(u64, Duration, u64)> {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
+    // The position of the crashed node, and the time when it restarts.
     let mut down = None;
     while !sim.step().expect("the simulation runs") {
         if let Some(at) = crash.lock().expect("no thread panicked").take() {

@@ -1,4 +1,7 @@
-//! Tests that all engines on disk must pass.
+//! Tests that every `Engine` on disk must pass. An engine stores the Raft log, the vote and the identity of a node.
+//!
+//! Some writes, such as `purge_to` and `save_committed`, become durable only with the next append or vote. So the tests
+//! add an append or a vote after them, before they reopen the log.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -8,6 +11,8 @@ use tempfile::TempDir;
 use super::{Engine, EngineKind, Identity, LogPoint, Record, RecordKind, Recovered, SavedVote};
 use crate::error::OpenError;
 
+/// Returns an entry whose body has `bytes` bytes. Each byte is the term, so entries of different terms have different
+/// bodies.
 pub(super) fn record(term: u64, bytes: usize) -> Record {
     Record { term, kind: RecordKind::Command, body: vec![term as u8; bytes].into() }
 }
@@ -31,6 +36,7 @@ pub(super) fn vote(engine: &dyn Engine, term: u64) -> io::Result<()> {
     receiver.recv().expect("the engine reports the result")
 }
 
+/// Closes the engine and opens it again, like a restart. Returns the new engine and the data that it found.
 fn reopen(kind: EngineKind, dir: &TempDir, engine: Arc<dyn Engine>) -> (Arc<dyn Engine>, Recovered) {
     drop(engine);
     let engine = kind.open(dir.path()).expect("the log opens");
@@ -39,7 +45,7 @@ fn reopen(kind: EngineKind, dir: &TempDir, engine: Arc<dyn Engine>) -> (Arc<dyn 
 }
 
 /// Runs a test with an empty log of each engine.
-fn each(test: impl Fn(EngineKind, &TempDir, Arc<dyn Engine>)) {
+fn for_each_engine(test: impl Fn(EngineKind, &TempDir, Arc<dyn Engine>)) {
     for kind in EngineKind::ALL {
         let dir = TempDir::new().expect("a temporary directory");
         assert_eq!(EngineKind::of(dir.path()).expect("the file is readable"), None);
@@ -51,7 +57,7 @@ fn each(test: impl Fn(EngineKind, &TempDir, Arc<dyn Engine>)) {
 
 #[test]
 fn log_and_vote_survive_a_restart() {
-    each(|kind, dir, engine| {
+    for_each_engine(|kind, dir, engine| {
         append(&*engine, 1, records(1, 10)).expect("the entries are durable");
         engine.save_vote(SavedVote { term: 2, node: 7, granted: true }, Box::new(|_| {}));
         engine.save_committed(Some(LogPoint { term: 1, index: 4 }));
@@ -71,7 +77,7 @@ fn log_and_vote_survive_a_restart() {
 
 #[test]
 fn identity_survives_a_restart() {
-    each(|kind, dir, engine| {
+    for_each_engine(|kind, dir, engine| {
         assert_eq!(engine.identity(), None);
         let identity = Identity {
             node: palisade_core::ids::NodeId(7),
@@ -88,7 +94,7 @@ fn identity_survives_a_restart() {
 
 #[test]
 fn truncating_keeps_earlier_entries() {
-    each(|kind, dir, engine| {
+    for_each_engine(|kind, dir, engine| {
         append(&*engine, 1, records(1, 50)).expect("the entries are durable");
         engine.truncate_after(Some(20));
         append(&*engine, 21, records(2, 5)).expect("the entries are durable");
@@ -105,9 +111,11 @@ fn truncating_keeps_earlier_entries() {
     });
 }
 
+/// A follower that gets a snapshot from the leader purges its log up to an entry that it never had, here 5,000. The log
+/// then continues after that entry.
 #[test]
 fn purging_can_reach_beyond_the_end() {
-    each(|kind, dir, engine| {
+    for_each_engine(|kind, dir, engine| {
         append(&*engine, 1, records(1, 1_500)).expect("the entries are durable");
         engine.purge_to(LogPoint { term: 1, index: 900 });
         append(&*engine, 1_501, records(1, 1)).expect("the entries are durable");
@@ -129,10 +137,11 @@ fn purging_can_reach_beyond_the_end() {
 
 #[test]
 fn reads_have_a_size_limit_but_return_at_least_one_entry() {
-    each(|_, _, engine| {
+    for_each_engine(|_, _, engine| {
         append(&*engine, 1, vec![record(1, 10_000); 100]).expect("the entries are durable");
         let read = |range, bytes| engine.read(range, bytes).expect("the entry exists").len();
         assert_eq!(read(1..101, 0), 1);
+        // Three entries of 10,000 bytes fit into the limit, but four don't.
         assert_eq!(read(1..101, 35_000), 3);
         assert_eq!(read(50..101, usize::MAX), 51);
         assert!(engine.read(101..102, usize::MAX).is_err());
@@ -141,11 +150,12 @@ fn reads_have_a_size_limit_but_return_at_least_one_entry() {
 
 #[test]
 fn concurrent_appends_complete_in_order() {
-    each(|kind, dir, engine| {
+    for_each_engine(|kind, dir, engine| {
         let (sender, receiver) = mpsc::channel();
         for index in 1..=2_000 {
             let sender = sender.clone();
-            let done = move |result: io::Result<()>| sender.send((index, result.is_ok())).expect("it waits");
+            let done =
+                move |result: io::Result<()>| sender.send((index, result.is_ok())).expect("the test waits");
             engine.append(index, records(index, 1), Box::new(done));
         }
         for index in 1..=2_000 {
@@ -158,14 +168,14 @@ fn concurrent_appends_complete_in_order() {
 
 #[test]
 fn a_log_in_use_cannot_be_opened() {
-    each(|kind, dir, _engine| {
+    for_each_engine(|kind, dir, _engine| {
         assert!(matches!(kind.open(dir.path()), Err(OpenError::InUse { .. })));
     });
 }
 
 #[test]
 fn appending_to_a_closed_log_fails() {
-    each(|_, _, engine| {
+    for_each_engine(|_, _, engine| {
         engine.close();
         assert!(append(&*engine, 1, records(1, 1)).is_err());
     });

@@ -1,4 +1,8 @@
-//! The common part of the engines on disk: an [`Engine`] that writes on a separate thread.
+//! The common part of the engines on disk: an [`Engine`] that writes on a separate thread, the *flusher*.
+//!
+//! Each engine provides a `Store`, which writes its files, and a `Reader`, which reads them. `start` combines the two
+//! into a `Threaded`. Its write methods only put an operation into the flusher's queue, and the flusher calls the
+//! operation's `done` callback when the data is durable. Reads run on the caller's thread.
 
 use std::io;
 use std::ops::Range;
@@ -15,9 +19,9 @@ use super::{Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
 
-/// Maximum number of operations that wait for the flusher. The limit on the size of pending commands is
-/// normally reached much earlier.
-const QUEUE: usize = 16_384;
+/// Maximum number of operations that wait for the flusher. A write blocks while the queue is full. That is rare,
+/// because `raft_replica/admission.rs` normally stops accepting commands much earlier.
+const QUEUED_OPS_MAX: usize = 16_384;
 
 /// Reads durable entries.
 pub(super) trait Reader: Send + Sync + 'static {
@@ -25,12 +29,13 @@ pub(super) trait Reader: Send + Sync + 'static {
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>>;
 }
 
-/// An open store and its data.
+/// Everything that an engine has after it has opened its files. `start` takes it.
 pub(super) struct Opened<S, R> {
     pub(super) store: S,
     pub(super) reader: R,
     /// See [`Engine::path`].
     pub(super) path: PathBuf,
+    /// `None` if no identity was saved yet.
     pub(super) identity: Option<Identity>,
     pub(super) recovered: Recovered,
     pub(super) flushes: Arc<FlushMeter>,
@@ -38,6 +43,7 @@ pub(super) struct Opened<S, R> {
 
 struct Threaded<R> {
     ops: SyncSender<Op>,
+    /// The flusher thread. `None` after `close`.
     thread: Mutex<Option<JoinHandle<()>>>,
     /// `None` after `close`, so that the files can be closed.
     reader: Mutex<Option<Arc<R>>>,
@@ -46,17 +52,18 @@ struct Threaded<R> {
     /// `None` after [`Engine::load`].
     recovered: Mutex<Option<Recovered>>,
     flushes: Arc<FlushMeter>,
+    /// Gets the flusher's first error.
     failed: watch::Receiver<Option<String>>,
 }
 
-/// Starts the thread that writes.
+/// Starts the flusher thread, and returns the engine. `dir` is only used in the error.
 pub(super) fn start<S: Store, R: Reader>(
     dir: &Path,
     opened: Opened<S, R>,
 ) -> Result<Arc<dyn Engine>, OpenError> {
     let Opened { store, reader, path, identity, recovered, flushes } = opened;
     let (fail, failed) = watch::channel(None);
-    let (ops, queue) = sync_channel(QUEUE);
+    let (ops, queue) = sync_channel(QUEUED_OPS_MAX);
     let flusher = Flusher::new(store, fail);
     let thread = std::thread::Builder::new()
         .name("flusher".into())

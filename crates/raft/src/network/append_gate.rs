@@ -3,8 +3,9 @@
 //! When openraft receives a snapshot, it first discards the entries that the snapshot covers, and installs the snapshot
 //! later. If it has to apply one of the discarded entries in between, it panics (openraft issue 2116).
 //!
-//! So a snapshot passes the gate only after all earlier entries are written. Later entries and snapshots wait until it
-//! is installed. Heartbeats don't wait.
+//! So on a follower, all entries and snapshots from the leader pass through `AppendGate`. It hands a snapshot to
+//! openraft only after all earlier entries are on the disk. Later entries and snapshots wait until that snapshot is
+//! installed. Heartbeats don't wait.
 
 use std::sync::Arc;
 
@@ -30,11 +31,12 @@ impl AppendGate {
         appends: impl Stream<Item = AppendRequest> + Send + 'static,
     ) -> impl Stream<Item = AppendRequest> + Send + 'static {
         let lock = self.lock.clone();
-        stream::unfold((Box::pin(appends), None), move |(mut appends, previous)| {
+        stream::unfold((Box::pin(appends), None), move |(mut appends, previous_guard)| {
             let lock = lock.clone();
             async move {
-                // openraft polls for the next request only after it has accepted the previous one.
-                drop(previous);
+                // openraft polls for the next request only after it has accepted the previous one. So the read lock for
+                // the previous request can be released now.
+                drop(previous_guard);
                 let append = appends.next().await?;
                 let guard = match append.entries.is_empty() {
                     true => None,
@@ -58,8 +60,8 @@ impl AppendGate {
         // is installed.
         let installed = tokio::spawn(async move {
             let _guard = guard;
-            // openraft responds to this empty request after all earlier entries are on the disk. If the vote is
-            // outdated, the response to the snapshot says so.
+            // openraft responds to this empty request after all earlier entries are on the disk. The response is
+            // ignored: if the sender is no longer the leader, openraft says so again in its response to the snapshot.
             let barrier = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
             raft.append_entries(barrier).await?;
             Ok(raft.install_full_snapshot(vote, snapshot).await?)

@@ -1,8 +1,8 @@
 //! Batches the log entries that the leader sends to a follower, because many small messages cost more than a large one.
 //!
 //! openraft has a stream of requests for each follower. Each poll of this stream makes one request from all entries
-//! that are new by then. So the stream isn't polled while two requests are pending, and entries that arrive meanwhile
-//! share the next request.
+//! that are new by then. `PacedAppends` wraps the stream, and doesn't poll it while two requests are *pending*: sent,
+//! but not answered yet. So the entries that arrive meanwhile share the next request.
 //!
 //! A request that contains only a new commit index waits a moment for entries, because the next entries carry the
 //! commit index as well.
@@ -22,8 +22,8 @@ use crate::types::AppendRequest;
 
 /// Maximum number of pending requests: one that the follower writes to its disk, and one on the way.
 const PENDING_MAX: usize = 2;
-/// A new commit index waits this long for entries. A busy log has new entries earlier. Followers apply entries later by
-/// this time, but clients don't wait for them, because the leader answers requests.
+/// A request with only a new commit index waits this long for entries. Under load, new entries arrive sooner. The wait
+/// delays when followers apply entries. Clients don't notice that, because the leader answers their requests.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
 
 /// The send times of all pending requests. Clones share their state.
@@ -32,12 +32,14 @@ pub(crate) struct PendingRequests(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
+    /// The oldest request comes first.
     sent: VecDeque<Instant>,
+    /// Wakes the task that waits until it may send another request.
     waker: Option<Waker>,
 }
 
 impl PendingRequests {
-    fn sent(&self) {
+    fn record_sent(&self) {
         self.0.lock().sent.push_back(Instant::now());
     }
 
@@ -73,16 +75,16 @@ pub(crate) struct PacedAppends<S> {
     input: Fuse<S>,
     pending: PendingRequests,
     /// A delayed request without entries, and the end of its delay.
-    commit: Option<(AppendRequest, Pin<Box<Sleep>>)>,
+    delayed_commit: Option<(AppendRequest, Pin<Box<Sleep>>)>,
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> PacedAppends<S> {
     pub(crate) fn new(input: S, pending: PendingRequests) -> Self {
-        Self { input: input.fuse(), pending, commit: None }
+        Self { input: input.fuse(), pending, delayed_commit: None }
     }
 
     fn send(&mut self, request: AppendRequest) -> Poll<Option<AppendRequest>> {
-        self.pending.sent();
+        self.pending.record_sent();
         Poll::Ready(Some(request))
     }
 }
@@ -99,26 +101,26 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
             match this.input.poll_next_unpin(context) {
                 Poll::Ready(Some(request)) if request.entries.is_empty() => {
                     // Keep the first deadline. Otherwise a steady stream of commits would delay this message forever.
-                    let wait = this.commit.take().map(|(_, wait)| wait);
+                    let wait = this.delayed_commit.take().map(|(_, wait)| wait);
                     let wait = wait.unwrap_or_else(|| Box::pin(tokio::time::sleep(COMMIT_WAIT)));
-                    this.commit = Some((request, wait));
+                    this.delayed_commit = Some((request, wait));
                 }
                 Poll::Ready(Some(request)) => {
-                    this.commit = None;
+                    this.delayed_commit = None;
                     return this.send(request);
                 }
                 Poll::Ready(None) => {
-                    return match this.commit.take() {
+                    return match this.delayed_commit.take() {
                         Some((request, _)) => this.send(request),
                         None => Poll::Ready(None),
                     };
                 }
                 Poll::Pending => {
-                    let Some((_, wait)) = &mut this.commit else { return Poll::Pending };
+                    let Some((_, wait)) = &mut this.delayed_commit else { return Poll::Pending };
                     if wait.poll_unpin(context).is_pending() {
                         return Poll::Pending;
                     }
-                    let Some((request, _)) = this.commit.take() else { return Poll::Pending };
+                    let Some((request, _)) = this.delayed_commit.take() else { return Poll::Pending };
                     return this.send(request);
                 }
             }
@@ -146,6 +148,7 @@ mod tests {
         }
     }
 
+    /// Returns a request with `entries` blank entries and the commit index `commit`.
     fn request(entries: u64, commit: u64) -> AppendRequest {
         let entries = (1..=entries).map(|index| Entry::new_blank(log_id(1, index))).collect();
         AppendRequest {
@@ -156,6 +159,7 @@ mod tests {
         }
     }
 
+    /// Returns the commit index of the request that a poll returned. The test tells requests apart by it.
     fn committed(polled: Poll<Option<AppendRequest>>) -> Option<u64> {
         match polled {
             Poll::Ready(Some(request)) => request.leader_commit.map(|id| id.index),
@@ -192,15 +196,18 @@ mod tests {
             pending.completed();
             Some((sent.entries.len(), sent.leader_commit))
         };
+        // Entries follow the two requests without entries, so only the request with entries is sent, without a delay.
         send.send(request(0, 1)).expect("the stream is open");
         send.send(request(0, 2)).expect("the stream is open");
         send.send(request(1, 2)).expect("the stream is open");
         let began = Instant::now();
         assert_eq!(next().await, Some((1, Some(log_id(1, 2)))));
         assert_eq!(began.elapsed(), Duration::ZERO);
+        // No entries follow, so the commit index is sent alone after the wait.
         send.send(request(0, 3)).expect("the stream is open");
         assert_eq!(next().await, Some((0, Some(log_id(1, 3)))));
         assert!(began.elapsed() >= COMMIT_WAIT);
+        // A delayed commit index is still sent when the input ends.
         send.send(request(0, 4)).expect("the stream is open");
         drop(send);
         assert_eq!(next().await, Some((0, Some(log_id(1, 4)))));

@@ -1,8 +1,12 @@
 //! Checks who sends a message to the peer port.
 //!
-//! TLS has verified the name in the caller's certificate. If the caller's node ID is that of a member, the name must be that
-//! member's. Any other caller must prove that it has the cluster key: it wants to join, or it has joined and this node doesn't
-//! know that yet. Without TLS there is no name, and only the IDs are compared.
+//! Each call states the caller's node ID in its gRPC metadata. The caller's certificate contains its node name, which
+//! TLS has verified. There are three cases:
+//!
+//! - The ID belongs to a member. Then the certificate must have that member's name.
+//! - The ID is unknown. The caller wants to join, or it has joined and this node doesn't know that yet. Then it must
+//!   prove that it has the cluster key.
+//! - The cluster runs without TLS, so there is no name. Then only the metadata is checked (`credentials.rs`).
 
 use palisade_core::ids::NodeId;
 use palisade_host::Remote;
@@ -11,8 +15,9 @@ use tonic::{Request, Status};
 use crate::raft_replica::Replica;
 use crate::types::Vote;
 
-/// One request can raise a node's term by at most this much. After the highest possible term, there could never be another
-/// election. A node that is down while its cluster elects a leader every second can still return after half a year.
+/// One request can raise a node's term by at most this much. Otherwise a faulty or malicious node could send the
+/// highest possible term, and there could never be another election. Real terms grow far more slowly: even with one
+/// election per second, a node must be down for half a year to fall this far behind.
 const TERM_STEP_MAX: u64 = 1 << 24;
 
 impl Replica {
@@ -33,7 +38,8 @@ impl Replica {
         Err(self.credentials().reject(why))
     }
 
-    /// Fails unless the caller has the name of a member, or the cluster key.
+    /// Fails unless the caller has the name of a member, or the cluster key. The call `Identify` uses this instead of
+    /// `admit`, because its caller doesn't know this node's ID yet.
     pub(super) fn admit_name<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let Some(name) = certified_name(request) else { return Ok(()) };
         let is_member = self.membership().nodes.values().any(|member| member.name == name);
@@ -44,7 +50,8 @@ impl Replica {
         Err(self.credentials().reject(why))
     }
 
-    /// Checks the vote in a message, which names its sender as the candidate or leader of a term.
+    /// Checks the `Vote` of a Raft message, which is the term and the ID of the candidate or leader. That ID must be
+    /// the sender's, and the term must be at most `TERM_STEP_MAX` ahead of this node's.
     pub(super) fn check_vote(&self, from: NodeId, vote: &Vote) -> Result<(), Status> {
         let claimed = vote.leader_id();
         let why = if claimed.voted_for != from.0 {
@@ -58,7 +65,8 @@ impl Replica {
     }
 }
 
-/// Returns `None` only without TLS, because the handshake at the peer port fails for a certificate without a name.
+/// Returns the node name in the caller's certificate. It is `None` only without TLS, because the handshake at the peer
+/// port fails for a certificate without a name.
 fn certified_name<T>(request: &Request<T>) -> Option<&str> {
     request.extensions().get::<Remote>()?.certificate_name()
 }

@@ -1,4 +1,8 @@
-//! The client of the `Peer` service, which openraft uses to call other nodes.
+//! The client of the gRPC service `Peer`, which openraft uses to call other nodes.
+//!
+//! openraft asks `Peers` for `PeerClient`s, each of which calls one node. Log entries go out on a long-lived stream,
+//! and `AppendResults` reads the responses. Heartbeats have their own client and their own stream. A snapshot is sent
+//! as a stream of chunks. Votes and leadership transfers are unary calls.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -49,14 +53,14 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    fn client(&self, target: u64, node: &PeerNode, heartbeats: bool) -> PeerClient {
+    fn client(&self, target: u64, node: &PeerNode, is_for_heartbeats: bool) -> PeerClient {
         let (credentials, timeouts) = (self.credentials.clone(), self.timeouts);
         PeerClient {
             node: self.node,
             target,
             target_node: node.clone(),
             directory: self.directory.clone(),
-            heartbeats,
+            is_for_heartbeats,
             heartbeat_stream: None,
             credentials,
             timeouts,
@@ -82,12 +86,12 @@ pub(crate) struct PeerClient {
     node: u64,
     /// The ID of the node that is called.
     target: u64,
-    /// Its name and address when this client was created.
+    /// The name and the address that the target had when this client was created. `directory` has the current ones.
     target_node: PeerNode,
     directory: Arc<Directory>,
     /// Whether openraft uses this client for heartbeats only.
-    heartbeats: bool,
-    /// The stream that heartbeats share. `None` before the first one and after an error.
+    is_for_heartbeats: bool,
+    /// The stream that heartbeats share. `None` before the first heartbeat and after an error.
     heartbeat_stream: Option<HeartbeatStream>,
     credentials: Arc<Credentials>,
     timeouts: Timeouts,
@@ -100,13 +104,13 @@ struct HeartbeatStream {
 }
 
 impl PeerClient {
-    /// Sends a heartbeat. openraft makes a call for each one, and cancels slow calls. To save work, they share one
-    /// stream here as long as there are no errors.
+    /// Sends a heartbeat. openraft calls this client once for each heartbeat, and cancels the call if it is slow. A new
+    /// gRPC call each time would be expensive, so all heartbeats share one gRPC stream until there is an error.
     async fn send_heartbeat(&mut self, request: &AppendRequest) -> Result<AppendResult, RpcError> {
         let request = Body { body: encode_append(request) };
         let stalled = self.timeouts.stalled;
-        // If openraft cancels this call, the stream is dropped. Otherwise the next call would read the response to this
-        // one.
+        // Take the stream out of `self`, so that it is dropped if openraft cancels this call. Otherwise the next
+        // heartbeat would mistake the late response to this heartbeat for its own.
         let stream = self.heartbeat_stream.take();
         let sent = tokio::time::timeout(stalled, self.send_on_stream(stream, request)).await;
         let (stream, result) = sent.map_err(|_| self.timed_out(RPCTypes::AppendEntries, stalled))??;
@@ -114,6 +118,7 @@ impl PeerClient {
         Ok(result)
     }
 
+    /// Sends a request on `stream`, or on a new stream if it is `None`. Returns the stream and the response.
     async fn send_on_stream(
         &self,
         stream: Option<HeartbeatStream>,
@@ -129,7 +134,8 @@ impl PeerClient {
                 let (requests, queue) = mpsc::channel(1);
                 let _ = requests.send(request).await;
                 let call = self.request(ReceiverStream::new(queue));
-                let responses = self.small()?.append(call).await.map_err(|status| unreachable(&status))?;
+                let responses =
+                    self.small_connection()?.append(call).await.map_err(|status| unreachable(&status))?;
                 HeartbeatStream { requests, responses: responses.into_inner() }
             }
         };
@@ -139,21 +145,23 @@ impl PeerClient {
         Ok((stream, self.directory.check_result(self.target, result)?))
     }
 
-    fn small(&self) -> Result<Grpc<Channel>, RpcError> {
-        self.connected().map(|connections| connections.small)
+    /// Returns the connection for heartbeats, votes and other small messages.
+    fn small_connection(&self) -> Result<Grpc<Channel>, RpcError> {
+        self.connections().map(|connections| connections.small)
     }
 
-    fn connected(&self) -> Result<Connections, RpcError> {
+    fn connections(&self) -> Result<Connections, RpcError> {
         self.directory.connect(self.target, &self.target_node)
     }
 
+    /// Wraps a message in a gRPC request with this node's credentials.
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.credentials.stamp(request.metadata_mut(), NodeId(self.target));
         request
     }
 
-    fn body(&self, message: &impl Serialize) -> Request<Body> {
+    fn encode_request(&self, message: &impl Serialize) -> Request<Body> {
         self.request(Body { body: encode_message(message) })
     }
 
@@ -161,18 +169,18 @@ impl PeerClient {
         Timeout { action, id: self.node, target: self.target, timeout }.into()
     }
 
-    /// Waits for the response to a small request.
+    /// Waits for the single response of `call`, and decodes it.
     async fn response<T: DeserializeOwned>(
         &self,
         action: RPCTypes,
-        ttl: Duration,
+        timeout: Duration,
         call: impl Future<Output = Result<Response<Body>, Status>>,
     ) -> Result<T, RpcError> {
-        match tokio::time::timeout(ttl, call).await {
+        match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => decode_message(&response.into_inner().body, "a response of a peer")
                 .map_err(|why| NetworkError::new(&why).into()),
             Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(self.timed_out(action, ttl)),
+            Err(_) => Err(self.timed_out(action, timeout)),
         }
     }
 }
@@ -197,8 +205,9 @@ impl RaftNetworkV2<Types> for PeerClient {
 
     /// Sends log entries or heartbeats.
     ///
-    /// The first request of `input` arrives after openraft's backoff delay. So this waits for it before it connects.
-    /// Otherwise it would connect to an unreachable node in a tight loop.
+    /// After a failed call, openraft calls this function again immediately, and applies its backoff by delaying the
+    /// first request of `input`. So this function waits for that request before it connects. Otherwise it would try to
+    /// connect to an unreachable node in a tight loop.
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
@@ -208,7 +217,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         S: futures_util::Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            if self.heartbeats {
+            if self.is_for_heartbeats {
                 let results = stream::unfold((self, input), |(client, mut input)| async move {
                     let request = input.next().await?;
                     Some((client.send_heartbeat(&request).await, (client, input)))
@@ -219,7 +228,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 return Ok(stream::empty().boxed() as BoxStream<'s, _>);
             };
             let input = stream::iter([first]).chain(input);
-            let mut grpc = self.connected()?.bulk;
+            let mut grpc = self.connections()?.bulk;
             let pending = PendingRequests::default();
             let (keep_sending, stopped) = oneshot::channel();
             let outbound = PacedAppends::new(input, pending.clone()).take_until(stopped);
@@ -249,8 +258,8 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut grpc = self.small()?;
-        self.response(RPCTypes::Vote, self.timeouts.small, grpc.vote(self.body(&request))).await
+        let mut grpc = self.small_connection()?;
+        self.response(RPCTypes::Vote, self.timeouts.small, grpc.vote(self.encode_request(&request))).await
     }
 
     async fn pre_vote(
@@ -258,8 +267,8 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
-        let mut grpc = self.small()?;
-        self.response(RPCTypes::Vote, self.timeouts.small, grpc.pre_vote(self.body(&request))).await
+        let mut grpc = self.small_connection()?;
+        self.response(RPCTypes::Vote, self.timeouts.small, grpc.pre_vote(self.encode_request(&request))).await
     }
 
     async fn full_snapshot(
@@ -269,10 +278,10 @@ impl RaftNetworkV2<Types> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let mut grpc = self.connected()?.bulk;
+        let mut grpc = self.connections()?.bulk;
         let snapshot = snapshot.snapshot.bytes().await;
         let snapshot = snapshot.map_err(|why| RpcError::from(Unreachable::from_string(why)))?;
-        let request = self.request(parts(vote, snapshot));
+        let request = self.request(snapshot_parts(vote, snapshot));
         // `hard_ttl` is openraft's timeout for a whole snapshot.
         let call = self.response(RPCTypes::InstallSnapshot, option.hard_ttl(), grpc.snapshot(request));
         tokio::select! {
@@ -287,15 +296,15 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
-        let mut grpc = self.small()?;
-        let call = grpc.transfer_leader(self.body(&request));
+        let mut grpc = self.small_connection()?;
+        let call = grpc.transfer_leader(self.encode_request(&request));
         self.response(RPCTypes::TransferLeader, self.timeouts.small, call).await
     }
 }
 
-/// Splits a snapshot into messages. The checksum is computed chunk by chunk, because the whole snapshot at once would
-/// block other tasks for too long.
-fn parts(vote: Vote, snapshot: Bytes) -> impl futures_util::Stream<Item = Body> + Send + 'static {
+/// Splits a snapshot into messages: a head, the chunks, and a checksum. The checksum is computed chunk by chunk,
+/// because hashing the whole snapshot at once would block other tasks for too long.
+fn snapshot_parts(vote: Vote, snapshot: Bytes) -> impl futures_util::Stream<Item = Body> + Send + 'static {
     let head = SnapshotPart::Head(SnapshotHead { vote, bytes: snapshot.len() as u64 });
     let chunks = stream::unfold(Some((snapshot, crc32fast::Hasher::new())), |left| async move {
         let (mut snapshot, mut checksum) = left?;
@@ -313,15 +322,19 @@ fn parts(vote: Vote, snapshot: Bytes) -> impl futures_util::Stream<Item = Body> 
 struct AppendResults {
     inbound: Streaming<Body>,
     pending: PendingRequests,
+    /// How long a request may wait for its response.
     stalled: Duration,
+    /// The error to return when a request has waited longer.
     timed_out: RpcError,
-    /// Dropping this ends the stream of requests, which runs in a task of the connection. That stream can hold a mutex of
-    /// openraft. If it stayed open after a timeout, openraft could never send entries to this follower again.
+    /// Dropping this sender ends the outgoing stream of requests. A task of the connection polls that stream, so it
+    /// would otherwise outlive this value. The stream can hold one of openraft's mutexes. If it stayed open after a
+    /// timeout, openraft could never send entries to this follower again.
     _keep_sending: oneshot::Sender<()>,
 }
 
 impl AppendResults {
-    /// Returns the next result. It is an error if the oldest request is pending for too long, because it may be lost.
+    /// Returns the next result, or `None` if the follower has answered all requests and closed the stream. Returns an
+    /// error if the oldest request has waited longer than `stalled`, because the request or its response may be lost.
     async fn next(&mut self) -> Option<Result<AppendResult, RpcError>> {
         loop {
             let oldest = self.pending.oldest();
@@ -341,7 +354,7 @@ impl AppendResults {
                 Err(_) if self.pending.oldest().is_some_and(|at| at.elapsed() >= self.stalled) => {
                     return Some(Err(self.timed_out.clone()));
                 }
-                // No request is pending, or the oldest one was sent meanwhile. Wait again.
+                // No request is pending, or the oldest one was sent during this wait and still has time. Wait again.
                 Err(_) => {}
             }
         }

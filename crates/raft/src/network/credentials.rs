@@ -1,7 +1,8 @@
 //! Checks that calls between nodes reach the right node of the right cluster (docs/spec.md, section 11).
 //!
-//! Each call carries the caller, the cluster and the intended receiver. This detects wrong addresses, mixed clusters
-//! and swapped data directories. `caller.rs` compares the caller with its certificate.
+//! The gRPC metadata of each call names the caller, its cluster and the intended receiver. `Credentials::stamp` adds
+//! this metadata, and `Credentials::admit` checks it on the receiver. This detects wrong addresses, mixed clusters and
+//! swapped data directories. It doesn't authenticate the caller: `caller.rs` does that with the caller's certificate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::engine::{Engine, Identity};
 use crate::replica::PeerKeys;
 use crate::types::StoredMembership;
 
+// The keys of the gRPC metadata.
 const CLUSTER: &str = "palisade-cluster";
 const CLUSTER_ID: &str = "palisade-cluster-id";
 const TOKEN_BASE: &str = "palisade-token-base";
@@ -31,7 +33,9 @@ const LOGGED_MAX: usize = 64;
 pub struct Credentials {
     identity: RwLock<Identity>,
     engine: Arc<dyn Engine>,
+    /// `None` if the cluster runs without TLS.
     keys: Option<Arc<dyn PeerKeys>>,
+    /// The reasons for rejected calls that were already logged.
     logged: Mutex<BTreeSet<String>>,
 }
 
@@ -44,7 +48,8 @@ impl Credentials {
         self.identity.read().clone()
     }
 
-    /// Saves what the applied entries say about this node: its cluster, and that it has joined. Neither changes afterwards.
+    /// Updates the saved identity from the applied entries: the cluster ID, the token base, and whether this node has
+    /// become a member. Once they are set, these values never change.
     pub(crate) fn record(&self, table: &LockTable, members: &StoredMembership) {
         let Some(cluster) = &table.header().identity else { return };
         self.update(|identity| {
@@ -54,7 +59,9 @@ impl Credentials {
         });
     }
 
-    /// Saves that the leader has added this node. If an admin removes it while it still copies the log, it must not join again.
+    /// Saves that the leader has accepted this node as a member. `record` would notice that only after this node has
+    /// copied the log. An admin may remove the node before then. With `has_joined` set, the leader refuses to add it
+    /// again.
     pub fn record_join(&self) {
         self.update(|identity| identity.has_joined = true);
     }
@@ -64,12 +71,14 @@ impl Credentials {
         let before = identity.clone();
         change(&mut identity);
         if *identity != before {
-            // The engine reports a failure itself. After a crash, the entries are applied again.
+            // There is no need to wait for this write. If it fails, the engine reports that itself. If a crash loses
+            // it, `record` saves the values again when the entries are applied after the restart.
             self.engine.save_identity(identity.clone(), Box::new(|_| {}));
         }
     }
 
-    /// Returns the network for calls to the node with this name, or to any node.
+    /// Adds TLS to `net`, if the cluster uses it. Connections then succeed only if the other side has the certificate
+    /// of the node `name`, or of any node of the cluster if `name` is `None`.
     pub(crate) fn net_to(&self, net: &SharedNet, name: Option<&str>) -> SharedNet {
         self.keys.as_ref().map_or_else(|| net.clone(), |keys| keys.secure(net.clone(), name))
     }
@@ -138,6 +147,7 @@ impl Credentials {
                 "node {from} belongs to the cluster with ID {theirs}, but this node to {ours}"
             ));
         }
+        // Each bootstrap chooses a new token base, so it identifies the incarnation.
         if let (Some(theirs), Some(ours)) = (get(TOKEN_BASE), identity.token_base)
             && theirs != ours.get().to_string()
         {
@@ -197,13 +207,16 @@ mod tests {
 
     #[test]
     fn only_calls_of_the_same_cluster_are_admitted() {
+        // The name of the cluster has characters that must be escaped in gRPC metadata.
         let receiver = credentials(2, "häuser one", Some(1));
         assert_eq!(call(&credentials(1, "häuser one", Some(1)), 2, &receiver), Ok(NodeId(1)));
         assert_eq!(call(&credentials(1, "häuser one", None), 2, &receiver), Ok(NodeId(1)));
-        let earlier = credentials(1, "häuser one", Some(1));
-        earlier.identity.write().token_base = TokenBase::new(6);
+        let earlier_incarnation = credentials(1, "häuser one", Some(1));
+        earlier_incarnation.identity.write().token_base = TokenBase::new(6);
+        // In order: another incarnation, another cluster name, another cluster ID, a call that is meant for node 3, and
+        // a caller with the receiver's own ID.
         for (from, to) in [
-            (earlier, 2),
+            (earlier_incarnation, 2),
             (credentials(1, "other", Some(1)), 2),
             (credentials(1, "häuser one", Some(9)), 2),
             (credentials(1, "häuser one", Some(1)), 3),

@@ -1,6 +1,10 @@
-//! Tells the clients of the `Peer` service where each member is now, and which entries it has confirmed.
+//! Keeps the connections to the other nodes, and opens new ones when a node's address changes.
 //!
-//! openraft keeps a client for as long as a leader's term lasts, even if the member's address changes meanwhile.
+//! openraft gives each client (`client.rs`) the address of its node only once. It keeps the client for as long as the
+//! leader's term lasts, even if the address changes meanwhile. So the clients get their connections from `Directory`,
+//! which looks up the current address in openraft's metrics. These metrics are a live view of openraft's state.
+//!
+//! The metrics also say which entries each follower has confirmed. `check_result` uses that to detect lost entries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -26,6 +30,7 @@ type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 pub(crate) struct Directory {
     net: SharedNet,
     credentials: Arc<Credentials>,
+    /// Interval of the keepalive pings on each connection.
     keepalive: Duration,
     /// Empty until openraft has started.
     metrics: OnceLock<Metrics>,
@@ -46,15 +51,17 @@ impl Directory {
         Self { net, credentials, keepalive, metrics: OnceLock::new(), connections: Mutex::default() }
     }
 
-    pub(crate) fn follow(&self, metrics: Metrics) {
+    /// Call this once openraft has started. The directory is created earlier, because openraft needs it to start.
+    pub(crate) fn set_metrics(&self, metrics: Metrics) {
         self.metrics.get_or_init(|| metrics);
     }
 
-    /// Returns the connections to a node. Uses the name and address in `added` if openraft doesn't list the node as a member yet.
-    pub(super) fn connect(&self, target: u64, added: &PeerNode) -> Result<Connections, RpcError> {
+    /// Returns the connections to a node. Uses the name and address in `fallback` if openraft doesn't list the node as
+    /// a member yet.
+    pub(super) fn connect(&self, target: u64, fallback: &PeerNode) -> Result<Connections, RpcError> {
         let members = self.metrics.get().map(|metrics| metrics.borrow_watched().membership_config.clone());
         let member = |id: u64| members.as_ref()?.membership().get_node(&id);
-        let PeerNode { name, peer_address: address, .. } = member(target).unwrap_or(added);
+        let PeerNode { name, peer_address: address, .. } = member(target).unwrap_or(fallback);
         let mut connections = self.connections.lock();
         if let Some(known) = connections.get(&target).filter(|known| known.address == *address) {
             return Ok(known.clone());
@@ -66,13 +73,15 @@ impl Directory {
             }
         };
         let opened = Connections { address: address.clone(), bulk: open()?, small: open()? };
+        // Forget the connections to nodes that are no longer members.
         connections.retain(|id, _| member(*id).is_some());
         connections.insert(target, opened.clone());
         Ok(opened)
     }
 
-    /// Treats a follower as unreachable if it lacks an entry that it has confirmed. Its disk was replaced by an old copy
-    /// then. openraft would count it as healthy, or panic in a debug build.
+    /// Returns a follower's response unchanged, unless it says that the follower lacks an entry that it has confirmed
+    /// earlier. That means that its disk was replaced by an old copy, and the follower is reported as unreachable. If
+    /// openraft saw the response, it would count the follower as healthy, or panic in a debug build.
     pub(super) fn check_result(&self, target: u64, result: AppendResult) -> Result<AppendResult, RpcError> {
         if let Err(StreamAppendError::Conflict(missing)) = &result
             && let Some(metrics) = self.metrics.get()

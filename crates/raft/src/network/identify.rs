@@ -1,7 +1,8 @@
 //! Asks another node for its name, its node ID, its cluster and its leader.
 //!
-//! Each node chooses its ID itself, so the others must ask for it. This is the only call whose receiver accepts any node ID and
-//! any incarnation in the credentials.
+//! Each node chooses its ID itself, so the others must ask for it. In all other calls, the receiver checks that the
+//! caller names the receiver's ID, and belongs to the same incarnation of the cluster. This call skips both checks,
+//! because the caller uses it to find out these values.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::error::IdentifyError;
 use crate::raft_replica::Replica;
 
 impl Replica {
-    /// Requests the identity of the node at `address`. With TLS, it must have the certificate of `name`, if there is one.
+    /// Requests the identity of the node at `address`, and gives up after `wait`. If `name` is given and the cluster
+    /// uses TLS, the node must have a certificate with that name.
     pub fn identify<'a>(
         &'a self,
         name: Option<&'a str>,
@@ -30,6 +32,7 @@ impl Replica {
             let own = self.credentials().identity();
             let mut request =
                 Request::new(IdentifyRequest { cluster_name: own.cluster.to_string(), node_id: own.node.0 });
+            // The receiver's ID isn't known yet, so 0 is a placeholder.
             self.credentials().stamp(request.metadata_mut(), NodeId(0));
             match tokio::time::timeout(wait, PeerClient::new(channel).identify(request)).await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
@@ -43,7 +46,7 @@ impl Replica {
         })
     }
 
-    /// Returns this node's response to `caller`.
+    /// Returns this node's response to an `Identify` call from the node `caller`.
     pub fn describe(&self, caller: NodeId) -> IdentifyResponse {
         let (identity, introduction, status) =
             (self.credentials().identity(), self.introduction(), self.status());
@@ -66,7 +69,8 @@ impl Replica {
             leads: self.leadership().borrow().leads,
             leader_name: leader.name,
             leader_address: leader.peer_address,
-            // A later leader may have replaced entries that weren't committed.
+            // The caller compares this index with the end of its log, to detect that its disk is an old copy. Only
+            // committed entries count, because a later leader may have removed the others from the caller's log.
             confirmed: matched.map_or(0, |matched| matched.min(status.committed).0),
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! A node opens two connections to each node that it calls: one for log entries and snapshots, and one for heartbeats,
 //! votes and other small messages. So a follower that catches up doesn't delay the heartbeats.
+//!
+//! Start with `client`, which sends the messages, and `server`, which receives them. `credentials` and `caller` check
+//! who sent a message, and `directory` keeps the connections.
 
 pub(crate) mod append_gate;
 mod append_pacing;
@@ -19,9 +22,10 @@ use crate::replica::ReplicaConfig;
 /// The timeouts of calls between nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    /// For votes and other small messages.
+    /// Timeout of votes and leadership transfers.
     pub(crate) small: Duration,
-    /// For the next response on a stream. It allows for slow disks, because a follower responds after its fsync.
+    /// Timeout of the response to log entries or a heartbeat. It is long, because a follower responds to entries only
+    /// after its fsync, and its disk may be slow.
     pub(crate) stalled: Duration,
     /// Interval of the connection's keepalive pings. A dead connection is detected within twice this time.
     pub(crate) keepalive: Duration,

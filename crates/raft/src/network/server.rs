@@ -1,4 +1,7 @@
-//! The server of the `Peer` service: it passes the messages of other nodes to openraft.
+//! The server of the gRPC service `Peer`: it passes the messages of other nodes to openraft.
+//!
+//! Each call first checks its sender (`caller.rs`). Log entries and snapshots then go through the `AppendGate`, which
+//! keeps them from reaching openraft at the same time.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -46,8 +49,9 @@ impl Replica {
 }
 
 impl PeerService {
-    /// Decodes a request that belongs to an election, and checks its sender. `vote_of` returns the vote in the message.
-    fn open<T: DeserializeOwned>(
+    /// Decodes a request that belongs to an election, and checks its sender. Fails while this node's voting is paused.
+    /// `vote_of` returns the term and the sender that the message states.
+    fn admit_election_request<T: DeserializeOwned>(
         &self,
         request: Request<Body>,
         vote_of: fn(&T) -> &Vote,
@@ -65,6 +69,7 @@ impl PeerService {
     }
 }
 
+/// Returns the error for a message that can't be decoded, and logs it once.
 fn invalid_message(replica: &Replica, why: &DecodeError) -> Status {
     Status::invalid_argument(replica.credentials().reject(why.to_string()).message())
 }
@@ -95,7 +100,7 @@ impl Peer for PeerService {
         let contact = self.replica.leader_contact().clone();
         let responses = self.replica.raft().stream_append(appends).map(move |result| {
             let result = result.map_err(stopped)?;
-            // While the leader sends messages, this node needs no timer for elections.
+            // Note that the leader is up, so that `heartbeat.rs` can keep this node's election timer paused.
             contact.record(&result);
             Ok(Body { body: encode_append_result(&result) })
         });
@@ -103,28 +108,29 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: Request<Body>) -> RpcResult<Body> {
-        let request = self.open(request, |request: &VoteRequest<Types>| &request.vote)?;
+        let request = self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
         let result = self.replica.raft().vote(request).await;
         response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
     }
 
     async fn pre_vote(&self, request: Request<Body>) -> RpcResult<Body> {
-        let request = self.open(request, |request: &VoteRequest<Types>| &request.vote)?;
+        let request = self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
         let result = self.replica.raft().pre_vote(request).await;
         response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
     }
 
     async fn transfer_leader(&self, request: Request<Body>) -> RpcResult<Body> {
-        let request = self.open(request, TransferLeaderRequest::<Types>::from_leader)?;
+        let request = self.admit_election_request(request, TransferLeaderRequest::<Types>::from_leader)?;
         response(&self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?)
     }
 
     async fn snapshot(&self, request: Request<Streaming<Body>>) -> RpcResult<Body> {
         let from = self.replica.admit(&request)?;
-        let (head, snapshot) = collect(request.into_inner()).await?;
+        let (head, snapshot) = receive_snapshot(request.into_inner()).await?;
         self.replica.check_vote(from, &head.vote)?;
         let meta = decode_snapshot_meta(&snapshot).map_err(|why| {
-            // A snapshot of a newer cluster version stops this node, but only if the current leader sent it.
+            // If this program is too old for the snapshot's cluster version, the node must stop. Only the current
+            // leader may cause that, not any caller.
             if self.replica.leadership().borrow().leader == Some(from) {
                 self.replica.shared().fail_if_too_old(&why);
             }
@@ -150,8 +156,8 @@ impl Peer for PeerService {
 }
 
 /// Receives all parts of a snapshot, and checks that it is complete.
-async fn collect(mut parts: Streaming<Body>) -> Result<(SnapshotHead, Bytes), Status> {
-    let SnapshotPart::Head(head) = next(&mut parts).await? else {
+async fn receive_snapshot(mut parts: Streaming<Body>) -> Result<(SnapshotHead, Bytes), Status> {
+    let SnapshotPart::Head(head) = next_part(&mut parts).await? else {
         return Err(Status::invalid_argument("the first part of a snapshot must be its head"));
     };
     if head.bytes > SNAPSHOT_BYTES_MAX {
@@ -162,7 +168,7 @@ async fn collect(mut parts: Streaming<Body>) -> Result<(SnapshotHead, Bytes), St
     }
     let (mut snapshot, mut hasher) = (BytesMut::new(), crc32fast::Hasher::new());
     loop {
-        match next(&mut parts).await? {
+        match next_part(&mut parts).await? {
             SnapshotPart::Chunk(chunk) if (snapshot.len() + chunk.len()) as u64 <= head.bytes => {
                 hasher.update(&chunk);
                 snapshot.extend_from_slice(&chunk);
@@ -179,7 +185,7 @@ async fn collect(mut parts: Streaming<Body>) -> Result<(SnapshotHead, Bytes), St
     }
 }
 
-async fn next(parts: &mut Streaming<Body>) -> Result<SnapshotPart, Status> {
+async fn next_part(parts: &mut Streaming<Body>) -> Result<SnapshotPart, Status> {
     let part = tokio::time::timeout(PART_WAIT, parts.message()).await;
     let part =
         part.map_err(|_| Status::deadline_exceeded("the next part of the snapshot did not arrive in time"))??;

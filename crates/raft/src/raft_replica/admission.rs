@@ -1,10 +1,15 @@
 //! Limits the number of bytes of pending commands, and decides which commands are accepted when the log is overloaded.
 //!
-//! A long queue delays keepalives as well. With a TTL of up to 1 min they aren't in the log, but the leader answers
-//! them only after a leadership check. This check waits until all earlier entries are applied.
+//! A command is *pending* from when it is proposed until its outcome is known. A long queue of pending commands also
+//! delays keepalives, so sessions could expire. Keepalives of sessions with a TTL of up to 1 min aren't written to the
+//! log. But before the leader answers one, it confirms that it still leads (`Replica::confirm_leadership`), and that
+//! waits until all earlier entries are applied.
 //!
-//! So new work is rejected long before the limit is reached. Commands that end work free memory, and are accepted
-//! longer. The last part of the space is reserved for leases.
+//! So the `LoadLevel` rises in two steps as the queue grows:
+//!
+//! - `NoNewWork` begins long before the limit is reached. Commands that start new work, such as an acquire, are
+//!   rejected. Commands that end work, such as a release, are still accepted, because they free memory.
+//! - `LeasesOnly` begins just below the limit. The remaining space is reserved for commands that renew or end leases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,16 +22,17 @@ use crate::replica::{LoadLevel, Outcome, Sink};
 
 /// Maximum size of all pending commands.
 const PENDING_BYTES_MAX: usize = 64 << 20;
-/// The part of it that is reserved for commands that renew or end leases.
-const LEASES_BYTES: usize = PENDING_BYTES_MAX / 64;
+/// The part of `PENDING_BYTES_MAX` that is reserved for commands that renew or end leases.
+const LEASE_RESERVE_BYTES: usize = PENDING_BYTES_MAX / 64;
 /// New work is rejected above this number of pending bytes, about 6,000 commands.
 const NEW_WORK_BYTES: usize = 4 << 20;
-/// The same limit while commits take longer than [`NEW_WORK_WAIT`]. These are about 200 commands, enough to share each
-/// fsync.
+/// Replaces `NEW_WORK_BYTES` while commits take longer than [`SLOW_COMMIT`]. This is about 200 commands, which is still
+/// enough for many commands to share each fsync.
 const NEW_WORK_BYTES_SLOW: usize = 128 << 10;
-/// Commits are slow if the last one took longer than this, which is half of the default election timeout. A leadership
-/// check times out after a whole one, and the keepalives that wait for it could be late.
-const NEW_WORK_WAIT: Duration = Duration::from_millis(300);
+/// Commits count as slow if the last one took longer than this. It is half of the default election timeout. The leader
+/// gives up confirming its leadership after a whole election timeout, so the queue must shrink before then. Otherwise
+/// the keepalives that wait for the confirmation could be late.
+const SLOW_COMMIT: Duration = Duration::from_millis(300);
 /// Memory that a pending command needs in addition to its own bytes.
 const COMMAND_OVERHEAD: usize = 512;
 
@@ -35,30 +41,31 @@ const COMMAND_OVERHEAD: usize = 512;
 pub(crate) struct Admission {
     /// One permit for each free byte.
     space: Arc<Semaphore>,
-    /// Duration of the last commit in microseconds.
-    last_commit: Arc<AtomicU64>,
+    /// How long the most recently completed command was pending, in microseconds.
+    last_commit_micros: Arc<AtomicU64>,
 }
 
 /// An admitted command. It occupies its space until it completes.
 pub(crate) struct Admitted {
+    /// The proposer's callback for the outcome.
     sink: Sink,
     /// The time when the command got its space. The duration of its commit counts from here.
     since: Instant,
-    last_commit: Arc<AtomicU64>,
+    last_commit_micros: Arc<AtomicU64>,
     _space: OwnedSemaphorePermit,
 }
 
 impl Admitted {
     pub(crate) fn complete(self, outcome: Outcome) {
         let took = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.last_commit.store(took, Ordering::Relaxed);
+        self.last_commit_micros.store(took, Ordering::Relaxed);
         self.sink.complete(outcome);
     }
 }
 
 impl Admission {
     pub(crate) fn new() -> Self {
-        Self { space: Arc::new(Semaphore::new(PENDING_BYTES_MAX)), last_commit: Arc::default() }
+        Self { space: Arc::new(Semaphore::new(PENDING_BYTES_MAX)), last_commit_micros: Arc::default() }
     }
 
     /// Rejects all further commands.
@@ -66,19 +73,26 @@ impl Admission {
         self.space.close();
     }
 
-    /// Waits for space. Returns `None` after [`close`](Self::close), and the sink gets [`Outcome::Unknown`].
+    /// Waits until there is space for a command of `bytes` bytes, and reserves it. After [`close`](Self::close), this
+    /// returns `None`, and the sink gets [`Outcome::Unknown`].
     pub(crate) async fn admit(&self, bytes: usize, sink: Sink) -> Option<Admitted> {
         let space = self.space.clone().acquire_many_owned(cost(bytes)).await.ok()?;
-        Some(Admitted { sink, since: Instant::now(), last_commit: self.last_commit.clone(), _space: space })
+        Some(Admitted {
+            sink,
+            since: Instant::now(),
+            last_commit_micros: self.last_commit_micros.clone(),
+            _space: space,
+        })
     }
 
-    /// Returns which commands are accepted now. The callers refuse the others, because `admit` only waits for space.
+    /// Returns which commands should be accepted now. The caller must reject the others itself, because `admit` doesn't
+    /// check the load level.
     pub(crate) fn load_level(&self) -> LoadLevel {
         let pending = self.pending_bytes();
-        let slow = Duration::from_micros(self.last_commit.load(Ordering::Relaxed)) > NEW_WORK_WAIT;
+        let slow = Duration::from_micros(self.last_commit_micros.load(Ordering::Relaxed)) > SLOW_COMMIT;
         let new_work = if slow { NEW_WORK_BYTES_SLOW } else { NEW_WORK_BYTES };
         match pending {
-            _ if pending >= PENDING_BYTES_MAX - LEASES_BYTES => LoadLevel::LeasesOnly,
+            _ if pending >= PENDING_BYTES_MAX - LEASE_RESERVE_BYTES => LoadLevel::LeasesOnly,
             _ if pending >= new_work => LoadLevel::NoNewWork,
             _ => LoadLevel::Normal,
         }
@@ -127,7 +141,7 @@ mod tests {
         assert_eq!(admission.load_level(), LoadLevel::Normal);
         let second = admit(NEW_WORK_BYTES - NEW_WORK_BYTES_SLOW).await;
         assert_eq!(admission.load_level(), LoadLevel::NoNewWork);
-        tokio::time::advance(NEW_WORK_WAIT + Duration::from_millis(1)).await;
+        tokio::time::advance(SLOW_COMMIT + Duration::from_millis(1)).await;
         second.complete(Outcome::Unknown);
         assert_eq!(admission.load_level(), LoadLevel::NoNewWork, "commits are slow");
         first.complete(Outcome::Unknown);

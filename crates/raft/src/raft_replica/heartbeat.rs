@@ -1,10 +1,14 @@
 //! Sends heartbeats, and pauses openraft's timer ticks while the leader is up.
 //!
-//! openraft checks its timers five times per heartbeat on each node. In an idle cluster, this would be most of the
-//! work. This module sends the heartbeats itself, so the ticks are only needed to start elections. They are paused on
-//! the leader and on followers that hear from it. If a follower misses two heartbeats, its ticks resume, at the latest
-//! four heartbeat intervals after the last message. This is earlier than the shortest election timeout, which includes
-//! the leader's lease.
+//! On each node, openraft wakes up five times per heartbeat interval to check whether a heartbeat or an election is
+//! due. These wake-ups are its *ticks*. In an idle cluster, they would use most of the CPU time.
+//!
+//! So the task in this module triggers the leader's heartbeats itself, and the ticks are only needed to start
+//! elections. The task pauses them on the leader, and on followers that get the leader's messages.
+//!
+//! If a follower misses two heartbeats, its ticks resume. The task checks this every two heartbeat intervals, so they
+//! resume at most four intervals after the last message. That is early enough: before an election, a follower waits for
+//! the leader's lease and a random delay, which takes longer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +24,19 @@ use crate::replica::Leadership;
 use crate::state_machine::Raft;
 use crate::types::AppendResult;
 
-/// The ticks of a follower resume after this number of missed heartbeats. The follower also checks at this interval.
+/// The ticks of a follower resume after this number of missed heartbeats. While the leader is up, it is also the number
+/// of heartbeat intervals between two checks.
 const MISSED_MAX: u32 = 2;
 
 /// Remembers when this follower last accepted a message from its leader.
 #[derive(Default)]
 pub(crate) struct LeaderContact {
+    /// `None` before the first message.
     last: Mutex<Option<Instant>>,
-    /// The time of the last message that matched this node's log, and the highest entry that was confirmed so far.
+    /// When a leader's message last matched this node's log, and the highest index that this process has confirmed to a
+    /// leader. A message matches if the log contains the entry that precedes the message's entries.
     matched: Mutex<Option<(Instant, u64)>>,
+    /// Only tests read this.
     ticks_paused: AtomicBool,
 }
 
@@ -54,21 +62,23 @@ impl LeaderContact {
         self.ticks_paused.load(Ordering::Relaxed)
     }
 
-    fn within(&self, time: Duration) -> bool {
+    /// Returns whether the last message arrived less than `time` ago.
+    fn had_message_within(&self, time: Duration) -> bool {
         self.last.lock().is_some_and(|last| last.elapsed() < time)
     }
 }
 
 /// Resumes the ticks when the task ends, even if it panics.
-struct Ticks(Raft);
+struct ResumeTicksOnDrop(Raft);
 
-impl Drop for Ticks {
+impl Drop for ResumeTicksOnDrop {
     fn drop(&mut self) {
         self.0.runtime_config().tick(true);
     }
 }
 
-/// Starts the task. It ends when openraft stops.
+/// Starts the task that sends heartbeats and pauses the ticks. It ends when openraft stops. `heartbeat` is the interval
+/// between two heartbeats.
 pub(super) fn start(
     raft: Raft,
     contact: Arc<LeaderContact>,
@@ -76,13 +86,13 @@ pub(super) fn start(
     heartbeat: Duration,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let ticks = Ticks(raft);
+        let ticks = ResumeTicksOnDrop(raft);
         let raft = &ticks.0;
         loop {
             let now = Instant::now();
             let leads = leadership.borrow_and_update().leads;
-            // This times out if openraft has a long queue. Then its own ticks must send heartbeats, because they don't
-            // wait in that queue.
+            // The request for a heartbeat waits in openraft's queue of requests, so it times out if that queue is long.
+            // Then the ticks resume below, and openraft sends the heartbeats itself, because ticks bypass the queue.
             let sent = match leads {
                 true => timeout(heartbeat, raft.trigger().heartbeat()).await,
                 false => Ok(Ok(())),
@@ -90,7 +100,7 @@ pub(super) fn start(
             if matches!(sent, Ok(Err(_))) {
                 return;
             }
-            let leader_is_up = !leads && contact.within(MISSED_MAX * heartbeat);
+            let leader_is_up = !leads && contact.had_message_within(MISSED_MAX * heartbeat);
             let pause = leader_is_up || (leads && sent.is_ok());
             raft.runtime_config().tick(!pause);
             contact.ticks_paused.store(pause, Ordering::Relaxed);
@@ -112,8 +122,8 @@ mod tests {
     fn messages_of_an_outdated_leader_do_not_count() {
         let contact = LeaderContact::default();
         contact.record(&Err(StreamAppendError::HigherVote(Vote::new(2, 1))));
-        assert!(!contact.within(Duration::MAX));
+        assert!(!contact.had_message_within(Duration::MAX));
         contact.record(&Err(StreamAppendError::Conflict(LogId::new_term_index(1, 7))));
-        assert!(contact.within(Duration::MAX) && !contact.within(Duration::ZERO));
+        assert!(contact.had_message_within(Duration::MAX) && !contact.had_message_within(Duration::ZERO));
     }
 }

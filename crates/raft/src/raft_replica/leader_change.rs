@@ -1,11 +1,15 @@
 //! Changes the leader without waiting for an election timeout: when the leader transfers the leadership, and when its
 //! process has ended.
 //!
-//! Normally, a follower waits until the lease of a silent leader and a random delay have passed, because the leader may
-//! only be slow. This is openraft's leader lease, which has nothing to do with sessions. But if the leader's machine
-//! refuses connections to its port, the process has ended, and a restarted process begins as a follower. So this node
-//! ignores the rest of the lease, and requests pre-votes. Other nodes reject the pre-vote while they still hear the
-//! leader. A mistake costs only a change of leader, because no decision relies on the lease (docs/spec.md, section 3).
+//! Normally, a follower waits before it replaces a silent leader, because the leader may only be slow. It waits for
+//! openraft's *leader lease* (which has nothing to do with the leases of sessions), and then for a random delay.
+//!
+//! But if the leader's machine refuses connections to the peer port, the process has ended. Even if it restarts, it
+//! begins as a follower. So this node skips the rest of the leader lease, and requests pre-votes. Other nodes reject
+//! them as long as they get messages from the leader.
+//!
+//! If this node is wrong about the leader, the worst result is a needless change of leader. Safety doesn't depend on
+//! the leader lease (docs/spec.md, section 3).
 
 use std::cmp::Reverse;
 use std::io::ErrorKind;
@@ -22,18 +26,20 @@ use super::Replica;
 use crate::replica::Leadership;
 use crate::types::Vote;
 
-/// Timeout of the test connection. A running machine refuses connections immediately.
+/// Timeout of the connection that tests whether a node's process runs. It can be short, because a machine refuses
+/// connections to a closed port immediately.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
 /// Followers that notice the end of the leader together start their elections this far apart, to avoid split votes.
 const CANDIDATE_DELAY: Duration = Duration::from_millis(25);
 /// Interval between two requests for pre-votes. The other nodes may notice the end of the leader a little later.
-const RETRY: Duration = Duration::from_millis(20);
+const PRE_VOTE_RETRY: Duration = Duration::from_millis(20);
 
 impl Replica {
     /// Call this when the connection to `leader` fails. If the leader's machine refuses connections, this node starts
     /// an election immediately, and otherwise does nothing.
     ///
-    /// Takes at most one election timeout. The caller can drop the future when there is a new leader.
+    /// Requests pre-votes until the term or the leader changes, for at most `election_max`. The caller can drop the
+    /// future when there is a new leader.
     pub fn leader_lost(&self, leader: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let before = *self.inner.leadership.borrow();
@@ -65,7 +71,7 @@ impl Replica {
                 if self.inner.raft.trigger().elect(true).await.is_err() {
                     return;
                 }
-                sleep(RETRY).await;
+                sleep(PRE_VOTE_RETRY).await;
             }
         })
     }
@@ -79,7 +85,8 @@ impl Replica {
         }
     }
 
-    /// Returns this node's position among the voters except `leader`, or `None` if it isn't a voter.
+    /// Returns this node's position among the voters except `leader`, sorted by ID and counted from 0. Returns `None`
+    /// if this node isn't a voter.
     fn rank_without(&self, leader: NodeId) -> Option<u32> {
         let voters = self.members().into_iter().filter(|(id, _, votes)| *votes && *id != leader);
         let mut ids: Vec<NodeId> = voters.map(|(id, _, _)| id).collect();
@@ -87,7 +94,8 @@ impl Replica {
         ids.iter().position(|id| *id == self.inner.node).and_then(|at| u32::try_from(at).ok())
     }
 
-    /// Returns the vote that elected `leader`, if it is still the current one.
+    /// Returns openraft's current vote (the term and its leader), if that still names `leader` and the term of
+    /// `before`.
     fn vote_for(&self, before: Leadership, leader: NodeId) -> Option<Vote> {
         let vote = self.inner.raft.metrics().borrow_watched().vote;
         let id = vote.leader_id();
@@ -106,13 +114,14 @@ impl Replica {
     /// Returns whether this node stopped leading within `wait`.
     pub fn transfer_leadership_to(&self, nodes: Vec<NodeId>, wait: Duration) -> BoxFuture<'_, bool> {
         let mut leadership = self.inner.leadership.clone();
-        let successors = self.by_log_length(nodes);
+        let successors = self.sort_by_log_length(nodes);
         let transfer = async move {
             for to in successors.into_iter().cycle() {
                 if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
                     return false;
                 }
-                // If the disk of this voter stalls, it doesn't become the leader in time. Try the next one.
+                // The chosen voter may not take over in time, for example because its disk stalls. Then try the next
+                // one.
                 let moved = leadership.wait_for(|leadership| !leadership.leads);
                 match timeout(self.inner.election_max, moved).await {
                     Ok(Ok(_)) => return true,
@@ -132,7 +141,7 @@ impl Replica {
 
     /// Sorts followers by the length of their logs, the longest first. Among equals, the one with the latest response
     /// comes first. Returns an empty list if this node doesn't lead.
-    fn by_log_length(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    fn sort_by_log_length(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let Some(matched) = metrics.replication.as_ref() else { return Vec::new() };

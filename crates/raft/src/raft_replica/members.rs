@@ -1,4 +1,7 @@
 //! Reads and changes the members of the cluster. The server decides which changes to make.
+//!
+//! This module also has what the server needs to detect that a node's disk was replaced by an old copy, for example
+//! from a VM snapshot: `log_end`, and `pause_voting` for the time of the check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -21,16 +24,18 @@ use crate::types::LogId;
 pub struct Members {
     /// All voters and learners.
     pub nodes: BTreeMap<NodeId, PeerNode>,
-    /// In a joint configuration, these are the new voters.
+    /// The voters. While `is_joint` is true, these are the new voters.
     pub voters: BTreeSet<NodeId>,
-    /// The voters are being changed, so decisions need a majority of the old voters and of the new ones.
+    /// Whether this is a joint configuration of Raft: the voters are being changed, so decisions need a majority of the
+    /// old voters and a majority of the new ones.
     pub is_joint: bool,
-    /// If this is false, a new leader may still discard the entry.
+    /// Whether the log entry with these members is committed. If not, a new leader may still discard it.
     pub is_committed: bool,
+    /// The log entry that these members were read from. `change_members` uses it to detect concurrent changes.
     entry: Option<LogId>,
 }
 
-/// The leader's view of another member. `None` means that the member hasn't responded in this term.
+/// The leader's view of another member. The fields are `None` if the member hasn't responded in this term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
     /// The last entry that the member has confirmed.
@@ -40,6 +45,7 @@ pub struct Follower {
 }
 
 impl Replica {
+    /// Returns the members according to this node's log, even if their entry isn't committed yet.
     pub fn membership(&self) -> Members {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -74,10 +80,11 @@ impl Replica {
         followers.collect()
     }
 
-    /// Replaces the members, unless they have changed since `members` was read. Finishes a joint configuration.
+    /// Replaces the members, unless they have changed since `members` was read. If an earlier change stopped in a joint
+    /// configuration, this completes it.
     ///
-    /// A node that is removed from `voters` must stay in `nodes` until the next change. After an error, a part of the
-    /// change may be committed, so read the members again.
+    /// A node that is removed from `voters` must stay in `nodes` until the next change, because the joint configuration
+    /// still needs its vote. After an error, a part of the change may be committed, so read the members again.
     pub fn change_members(&self, members: Members) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             let change = ChangeMembers::Batch(vec![
@@ -96,19 +103,26 @@ impl Replica {
         })
     }
 
-    /// Returns the time since a leader's message last matched this node's log. `None` if there was no such message.
+    /// Returns the time since this node last accepted entries or a heartbeat from a leader. Messages that conflict with
+    /// this node's log don't count. Returns `None` if it has accepted none since its start.
     pub fn leader_silence(&self) -> Option<Duration> {
         self.inner.leader_contact.matched().map(|(at, _)| at.elapsed())
     }
 
-    /// Returns the end of the log. Unlike [`Replica::status`], it is never behind what this process has confirmed to a leader.
+    /// Returns the index of the last entry in the log.
+    ///
+    /// [`Replica::status`] can lag behind, but this index includes every entry that this process has confirmed to a
+    /// leader. So if a leader knows of a higher confirmed and committed index, this node has lost entries.
     pub fn log_end(&self) -> LogIndex {
         let (status, confirmed) =
             (self.status(), self.inner.leader_contact.matched().map_or(0, |(_, index)| index));
         status.last_log.max(status.applied).max(LogIndex(confirmed))
     }
 
-    /// Keeps this node out of elections, while it finds out whether its disk is an old copy.
+    /// Stops this node from voting and from starting elections, until `resume_voting`.
+    ///
+    /// After a restart, the server first asks the other nodes whether this node has lost entries that it had confirmed.
+    /// If its disk is an old copy, its vote could elect a leader that lacks committed entries.
     pub fn pause_voting(&self) {
         self.inner.may_vote.store(false, Ordering::Relaxed);
         self.inner.raft.runtime_config().elect(false);

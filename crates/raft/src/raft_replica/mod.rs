@@ -1,4 +1,14 @@
-//! [`Replica`], the part of the replicated log that runs on one node.
+//! [`Replica`], the part of the replicated log that runs on one node. It wraps the Raft library openraft.
+//!
+//! The server writes with `submit` or `propose`. It reads the lock table with `read` or `view`, and calls
+//! `confirm_leadership` first if the data must be current. `state_machine.rs` applies the committed commands to the
+//! table, in a task of openraft that is called the *apply loop*.
+//!
+//! - `start` reads the storage and starts openraft.
+//! - `admission` limits the memory of pending commands.
+//! - `heartbeat` sends the leader's heartbeats, and `leader_change` replaces a leader quickly.
+//! - `members` reads and changes the members.
+//! - `watch` publishes the current leader, and the failure of the replica.
 
 pub(crate) mod admission;
 pub(crate) mod heartbeat;
@@ -40,11 +50,11 @@ use crate::snapshot_store::SnapshotStore;
 use crate::state_machine::{Raft, Shared};
 use crate::types::{EncodedCommand, SinkResponder};
 
-/// Timeout of [`Replica::propose`].
+/// Timeout of [`Replica::propose`] and of `change_members`.
 const PROPOSE_WAIT: Duration = Duration::from_secs(10);
-/// `confirm_leadership` waits this many times longer for the apply loop than for a majority. A long queue of commands
-/// doesn't mean that the quorum is lost.
-const APPLY_WAITS: u32 = 4;
+/// `confirm_leadership` first waits for a majority, and then for the apply loop. The second timeout is this many times
+/// as long as the first, because a long queue of commands doesn't mean that the quorum is lost.
+const APPLY_WAIT_FACTOR: u32 = 4;
 /// Timeout for stopping openraft.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 
@@ -105,8 +115,9 @@ impl Replica {
 
     /// Proposes commands in order. Waits until the log accepts them, but not until they are committed.
     ///
-    /// The apply loop calls the sink of each command right after the observer. Commands above [`COMMAND_BYTES_MAX`]
-    /// aren't appended. The server rejects them earlier.
+    /// Each proposal has a sink, a callback that gets its outcome. The apply loop calls it right after it has called
+    /// the `Observer` for the command. A command above [`COMMAND_BYTES_MAX`] gets `Outcome::NotAppended`, but the
+    /// server rejects such requests earlier.
     pub fn submit(&self, proposals: Vec<Proposal>) -> BoxFuture<'_, Result<(), Stopped>> {
         Box::pin(async move {
             let wall = WallTime(self.inner.clock.wall_micros());
@@ -133,8 +144,8 @@ impl Replica {
     /// Proposes one command and waits up to 10 s until it is applied.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Committed, ProposeError>> {
         Box::pin(async move {
-            // The server uses this function only for the cluster's own commands, which are accepted longer than new
-            // work.
+            // The server uses this function only for commands of the cluster itself, not for requests of clients. So
+            // they are still accepted at the load level `NoNewWork`.
             if self.load_level() == LoadLevel::LeasesOnly {
                 return Err(ProposeError::Overloaded);
             }
@@ -162,7 +173,8 @@ impl Replica {
     /// Confirms with a majority that this node still leads, and waits until everything committed so far is applied
     /// here.
     ///
-    /// This is the read index of Raft (Ongaro 2014, section 6.4). It doesn't rely on clocks. Returns the read index.
+    /// This is Raft's ReadIndex protocol (Ongaro 2014, section 6.4), which doesn't rely on clocks. `wait` is the
+    /// timeout for the majority. Returns the read index: all entries up to it are applied.
     pub fn confirm_leadership(&self, wait: Duration) -> BoxFuture<'_, Result<LogIndex, ConfirmError>> {
         Box::pin(async move {
             let until = Instant::now() + wait;
@@ -179,8 +191,11 @@ impl Replica {
                 Err(RaftError::Fatal(_)) => return Err(Stopped.into()),
             };
             let mut applied = self.inner.shared.applied.subscribe();
-            match tokio::time::timeout(wait * APPLY_WAITS, applied.wait_for(|applied| *applied >= index))
-                .await
+            match tokio::time::timeout(
+                wait * APPLY_WAIT_FACTOR,
+                applied.wait_for(|applied| *applied >= index),
+            )
+            .await
             {
                 Ok(Ok(_)) => Ok(LogIndex(index)),
                 Ok(Err(_)) => Err(Stopped.into()),
@@ -214,7 +229,7 @@ impl Replica {
         f(&self.inner.shared.table.lock())
     }
 
-    /// Returns a copy-on-write snapshot of the lock table.
+    /// Returns a copy of the lock table. This is cheap, because the table is copy-on-write.
     pub fn view(&self) -> LockTable {
         self.inner.shared.table.lock().clone()
     }
@@ -285,8 +300,9 @@ impl Replica {
         pristine
     }
 
-    /// Sets the part of this node's response to [`identify`](Self::identify) that the replica doesn't know.
-    pub fn set_identify(&self, introduction: Introduction) {
+    /// Sets the addresses and settings that this node reports when another node calls [`identify`](Self::identify).
+    /// They come from the server's configuration.
+    pub fn set_introduction(&self, introduction: Introduction) {
         *self.inner.introduction.lock() = introduction;
     }
 
@@ -303,7 +319,8 @@ impl Replica {
         &self.inner.credentials
     }
 
-    /// Returns the network for calls to the node with this name, or to any node.
+    /// Returns the network for calls to other nodes. With TLS, its connections succeed only if the other side has the
+    /// certificate of the node `name`, or of any node of the cluster if `name` is `None`.
     pub fn net_to(&self, name: Option<&str>) -> SharedNet {
         self.inner.credentials.net_to(&self.inner.net, name)
     }

@@ -1,4 +1,5 @@
-//! Starts a replica: checks the identity of the node, reads the storage, and starts openraft.
+//! Starts a replica: checks the identity of the node, reads the storage, checks that the log and the snapshot fit
+//! together, and starts openraft.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::snapshot_store::SnapshotStore;
 use crate::state_machine::{Raft, StateMachine};
 use crate::types::Types;
 
-/// Maximum number of entries in one message to a follower. `APPEND_BYTES_MAX` limits its size.
+/// Maximum number of entries in one message to a follower. `APPEND_BYTES_MAX` limits the bytes of such a message.
 const APPEND_ENTRIES_MAX: u64 = 4_096;
 /// Entries are purged from the log in batches of this size.
 const PURGE_BATCH: u64 = 4_096;
@@ -49,7 +50,7 @@ pub(super) async fn start(
     let (machine, shared) = StateMachine::open(snapshots, observer, credentials.clone()).await?;
     check_cluster(&identity, &shared.table.lock(), &paths.1)?;
     let snapshot = machine.applied().map(LogPoint::from);
-    check_end(&recovered, snapshot, paths)?;
+    check_log_is_complete(&recovered, snapshot, paths)?;
     let pristine = recovered.vote.is_none()
         && recovered.log.is_none()
         && recovered.purged.is_none()
@@ -70,7 +71,7 @@ pub(super) async fn start(
         None => StartError::Raft(fatal.to_string()),
     };
     let raft = raft.map_err(not_started)?;
-    directory.follow(raft.metrics());
+    directory.set_metrics(raft.metrics());
     // This empty request waits until openraft's metrics contain the stored members and the end of the log.
     // openraft publishes them before it handles its first request.
     raft.with_raft_state(|_| ()).await.map_err(not_started)?;
@@ -110,11 +111,13 @@ fn raft_config(config: &ReplicaConfig) -> Result<Config, StartError> {
         max_payload_entries: APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.keep_log,
-        // A larger batch would keep entries in the log for several snapshots.
+        // openraft purges only when a whole batch can go. With a batch larger than `snapshot_every`, entries would stay
+        // in the log for several snapshots.
         purge_batch_size: PURGE_BATCH.min(config.snapshot_every.max(1)),
-        // Retry an unreachable follower soon, before it starts an election.
+        // Retry an unreachable follower soon. When it is back, it must get a message before it starts an election.
         backoff: "20ms 40ms ...200ms".to_owned(),
-        // A restarted leader begins as a follower, so that only one process leads in a term.
+        // By default, openraft lets a restarted leader continue to lead in its old term. Here it begins as a follower,
+        // so each term is led by only one process.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         ..Config::default()
@@ -147,7 +150,7 @@ fn check_cluster(identity: &Identity, snapshot: &LockTable, path: &Path) -> Resu
 
 /// Checks that the stored log is complete: it contains all committed entries, and follows the newest snapshot without a
 /// gap.
-fn check_end(
+fn check_log_is_complete(
     recovered: &Recovered,
     snapshot: Option<LogPoint>,
     (log, snapshots): (PathBuf, PathBuf),

@@ -9,14 +9,14 @@ use super::*;
 
 #[tokio::test]
 async fn committed_commands_survive_the_loss_of_the_leader() {
-    let mut nodes = three(config).await;
-    let first = session(&propose(&nodes, open(1)).await);
+    let mut nodes = start_three_nodes(config).await;
+    let first = session(&propose(&nodes, open_session(1)).await);
     let old = leader(&nodes).await;
     nodes[old].kill();
 
-    let second = session(&propose(&nodes, open(2)).await);
+    let second = session(&propose(&nodes, open_session(2)).await);
     assert!(second > first, "session IDs come from the log");
-    let again = session(&propose(&nodes, open(1)).await);
+    let again = session(&propose(&nodes, open_session(1)).await);
     assert_eq!(again, first, "a repeated open returns the same session");
 
     nodes[old].run(config).await;
@@ -28,22 +28,25 @@ async fn committed_commands_survive_the_loss_of_the_leader() {
     assert_eq!(nodes[old].replica().credentials().identity().cluster_id, Some(ClusterId([7; 16])));
 }
 
-/// Replicas pause openraft's timer ticks while they hear from the leader, to save work. The ticks must resume in time
-/// for an election.
+/// openraft checks its timers periodically, in *ticks*. To save CPU time, replicas pause the ticks while the leader is
+/// up. The paused cluster must keep its leader, and the ticks must resume when the leader dies, so that there is an
+/// election.
 #[tokio::test]
 async fn ticks_are_paused_while_the_leader_is_up() {
-    let mut nodes = three(config).await;
+    let mut nodes = start_three_nodes(config).await;
     let paused = |nodes: &[Node]| {
         nodes.iter().filter_map(|node| node.running.as_ref()).all(|node| ticks_are_paused(&node.replica))
     };
     until("all ticks are paused", || paused(&nodes)).await;
     let before = *nodes[0].replica().leadership().borrow();
     let calls = |nodes: &[Node]| nodes.iter().map(|node| node.calls.load(Ordering::Relaxed)).sum::<usize>();
-    let called = calls(&nodes);
-    // Without heartbeats, an election would begin within a third of this time.
+    let calls_before = calls(&nodes);
+    // Without heartbeats, an election would begin within 1,200 ms (twice `election_max`). Wait three times as long.
     tokio::time::sleep(Duration::from_millis(3 * 1_200)).await;
-    // The leader has sent about 140 heartbeats. It begins a new call only after a response that took more than 50 ms.
-    let new_calls = calls(&nodes) - called;
+    // The leader has sent about 140 heartbeats: one every 50 ms to each of 2 followers. They share one gRPC stream per
+    // follower. The leader opens a new stream only after a response that took more than 50 ms. On a busy machine that
+    // happens sometimes, so the test allows it for a quarter of the heartbeats.
+    let new_calls = calls(&nodes) - calls_before;
     assert!(new_calls < 35, "heartbeats must share a call, but there were {new_calls} new calls");
     for node in &nodes {
         let now = *node.replica().leadership().borrow();
@@ -61,56 +64,60 @@ async fn ticks_are_paused_while_the_leader_is_up() {
 
 #[tokio::test]
 async fn a_follower_far_behind_gets_a_snapshot() {
-    let small = |id| ReplicaConfig { snapshot_every: 50, keep_log: 10, ..config(id) };
-    let mut nodes = three(small).await;
-    let leads = leader(&nodes).await;
-    let behind = (leads + 1) % 3;
+    let frequent_snapshots = |id| ReplicaConfig { snapshot_every: 50, keep_log: 10, ..config(id) };
+    let mut nodes = start_three_nodes(frequent_snapshots).await;
+    let leader_at = leader(&nodes).await;
+    let behind = (leader_at + 1) % 3;
     nodes[behind].kill();
     let recovered = |node: &Node| node.memory.load().expect("the log is readable");
     let last = recovered(&nodes[behind]).log.map_or(0, |(_, last)| last);
-    // Both other nodes must have purged these entries. Otherwise a new leader could still send them.
-    let cut = |node: &Node| recovered(node).purged.is_some_and(|point| point.index > last);
+    // Add entries until both running nodes have purged the entries that the stopped follower needs next. Otherwise one
+    // of them could send it these entries instead of a snapshot.
+    let has_purged = |node: &Node| recovered(node).purged.is_some_and(|point| point.index > last);
     let mut opened = 0;
-    while opened < 200 || !nodes.iter().filter(|node| node.running.is_some()).all(cut) {
-        assert!(opened < 5_000, "the logs are purged while entries are added");
-        propose(&nodes, open(opened)).await;
+    while opened < 200 || !nodes.iter().filter(|node| node.running.is_some()).all(has_purged) {
+        assert!(opened < 5_000, "the logs were not purged after 5,000 entries");
+        propose(&nodes, open_session(opened)).await;
         opened += 1;
     }
 
     let before = *nodes[behind].recorder.installed.lock();
-    nodes[behind].run(small).await;
+    nodes[behind].run(frequent_snapshots).await;
     let replica = nodes[behind].replica().clone();
     until("the follower has caught up", || replica.read(|table| table.session_count() as u64 == opened))
         .await;
-    assert!(*nodes[behind].recorder.installed.lock() > before, "it caught up without a snapshot");
+    assert!(*nodes[behind].recorder.installed.lock() > before, "the follower caught up without a snapshot");
 
     nodes[behind].kill();
-    nodes[behind].run(small).await;
+    nodes[behind].run(frequent_snapshots).await;
     let restarted = nodes[behind].replica().read(LockTable::session_count);
-    assert!(restarted > 0, "a restart reads the snapshot");
+    assert!(restarted > 0, "the restarted follower did not read its snapshot");
 }
 
 #[tokio::test]
 async fn a_leader_without_quorum_is_not_confirmed() {
-    let mut nodes = three(config).await;
-    let leads = leader(&nodes).await;
-    let index = nodes[leads].replica().confirm_leadership(TIMEOUT).await.expect("the node leads");
-    assert!(nodes[leads].replica().status().applied >= index);
-    let follower = (leads + 1) % 3;
+    let mut nodes = start_three_nodes(config).await;
+    let leader_at = leader(&nodes).await;
+    let index = nodes[leader_at].replica().confirm_leadership(TIMEOUT).await.expect("the node leads");
+    assert!(nodes[leader_at].replica().status().applied >= index);
+    let follower = (leader_at + 1) % 3;
     let refused = nodes[follower].replica().confirm_leadership(TIMEOUT).await;
-    assert_eq!(refused, Err(ConfirmError::NotLeader { leader: Some(nodes[leads].id) }));
+    assert_eq!(refused, Err(ConfirmError::NotLeader { leader: Some(nodes[leader_at].id) }));
 
-    for at in [(leads + 1) % 3, (leads + 2) % 3] {
+    for at in [(leader_at + 1) % 3, (leader_at + 2) % 3] {
         nodes[at].kill();
     }
-    let replica = nodes[leads].replica();
-    let lonely = replica.confirm_leadership(Duration::from_millis(500)).await;
-    assert!(matches!(lonely, Err(ConfirmError::NoQuorum | ConfirmError::NotLeader { .. })), "{lonely:?}");
+    let replica = nodes[leader_at].replica();
+    let without_quorum = replica.confirm_leadership(Duration::from_millis(500)).await;
+    assert!(
+        matches!(without_quorum, Err(ConfirmError::NoQuorum | ConfirmError::NotLeader { .. })),
+        "{without_quorum:?}"
+    );
     until("the last contact with a quorum is old", || {
         replica.quorum_age().is_none_or(|age| age > Duration::from_secs(1))
     })
     .await;
-    let refused = replica.propose(open(1)).await;
+    let refused = replica.propose(open_session(1)).await;
     assert!(
         matches!(refused, Err(ProposeError::NotLeader { .. } | ProposeError::OutcomeUnknown)),
         "{refused:?}"
@@ -119,7 +126,7 @@ async fn a_leader_without_quorum_is_not_confirmed() {
 
 #[tokio::test]
 async fn leadership_can_be_transferred() {
-    let nodes = three(config).await;
+    let nodes = start_three_nodes(config).await;
     let old = leader(&nodes).await;
     assert!(nodes[old].replica().transfer_leadership(TIMEOUT).await);
     assert_ne!(leader(&nodes).await, old);
@@ -131,13 +138,13 @@ async fn leadership_can_be_transferred() {
 
 #[tokio::test]
 async fn each_sink_is_called_once_in_log_order() {
-    let nodes = three(config).await;
+    let nodes = start_three_nodes(config).await;
     let replica = nodes[leader(&nodes).await].replica();
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let proposals = (0..500).map(|secret| {
         let outcomes = outcomes.clone();
         let sink = Sink::new(move |outcome| outcomes.lock().push((secret, outcome)));
-        Proposal { command: open(secret), caller: None, sink }
+        Proposal { command: open_session(secret), caller: None, sink }
     });
     replica.submit(proposals.collect()).await.expect("the replica is running");
     until("all outcomes are known", || outcomes.lock().len() == 500).await;
@@ -155,34 +162,34 @@ async fn each_sink_is_called_once_in_log_order() {
 
 #[tokio::test]
 async fn a_follower_names_the_leader_instead_of_appending() {
-    let nodes = three(config).await;
-    let leads = leader(&nodes).await;
-    let follower = nodes[(leads + 1) % 3].replica();
-    let refused = follower.propose(open(1)).await;
-    assert_eq!(refused, Err(ProposeError::NotLeader { leader: Some(nodes[leads].id) }));
+    let nodes = start_three_nodes(config).await;
+    let leader_at = leader(&nodes).await;
+    let follower = nodes[(leader_at + 1) % 3].replica();
+    let refused = follower.propose(open_session(1)).await;
+    assert_eq!(refused, Err(ProposeError::NotLeader { leader: Some(nodes[leader_at].id) }));
     let (sink, outcome) = Sink::oneshot();
     let command = Command::CloseSession(CloseSession { session: SessionId(1), if_unused: false });
     follower.submit(vec![Proposal { command, caller: None, sink }]).await.expect("the replica is running");
-    assert_eq!(outcome.await, Ok(Outcome::NotAppended { leader: Some(nodes[leads].id) }));
+    assert_eq!(outcome.await, Ok(Outcome::NotAppended { leader: Some(nodes[leader_at].id) }));
 }
 
 #[tokio::test]
 async fn a_stopped_node_reports_unknown_outcomes() {
-    let nodes = three(config).await;
+    let nodes = start_three_nodes(config).await;
     let replica = nodes[leader(&nodes).await].replica();
     replica.shutdown().await;
     let (sink, outcome) = Sink::oneshot();
-    assert!(replica.submit(vec![Proposal { command: open(1), caller: None, sink }]).await.is_err());
+    assert!(replica.submit(vec![Proposal { command: open_session(1), caller: None, sink }]).await.is_err());
     assert_eq!(outcome.await, Ok(Outcome::Unknown));
 }
 
 #[tokio::test]
 async fn a_failed_disk_stops_the_node() {
-    let nodes = three(config).await;
-    let leads = leader(&nodes).await;
-    nodes[leads].memory.fail("no space left on device");
-    let replica = nodes[leads].replica();
-    let outcome = replica.propose(open(1)).await;
+    let nodes = start_three_nodes(config).await;
+    let leader_at = leader(&nodes).await;
+    nodes[leader_at].memory.fail("no space left on device");
+    let replica = nodes[leader_at].replica();
+    let outcome = replica.propose(open_session(1)).await;
     assert!(matches!(
         outcome,
         Err(ProposeError::OutcomeUnknown | ProposeError::NotLeader { .. } | ProposeError::Stopped(_))
@@ -201,7 +208,7 @@ async fn a_node_stops_at_an_unsupported_cluster_version() {
     let replica = nodes[0].replica();
     replica.bootstrap([nodes[0].member()].into()).await.expect("the node is new");
     assert_eq!(propose(&nodes, bootstrap()).await, Reply::Done);
-    session(&propose(&nodes, open(1)).await);
+    session(&propose(&nodes, open_session(1)).await);
     let before = replica.view();
 
     let version = ClusterVersion(ClusterVersion::CURRENT.0 + 1);
@@ -212,7 +219,8 @@ async fn a_node_stops_at_an_unsupported_cluster_version() {
     let why = why.expect("the replica exists").clone();
     assert_eq!(why, Some(ReplicaFailure::TooOld(palisade_raft::TooOld { cluster: version })));
 
-    // The entry stays in the log, so a newer program continues with it.
+    // The node has not applied the entry. But the entry stays in the log, so that a newer release can apply it after an
+    // upgrade.
     assert_eq!(replica.view(), before);
     let (_, last) = nodes[0].memory.load().expect("the log is readable").log.expect("the log has entries");
     assert!(last > before.header().applied.0);
@@ -226,7 +234,7 @@ async fn a_node_identifies_itself() {
         client_address: "127.0.0.1:2".into(),
         ..Introduction::default()
     };
-    node.replica().set_identify(introduction);
+    node.replica().set_introduction(introduction);
     let identity = node.replica().identify(None, &node.address, TIMEOUT).await.expect("the node responds");
     assert!(identity.pristine);
     assert_eq!((identity.node_id, identity.node_name.as_str()), (1, "n1"));
@@ -249,7 +257,7 @@ async fn a_node_identifies_itself() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_node_recovers_its_table_from_disk() {
     let dir = TempDir::new().expect("a temporary directory");
-    let small = ReplicaConfig { snapshot_every: 100, keep_log: 20, ..config(NodeId(1)) };
+    let frequent_snapshots = ReplicaConfig { snapshot_every: 100, keep_log: 20, ..config(NodeId(1)) };
     let start = async || {
         let engine = EngineKind::default().open(&dir.path().join("log")).expect("the storage opens");
         if engine.identity().is_none() {
@@ -257,7 +265,14 @@ async fn a_restarted_node_recovers_its_table_from_disk() {
         }
         let snapshots: Arc<dyn SnapshotStore> =
             Arc::new(FileSnapshots::open(&dir.path().join("snapshots")).expect("the storage opens"));
-        Replica::start(small.clone(), Host::system(), engine, snapshots, Box::new(Recorder::default())).await
+        Replica::start(
+            frequent_snapshots.clone(),
+            Host::system(),
+            engine,
+            snapshots,
+            Box::new(Recorder::default()),
+        )
+        .await
     };
     let replica = start().await.expect("the replica starts");
     replica.bootstrap([(NodeId(1), PeerNode::default())].into()).await.expect("the node is new");
@@ -265,7 +280,7 @@ async fn a_restarted_node_recovers_its_table_from_disk() {
     leadership.wait_for(|leadership| leadership.leads).await.expect("the replica is running");
     replica.propose(bootstrap()).await.expect("the node leads");
     for secret in 0..250 {
-        replica.propose(open(secret)).await.expect("the node leads");
+        replica.propose(open_session(secret)).await.expect("the node leads");
     }
     until("a snapshot exists", || replica.status().snapshot >= LogIndex(100)).await;
     let (table, status, flush) = (replica.view(), replica.status(), replica.flush_times());
@@ -299,16 +314,17 @@ async fn storage_of_another_node_is_rejected() {
 
 #[tokio::test]
 async fn a_follower_catches_up_after_a_very_slow_flush() {
-    let nodes = three(config).await;
+    let nodes = start_three_nodes(config).await;
     let follower = &nodes[(leader(&nodes).await + 1) % 3];
-    // The leader gives up its stream after five election timeouts, while the connection stays open.
+    // The leader abandons its stream of entries if the follower doesn't respond within 5 times `election_max`. This
+    // flush takes longer, while the connection stays open. The leader must then start a new stream.
     let flush = config(follower.id).election_max * 7;
     follower.memory.set_delay(flush);
-    propose(&nodes, open(1)).await;
+    propose(&nodes, open_session(1)).await;
     tokio::time::sleep(flush).await;
     follower.memory.set_delay(Duration::from_micros(500));
 
-    propose(&nodes, open(2)).await;
+    propose(&nodes, open_session(2)).await;
     let applied = nodes[leader(&nodes).await].replica().status().applied;
     until("the follower has caught up", || follower.replica().status().applied >= applied).await;
 }

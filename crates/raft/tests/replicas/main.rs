@@ -1,6 +1,9 @@
 //! Tests of replicas that run in this process and talk over real sockets.
 //!
-//! `cluster` has the tests with three replicas. In `snapshots`, the test itself plays the leader of one replica.
+//! A replica is one node's part of the replicated log. `cluster` tests clusters of one or three replicas. In
+//! `snapshots`, the test itself acts as the leader, and sends messages to a single replica.
+//!
+//! This file has the helpers. Start with `Node` and `start_three_nodes`.
 
 mod cluster;
 mod snapshots;
@@ -62,11 +65,12 @@ struct Node {
     id: NodeId,
     address: String,
     engine: Arc<dyn Engine>,
-    /// The same log as `engine`. The tests use it to simulate failures.
+    /// The same log as `engine`, with its concrete type. The tests use it to inspect the log and to simulate disk
+    /// failures.
     memory: MemoryEngine,
     snapshots: MemorySnapshots,
     recorder: Recorder,
-    /// The number of calls from peers.
+    /// The number of gRPC calls that this node has received. A stream counts as one call.
     calls: Arc<AtomicUsize>,
     /// `None` while the node is stopped.
     running: Option<Running>,
@@ -96,7 +100,7 @@ fn identity(id: NodeId) -> Identity {
 }
 
 fn config(id: NodeId) -> ReplicaConfig {
-    // Long enough for a busy machine.
+    // Twice the defaults, so that a busy test machine doesn't cause unexpected elections.
     ReplicaConfig {
         election_min: Duration::from_millis(300),
         election_max: Duration::from_millis(600),
@@ -104,6 +108,7 @@ fn config(id: NodeId) -> ReplicaConfig {
     }
 }
 
+/// Serves the calls of other nodes at `address`, and counts them in `calls`. Returns the address with the actual port.
 async fn serve(replica: Replica, address: String, calls: Arc<AtomicUsize>) -> String {
     let listener = loop {
         // After a restart, the system may still be closing the port.
@@ -125,6 +130,7 @@ async fn serve(replica: Replica, address: String, calls: Arc<AtomicUsize>) -> St
 }
 
 impl Node {
+    /// Creates a node with an empty disk, and starts it.
     async fn start(id: u64, config: impl FnOnce(NodeId) -> ReplicaConfig) -> Self {
         let id = NodeId(id);
         let memory = MemoryEngine::new(Duration::from_micros(500));
@@ -137,6 +143,7 @@ impl Node {
         node
     }
 
+    /// Starts the replica with the data on the node's disk. Call it after `kill` to restart the node.
     async fn run(&mut self, config: impl FnOnce(NodeId) -> ReplicaConfig) {
         let (engine, snapshots) = (self.engine.clone(), Arc::new(self.snapshots.clone()));
         let observer = Box::new(self.recorder.clone());
@@ -172,7 +179,7 @@ impl Node {
 }
 
 /// Starts a cluster of three nodes, and bootstraps it.
-async fn three(config: impl Fn(NodeId) -> ReplicaConfig) -> [Node; 3] {
+async fn start_three_nodes(config: impl Fn(NodeId) -> ReplicaConfig) -> [Node; 3] {
     let nodes = [Node::start(1, &config).await, Node::start(2, &config).await, Node::start(3, &config).await];
     let members: BTreeMap<_, _> = nodes.iter().map(Node::member).collect();
     nodes[0].replica().bootstrap(members).await.expect("the nodes are new");
@@ -195,8 +202,9 @@ fn bootstrap() -> Command {
     })
 }
 
-/// Returns a command that opens a session. If it is repeated with the same secret, it finds the same session.
-fn open(secret: u64) -> Command {
+/// Returns a command that opens a session. `secret` stands for the session key: a repeated command with the same secret
+/// returns the existing session.
+fn open_session(secret: u64) -> Command {
     let mut hash = [0; 32];
     hash[..8].copy_from_slice(&secret.to_le_bytes());
     Command::OpenSession(OpenSession {
@@ -223,7 +231,7 @@ async fn leader(nodes: &[Node]) -> usize {
     tokio::time::timeout(TIMEOUT, search).await.expect("a leader is elected")
 }
 
-/// Proposes a command to the leader until it is committed. It must be safe to repeat.
+/// Proposes a command to the leader, and retries until it is committed. So the command must be safe to repeat.
 async fn propose(nodes: &[Node], command: Command) -> Reply {
     let committed = async {
         loop {
@@ -238,7 +246,7 @@ async fn propose(nodes: &[Node], command: Command) -> Reply {
     tokio::time::timeout(TIMEOUT, committed).await.expect("the command is committed")
 }
 
-/// Waits until `condition` holds. `what` describes it if it never does.
+/// Waits until `condition` holds. After `TIMEOUT`, it panics with a message that contains `what`.
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {

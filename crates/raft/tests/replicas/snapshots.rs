@@ -1,7 +1,10 @@
-//! Tests snapshots that arrive together with entries, as a node that is far behind may receive them.
+//! Tests a follower that gets snapshots and log entries in quick succession, which can happen if it is far behind.
 //!
 //! openraft panics if a second snapshot arrives while it still installs the first one and has entries to apply
-//! (openraft issue 2116). Palisade's append gate prevents that.
+//! (openraft issue 2116). Palisade's append gate (`src/network/append_gate.rs`) prevents that: it holds back entries
+//! and further snapshots until a snapshot is installed.
+//!
+//! A `FakeLeader` sends the messages. Saving a snapshot is made slow, so that later messages arrive in the meantime.
 
 use std::path::PathBuf;
 
@@ -14,14 +17,15 @@ use super::*;
 
 /// Saving a snapshot takes this time.
 const SAVE_TIME: Duration = Duration::from_millis(500);
-/// Time until openraft has received a message. openraft doesn't report this to the sender, so the tests wait.
-const RECEIVED: Duration = Duration::from_millis(60);
+/// The tests wait this long after a message, so that openraft gets the messages in order. They can't wait for the
+/// response instead, because that comes only after the snapshot is saved.
+const DELIVERY_TIME: Duration = Duration::from_millis(60);
 /// The last log index of the first snapshot.
-const FIRST: u64 = 20;
+const FIRST_SNAPSHOT: u64 = 20;
 /// The last of the entries that follow the first snapshot.
-const ENTRIES: u64 = 30;
+const LAST_ENTRY: u64 = 30;
 /// The last log index of the second snapshot.
-const SECOND: u64 = 40;
+const SECOND_SNAPSHOT: u64 = 40;
 
 /// A slow disk.
 struct SlowSnapshots(MemorySnapshots);
@@ -49,6 +53,7 @@ impl SnapshotStore for SlowSnapshots {
     }
 }
 
+/// Starts node 2 with this log and these snapshots. The fake leader is node 1.
 async fn start(memory: &MemoryEngine, snapshots: &MemorySnapshots) -> Replica {
     let engine: Arc<dyn Engine> = Arc::new(memory.clone());
     if engine.identity().is_none() {
@@ -63,7 +68,7 @@ async fn start(memory: &MemoryEngine, snapshots: &MemorySnapshots) -> Replica {
 /// Sends a message without waiting for the response.
 async fn send<T: Send + 'static>(message: impl Future<Output = T> + Send + 'static) {
     tokio::spawn(message);
-    tokio::time::sleep(RECEIVED).await;
+    tokio::time::sleep(DELIVERY_TIME).await;
 }
 
 /// Sends the first snapshot, the entries after it, and heartbeats of the next term.
@@ -71,10 +76,10 @@ async fn send<T: Send + 'static>(message: impl Future<Output = T> + Send + 'stat
 /// The heartbeats are necessary because openraft applies only entries that the current leader has confirmed. The first
 /// one confirms some of the entries, and the second one the rest.
 async fn send_snapshot_and_entries(leader: &FakeLeader) {
-    send(leader.snapshot(1, FIRST)).await;
-    send(leader.entries(FIRST, ENTRIES)).await;
-    send(leader.heartbeat(2, FIRST + 5)).await;
-    send(leader.heartbeat(2, ENTRIES)).await;
+    send(leader.snapshot(1, FIRST_SNAPSHOT)).await;
+    send(leader.entries(FIRST_SNAPSHOT, LAST_ENTRY)).await;
+    send(leader.heartbeat(2, FIRST_SNAPSHOT + 5)).await;
+    send(leader.heartbeat(2, LAST_ENTRY)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,8 +87,8 @@ async fn a_snapshot_is_installed_before_later_messages() {
     let replica = start(&MemoryEngine::new(Duration::ZERO), &MemorySnapshots::default()).await;
     let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
     send_snapshot_and_entries(&leader).await;
-    assert!(leader.snapshot(2, SECOND).await, "the log failed");
-    assert_eq!(replica.status().applied, LogIndex(SECOND));
+    assert!(leader.snapshot(2, SECOND_SNAPSHOT).await, "the second snapshot was not installed");
+    assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
     assert_eq!(*replica.failed().borrow(), None);
 }
 
@@ -91,11 +96,15 @@ async fn a_snapshot_is_installed_before_later_messages() {
 async fn entries_wait_for_a_snapshot_whose_sender_disconnected() {
     let replica = start(&MemoryEngine::new(Duration::ZERO), &MemorySnapshots::default()).await;
     let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
-    let call = tokio::spawn(leader.snapshot(1, FIRST));
-    tokio::time::sleep(RECEIVED).await;
+    let call = tokio::spawn(leader.snapshot(1, FIRST_SNAPSHOT));
+    tokio::time::sleep(DELIVERY_TIME).await;
     call.abort();
-    leader.gate_is_open(FIRST, ENTRIES).await;
-    assert_eq!(replica.status().applied, LogIndex(FIRST), "entries passed the gate before the snapshot");
+    leader.wait_for_open_gate(FIRST_SNAPSHOT, LAST_ENTRY).await;
+    assert_eq!(
+        replica.status().applied,
+        LogIndex(FIRST_SNAPSHOT),
+        "entries passed the gate before the snapshot"
+    );
 }
 
 /// If this test fails, openraft has fixed its issue 2116, and the append gate can be removed.
@@ -105,7 +114,7 @@ async fn openraft_panics_without_the_gate_and_recovers_on_restart() {
     let replica = start(&memory, &snapshots).await;
     let leader = FakeLeader { replica: replica.clone(), bypass_gate: true };
     send_snapshot_and_entries(&leader).await;
-    send(leader.snapshot(2, SECOND)).await;
+    send(leader.snapshot(2, SECOND_SNAPSHOT)).await;
 
     let mut failed = replica.failed();
     let why = tokio::time::timeout(TIMEOUT, failed.wait_for(Option::is_some)).await.expect("openraft panics");
@@ -113,8 +122,8 @@ async fn openraft_panics_without_the_gate_and_recovers_on_restart() {
     replica.shutdown().await;
 
     let replica = start(&memory.crash(), &snapshots).await;
-    assert!(replica.status().applied >= LogIndex(FIRST), "durable data was lost");
+    assert!(replica.status().applied >= LogIndex(FIRST_SNAPSHOT), "durable data was lost");
     let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
-    assert!(leader.snapshot(2, SECOND).await, "the log failed");
-    assert_eq!(replica.status().applied, LogIndex(SECOND));
+    assert!(leader.snapshot(2, SECOND_SNAPSHOT).await, "the second snapshot was not installed");
+    assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
 }

@@ -40,7 +40,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Sets what the replica responds to `Identify`, and keeps a node with data out of elections for now (see `VOTING_PAUSE_MAX`).
 /// Call it before other nodes can connect.
 pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: String) {
-    replica.set_identify(Introduction {
+    replica.set_introduction(Introduction {
         members: bootstrap::list(config),
         client_address,
         peer_address: config.peer_address().to_owned(),

@@ -1,7 +1,8 @@
 //! A clock that also counts the time while the machine is suspended.
 //!
-//! `Instant` of the standard library stops during a suspension on Linux. A lock holder would then wake up and
-//! find that no time has passed. So this module uses `CLOCK_BOOTTIME` (docs/spec.md, section 3).
+//! `Instant` of the standard library stops during a suspension on Linux. A lock holder would then wake up and believe
+//! that its lease is still valid, although the cluster has ended it. So this module uses `CLOCK_BOOTTIME`
+//! (docs/spec.md, section 3).
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -63,8 +64,9 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// new cluster.
     fn wall_micros(&self) -> u64;
 
-    /// Returns the total CPU time that CPU quotas and the hypervisor have withheld. Compare two values to get the time between
-    /// them. Zero if the system doesn't report it.
+    /// Returns how long this process couldn't run because of its CPU quota, and how much CPU time the hypervisor has
+    /// stolen. Both are running totals, so subtract an earlier result to get the values of an interval. Zero if the
+    /// system doesn't report them.
     fn withheld(&self) -> CpuStarvation {
         CpuStarvation::default()
     }
@@ -105,7 +107,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that only moves when it is told to. For tests.
+/// A clock for tests that moves only when `advance` is called.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     nanos: AtomicU64,

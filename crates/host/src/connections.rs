@@ -1,8 +1,12 @@
-//! Decides which connections of a port stay open.
+//! Decides which connections of a listening port stay open, so that unauthenticated callers can't exhaust the port.
 //!
-//! A connection belongs to a *stranger* until the server trusts it, because a caller has authenticated on it. Strangers
-//! get little time and memory. If the port is full, a new connection replaces one of theirs. So they can't lock others
-//! out.
+//! Every connection starts as that of a *stranger*. It becomes *trusted* when a caller has authenticated on it and the
+//! server calls `ConnectionControl::trust`. A stranger must send its first request soon, and the server reads only a
+//! limited number of bytes for each of its requests. If the port is full, a new connection replaces a stranger's
+//! connection, never a trusted one. So strangers can't keep real clients out by opening many connections.
+//!
+//! `Port` counts the connections and chooses the one to replace. `transport.rs` calls it for each accepted socket and
+//! gets an `Admitted`, which it checks before every read and write.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -18,13 +22,17 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// A connection must finish its TLS handshake and the headers of its first request within this time.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// With this many connections of strangers, a new one replaces an earlier one, if that is older than `YOUNG_FOR`.
+/// From this number of strangers' connections on, a new connection replaces one of them, even if the port isn't full.
+/// The connection chosen for replacement stays open if it is younger than `YOUNG_FOR`.
 const STRANGERS_MAX: usize = 2_048;
-/// After a change of the leader, many clients connect at once. So this higher limit applies to connections that are younger than
-/// `YOUNG_FOR`.
+/// From this number of strangers' connections on, young connections are replaced as well. It is higher than
+/// `STRANGERS_MAX` because many clients connect at once after a leader change, and each is a stranger until it has
+/// authenticated.
 const YOUNG_STRANGERS_MAX: usize = 10_000;
+/// A connection counts as young for this time after it was accepted.
 const YOUNG_FOR: Duration = Duration::from_secs(2);
-/// A connection closes if the server has stopped reading it for this time. An authentication takes less.
+/// A connection closes if the server hasn't read from it for this time because of `STRANGER_BYTES_MAX`. A real client
+/// that sends a large first request is authenticated sooner, and then reading continues.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The server stops reading after a stranger has sent this many bytes since its last request began.
 const STRANGER_BYTES_MAX: usize = 32 << 10;
@@ -33,44 +41,52 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The open connections of one port. Lock order: the port, then the state of a connection.
+/// The open connections of one port. To avoid deadlocks, code that needs both mutexes locks the port first, and then
+/// the state of a connection.
 #[derive(Default)]
 pub(crate) struct Port {
-    next_number: u64,
+    /// The number of the connection that was accepted last. The next one gets this number plus 1.
+    last_number: u64,
     trusted_count: usize,
     stranger_count: usize,
-    /// The connections of strangers, by their address and then in the order of their arrival.
+    /// The connections of strangers, by their source address and then by their number, which is the order of arrival.
     strangers: BTreeMap<IpAddr, BTreeMap<u64, Arc<ConnectionControl>>>,
 }
 
 impl Port {
-    /// Adds a connection. Returns `None` if the port already has `max` trusted ones.
+    /// Adds a connection as that of a stranger, and closes another stranger's connection if a limit is reached. `max`
+    /// is the maximum number of all connections. Returns `None` if the port already has `max` trusted ones.
     pub(crate) fn admit(shared: &Arc<Mutex<Self>>, max: usize, from: IpAddr) -> Option<Admitted> {
         let mut port = lock(shared);
         let is_full =
             port.trusted_count + port.stranger_count >= max || port.stranger_count >= YOUNG_STRANGERS_MAX;
         if is_full || port.stranger_count >= STRANGERS_MAX {
-            // An address with many connections replaces its own ones, and leaves those of other addresses open.
-            let most = port.strangers.values().max_by_key(|connections| {
+            // Choose the oldest connection of the address that has the most. So a machine that floods the port loses
+            // its own connections first.
+            let of_busiest_source = port.strangers.values().max_by_key(|connections| {
                 (connections.len(), std::cmp::Reverse(connections.keys().next().copied()))
             });
-            let oldest = most?.values().next()?.clone();
+            let oldest = of_busiest_source?.values().next()?.clone();
             if is_full || oldest.accepted.elapsed() >= YOUNG_FOR {
                 port.remove_stranger(&oldest);
                 oldest.close();
             }
         }
-        port.next_number += 1;
+        port.last_number += 1;
         let control = Arc::new(ConnectionControl {
             port: shared.clone(),
             source: source(from),
-            number: port.next_number,
+            number: port.last_number,
             accepted: Instant::now(),
             state: Mutex::default(),
             buffered_bytes: AtomicUsize::new(0),
         });
         port.add_stranger(&control);
-        Some(Admitted { control, first_request: Box::pin(sleep(FIRST_REQUEST_TIMEOUT)), stall: None })
+        Some(Admitted {
+            control,
+            first_request_timer: Box::pin(sleep(FIRST_REQUEST_TIMEOUT)),
+            stall_timer: None,
+        })
     }
 
     fn add_stranger(&mut self, connection: &Arc<ConnectionControl>) {
@@ -78,7 +94,8 @@ impl Port {
         self.strangers.entry(connection.source).or_default().insert(connection.number, connection.clone());
     }
 
-    /// Returns whether the connection was an open one of a stranger.
+    /// Removes the connection from the strangers. Returns false if it wasn't among them: it is trusted, or was already
+    /// removed.
     fn remove_stranger(&mut self, connection: &ConnectionControl) -> bool {
         let Some(of_source) = self.strangers.get_mut(&connection.source) else { return false };
         let is_removed = of_source.remove(&connection.number).is_some();
@@ -90,7 +107,8 @@ impl Port {
     }
 }
 
-/// Returns the part of an address that a machine can't choose. With IPv6, it often owns a whole /64 network.
+/// Returns the address under which connections are counted. For IPv6 this is the /64 network, because one machine often
+/// owns a whole such network and could use another address for each connection.
 fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
@@ -98,7 +116,7 @@ fn source(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Lets the handler of a request decide about the connection that it came on.
+/// Lets a request handler trust, distrust or close the connection on which the request arrived.
 pub struct ConnectionControl {
     port: Arc<Mutex<Port>>,
     source: IpAddr,
@@ -111,9 +129,10 @@ pub struct ConnectionControl {
 
 #[derive(Default)]
 struct State {
+    /// True once a request has arrived or the connection was trusted. `FIRST_REQUEST_TIMEOUT` no longer applies then.
     has_request: bool,
     is_closed: bool,
-    /// The value that was passed to `trust`, for example a permit of the caller's connection limit. `None` for a stranger.
+    /// The value that was passed to `trust`. `None` for a stranger.
     permit: Option<Box<dyn Any + Send>>,
     /// The bytes that were read since the last request began.
     read_bytes: usize,
@@ -122,7 +141,8 @@ struct State {
 }
 
 impl ConnectionControl {
-    /// Notes that the headers of a request have arrived.
+    /// Records that the headers of a request have arrived. This cancels the timeout for the first request, and restarts
+    /// the count of bytes that a stranger may send.
     pub fn note_request(&self) {
         self.change(|state| (state.has_request, state.read_bytes) = (true, 0));
     }
@@ -131,7 +151,10 @@ impl ConnectionControl {
         lock(&self.state).permit.is_some()
     }
 
-    /// Ends the limits for strangers. `permit` is dropped when the connection closes, or by `distrust`.
+    /// Exempts the connection from the limits for strangers. Does nothing if it is already trusted.
+    ///
+    /// `permit` can be any value. It is dropped when the connection closes, or by `distrust`. The server passes a value
+    /// that counts this connection against the caller's connection limit until it is dropped.
     pub fn trust(&self, permit: impl Any + Send) {
         let permit: Box<dyn Any + Send> = Box::new(permit);
         let mut port = lock(&self.port);
@@ -157,6 +180,7 @@ impl ConnectionControl {
         self.change(|state| state.is_closed = true);
     }
 
+    /// Changes the state, and wakes the task that serves the connection so that it sees the change.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.state);
         change(&mut state);
@@ -172,35 +196,38 @@ impl std::fmt::Debug for ConnectionControl {
     }
 }
 
-/// Counts a connection as open until it is dropped.
+/// An accepted connection, with its timers. The port counts the connection as open until this value is dropped.
 pub(crate) struct Admitted {
     pub(crate) control: Arc<ConnectionControl>,
-    first_request: Pin<Box<Sleep>>,
-    /// Runs while the server doesn't read, because a stranger has sent too much.
-    stall: Option<Pin<Box<Sleep>>>,
+    first_request_timer: Pin<Box<Sleep>>,
+    /// `Some` while the server has stopped reading because a stranger has sent `STRANGER_BYTES_MAX` bytes.
+    stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Admitted {
-    /// Fails if the connection must close. Otherwise the task is woken when that changes.
+    /// Fails if `close` was called, or if the first request didn't arrive in time. Otherwise registers the current
+    /// task, so that it is woken when one of these happens.
     pub(crate) fn check_open(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let mut state = lock(&self.control.state);
-        if state.is_closed || (!state.has_request && self.first_request.as_mut().poll(context).is_ready()) {
+        if state.is_closed
+            || (!state.has_request && self.first_request_timer.as_mut().poll(context).is_ready())
+        {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         state.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
         Ok(())
     }
 
-    /// Waits until the server may read more.
+    /// Waits until the server may read more. Fails if the connection must close, or after waiting for `STALL_TIMEOUT`.
     pub(crate) fn poll_readable(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_open(context)?;
         let state = lock(&self.control.state);
         if state.permit.is_some() || state.read_bytes < STRANGER_BYTES_MAX {
-            self.stall = None;
+            self.stall_timer = None;
             return Poll::Ready(Ok(()));
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
-        stall.as_mut().poll(context).map(|()| Err(io::ErrorKind::ConnectionAborted.into()))
+        let stall_timer = self.stall_timer.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+        stall_timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
     pub(crate) fn note_read(&self, bytes: usize) {
@@ -222,6 +249,7 @@ impl Drop for Admitted {
 mod tests {
     use super::*;
 
+    /// Connects from the address 10.0.0.`host` to a port that has room for 4 connections.
     fn admit(port: &Arc<Mutex<Port>>, host: u8) -> Option<Admitted> {
         Port::admit(port, 4, IpAddr::from([10, 0, 0, host]))
     }

@@ -5,8 +5,8 @@
 use std::fs;
 use std::time::Duration;
 
-/// Total times since an unknown start, so only differences are useful. Zero if the system doesn't report
-/// them.
+/// Running totals of the CPU time that was withheld. They have no defined start, so only the difference of two readings
+/// is useful. Zero if the system doesn't report them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CpuStarvation {
     /// The time for which the process couldn't run because its control group had used up its CPU quota.
@@ -16,6 +16,7 @@ pub struct CpuStarvation {
 }
 
 impl CpuStarvation {
+    /// Returns by how much the totals have grown since the reading `before`.
     pub fn since(self, before: Self) -> Self {
         Self {
             throttled: self.throttled.saturating_sub(before.throttled),
@@ -45,11 +46,10 @@ fn stat_files(groups: &str) -> Vec<String> {
             wanted(controllers).then(|| path.trim_end_matches('/').to_owned())
         })
     };
-    // `second` is the path of the control group in version 2, and `first` the one in version 1.
-    let second = path_of(&|controllers| controllers.is_empty());
-    let first = path_of(&|controllers| controllers.split(',').any(|controller| controller == "cpu"));
+    let v2_path = path_of(&|controllers| controllers.is_empty());
+    let v1_path = path_of(&|controllers| controllers.split(',').any(|controller| controller == "cpu"));
     let mut files = Vec::new();
-    for (root, path) in [("/sys/fs/cgroup", second), ("/sys/fs/cgroup/cpu", first)] {
+    for (root, path) in [("/sys/fs/cgroup", v2_path), ("/sys/fs/cgroup/cpu", v1_path)] {
         let Some(path) = path else { continue };
         files.push(format!("{root}{path}/cpu.stat"));
         files.push(format!("{root}/cpu.stat"));
@@ -57,7 +57,7 @@ fn stat_files(groups: &str) -> Vec<String> {
     files
 }
 
-/// Parses `cpu.stat`. The unit is microseconds in version 2 and nanoseconds in version 1.
+/// Returns the throttled time in a `cpu.stat` file. Its unit is microseconds in cgroup v2 and nanoseconds in cgroup v1.
 fn throttled(stats: &str) -> Option<Duration> {
     stats.lines().find_map(|line| {
         let (name, number) = line.split_once(' ')?;

@@ -1,8 +1,8 @@
 //! Access to the operating system: time, network, TLS, randomness and locked files.
 //!
-//! Other crates get a [`Clock`], a [`Net`] and an [`Entropy`] instead of using the system directly. So tests
-//! can simulate a whole cluster. This crate has the real implementations, and `palisade-testkit` has the
-//! simulated ones.
+//! Other crates get a [`Clock`], a [`Net`] and an [`Entropy`] instead of using the system directly. So tests can
+//! simulate a whole cluster. This crate has the real implementations, and `palisade-testkit` has the simulated ones.
+//! `Host` bundles the three.
 
 mod clock;
 mod connections;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-/// Connections that can wait in the kernel until they are accepted. A client that finds this queue full loses 1 s.
+/// Maximum number of connections that wait in the kernel until they are accepted. If this queue is full, the kernel
+/// drops a connection attempt, and the client's TCP repeats it only after 1 s.
 const BACKLOG: u32 = 4_096;
 
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -48,6 +49,7 @@ pub struct TcpNet;
 impl Net for TcpNet {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
+            // A host name can have several addresses. Use the first one that can be bound.
             let mut listener: io::Result<TcpListener> = Err(io::ErrorKind::AddrNotAvailable.into());
             for address in lookup_host(address).await? {
                 listener = listener.or_else(|_| bind(address));

@@ -1,4 +1,4 @@
-//! Reads and changes the limits of this process (open files, core dumps), and reads the free disk space.
+//! Reads and changes the limits of this process (open files, core dumps), and reads its name and the free disk space.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,8 @@ pub fn raise_open_files_max() -> io::Result<()> {
 /// Keeps the memory of this process, and so its keys, out of core dumps. Debuggers and profilers can still attach.
 pub fn disable_core_dumps() -> io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
-    // Linux ignores that limit if it passes dumps to a program, and so does `gcore`. Both respect this filter.
+    // The size limit above isn't enough: Linux ignores it if `core_pattern` pipes dumps to a program, and `gcore`
+    // ignores it too. Both respect `coredump_filter`, where 0 excludes all kinds of memory from a dump.
     #[cfg(target_os = "linux")]
     std::fs::write("/proc/self/coredump_filter", "0")?;
     Ok(())

@@ -1,4 +1,7 @@
-//! gRPC connections over a [`Net`], all with the same settings.
+//! Creates gRPC channels and servers on top of a [`Net`], with the same timeouts and HTTP/2 limits everywhere.
+//!
+//! `channel` is for outgoing connections. A server gets its connections from `Incoming`, which accepts sockets, applies
+//! the connection limits of `connections.rs`, and adds TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,13 +34,15 @@ const CLIENT_CONNECTION_WINDOW: u32 = 512 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of streams on one connection.
 const STREAMS_MAX: u32 = 1_024;
-/// The maximum number of accepted connections that nobody has taken yet. At a full port, each new connection closes an older one.
-/// So this also limits the sockets that still wait to be closed.
+/// The maximum number of accepted connections that the gRPC server hasn't taken yet. At a full port, each new
+/// connection replaces an older one, whose socket closes only when the server polls it. A short queue keeps the accept
+/// loop from running far ahead of the server, and so from piling up such sockets.
 const ACCEPT_QUEUE: usize = 16;
-/// A connection lets others run after it has been read for this time. Otherwise a flood of small frames delays heartbeats.
-const READ_TURN: Duration = Duration::from_millis(2);
+/// The task of a connection yields to other tasks after it has been reading for this time without having to wait.
+/// Otherwise a client that floods the node with small HTTP/2 frames would delay Raft's heartbeats.
+const READ_TIME_SLICE: Duration = Duration::from_millis(2);
 /// The pause after a failed `accept`. It avoids a busy loop if the process has no free file descriptors.
-const ACCEPT_REST: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Creates a channel to `address`, which has the form `host:port`.
 ///
@@ -69,7 +74,8 @@ pub fn channel(
     })))
 }
 
-/// Creates a gRPC server with limits for each connection.
+/// Creates a gRPC server with limits for each connection. It sends HTTP/2 pings at the interval `keepalive`, and closes
+/// a connection if the response takes longer than another `keepalive`.
 pub fn server(keepalive: Duration) -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
@@ -83,7 +89,8 @@ pub fn server(keepalive: Duration) -> Server {
         .http2_max_pending_accept_reset_streams(Some(20))
 }
 
-/// Creates a server for gRPC and HTTP/1 whose callers can have only few bytes in transit.
+/// Creates a server for the ports that clients use. Unlike `server`, it also accepts HTTP/1, and has smaller HTTP/2
+/// flow control windows.
 pub fn server_for_clients(keepalive: Duration) -> Server {
     server(keepalive)
         .accept_http1(true)
@@ -105,12 +112,14 @@ impl Incoming {
         Self::start(usize::MAX, listener, |connection| connection.trust(()))
     }
 
-    /// Accepts connections until this value is dropped, and keeps at most `max` open. For each request, the server must call
-    /// `note_request` or `trust` on [`Remote::connection`]. Otherwise the connection closes after 10 s.
+    /// Accepts connections until this value is dropped, and keeps at most `max` open. For each request, the server must
+    /// call `note_request` or `trust` on [`Remote::connection`]. A connection closes if neither is called within its
+    /// first 10 s.
     pub fn at_most(max: usize, listener: Box<dyn Listener>) -> Self {
         Self::start(max, listener, |_| {})
     }
 
+    /// Spawns the accept loop. It calls `prepare` for each new connection before the server gets it.
     fn start(max: usize, mut listener: Box<dyn Listener>, prepare: fn(&ConnectionControl)) -> Self {
         let port = Arc::default();
         let (sender, connections) = mpsc::channel(ACCEPT_QUEUE);
@@ -130,7 +139,7 @@ impl Incoming {
                             return;
                         }
                     }
-                    Err(_) => tokio::time::sleep(ACCEPT_REST).await,
+                    Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                 }
             }
         });
@@ -164,12 +173,12 @@ impl futures_core::Stream for Incoming {
     }
 }
 
-/// The other side of an accepted connection. Each request has it among its extensions.
+/// The other side of an accepted connection. A handler gets it with `request.extensions().get::<Remote>()`.
 #[derive(Clone, Debug)]
 pub struct Remote {
     pub address: SocketAddr,
     pub connection: Arc<ConnectionControl>,
-    /// The TLS handshake sets this before the first request.
+    /// See `certificate_name`. The TLS handshake sets it before the first request, if the other side has a certificate.
     name: Arc<OnceLock<String>>,
 }
 
@@ -180,11 +189,13 @@ impl Remote {
     }
 }
 
+/// An accepted connection. Its reads and writes fail when the limits of `connections.rs` require it to close.
 pub struct Connection {
     io: BoxedIo,
     remote: Remote,
     admitted: Admitted,
-    /// Since when every read has found data. `None` after a read had to wait.
+    /// The start of the current series of reads that all returned data without waiting. `None` after a read had to
+    /// wait.
     reading_since: Option<Instant>,
 }
 
@@ -205,7 +216,7 @@ impl AsyncRead for Connection {
         ready!(self.admitted.poll_readable(cx))?;
         let before = buf.filled().len();
         let since = self.reading_since.take().unwrap_or_else(Instant::now);
-        if since.elapsed() > READ_TURN {
+        if since.elapsed() > READ_TIME_SLICE {
             // The runtime wakes this task again after it has served timers and other sockets.
             ready!(pin!(tokio::task::yield_now()).poll(cx));
         }

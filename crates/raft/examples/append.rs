@@ -1,7 +1,7 @@
 //! Measures how fast the storage engines append entries, in groups of 1, 16 and 256 entries.
 //!
-//! Each group is durable before the next one is written. The engines run in turn, so that a disk that becomes slower
-//! affects all of them. Compare only numbers of the same run.
+//! Each group is durable before the next one is written. The engines take turns, so that a change in the disk's speed
+//! during the run affects all of them alike. Compare only numbers of the same run.
 //!
 //! Run it with `cargo run --release -p palisade-raft --example append [seconds] [rounds]`.
 
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// Size of an entry, about that of an acquire command.
 const ENTRY_BYTES: usize = 150;
 /// Number of entries that stay in the log when older ones are purged.
-const KEPT: u64 = 50_000;
+const KEPT_ENTRIES: u64 = 50_000;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1).map(|argument| argument.parse::<u64>());
@@ -63,9 +63,9 @@ fn append(engine: &dyn Engine, count: usize, time: Duration) -> Result<Vec<Durat
         results.recv()??;
         times.push(began_group.elapsed());
         next += count as u64;
-        // Purge rarely, as a node does after a snapshot.
-        if next % (KEPT / 4) < count as u64 && next > KEPT {
-            engine.purge_to(LogPoint { term: 1, index: next - KEPT });
+        // Purge old entries about once per `KEPT_ENTRIES / 4` appended entries, as a node does after a snapshot.
+        if next % (KEPT_ENTRIES / 4) < count as u64 && next > KEPT_ENTRIES {
+            engine.purge_to(LogPoint { term: 1, index: next - KEPT_ENTRIES });
         }
     }
     times.sort_unstable();

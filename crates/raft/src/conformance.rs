@@ -54,7 +54,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
     }
 }
 
-/// The value is the duration of an fsync.
+/// Builds a log in memory. The field is the duration of a simulated fsync.
 struct InMemory(Duration);
 
 impl StoreBuilder<Types, LogStore, StateMachine> for InMemory {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::codec::{DecodeError, FIRST, versioned};
+use crate::codec::{DecodeError, FIRST_VERSION, strip_version};
 use crate::error::OpenError;
 
 /// A callback that writes the bytes of a snapshot to the given writer. So the encoded snapshot never has to be in
@@ -173,7 +173,7 @@ impl BlockWriter {
         }
         let mut head = Vec::with_capacity(HEAD);
         head.extend_from_slice(MAGIC);
-        head.push(FIRST);
+        head.push(FIRST_VERSION);
         head.extend_from_slice(&self.len.to_le_bytes());
         head.extend_from_slice(&crc32fast::hash(&head).to_le_bytes());
         self.file.seek(SeekFrom::Start(0))?;
@@ -235,7 +235,7 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
     const ITEM: &str = "a snapshot file";
     let damaged = |why: &str| DecodeError::damaged(ITEM, why);
     let body = bytes.strip_prefix(MAGIC).ok_or_else(|| damaged("it is not a snapshot"))?;
-    versioned(body, ITEM)?;
+    strip_version(body, ITEM)?;
     if bytes.len() < HEAD {
         return Err(damaged("it ends in its header"));
     }

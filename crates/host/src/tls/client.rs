@@ -1,4 +1,4 @@
-//! Connects a client to the client port of a node.
+//! Connects a client to the client port of a node with TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -53,6 +53,7 @@ fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 
+/// Wraps `net`, and makes a TLS handshake on each outgoing connection.
 struct ClientNet {
     net: SharedNet,
     tls: ClientTls,

@@ -1,7 +1,8 @@
-//! TLS 1.3 for clients and for the client port and the peer port of a node.
+//! TLS 1.3 for clients, and for the two ports of a node: the client port, and the peer port for other nodes.
 //!
-//! A client wraps its network in a [`ClientTls`]. A node has one [`PortTls`] for each port, whose certificates it can replace
-//! while it runs. This module doesn't issue certificates, and doesn't decide what a name in a certificate may do.
+//! A client wraps its network in a [`ClientTls`]. A node has one [`PortTls`] for each port, whose certificates it can
+//! replace while it runs. This module doesn't issue certificates. It reports the name in the other side's certificate,
+//! and the server decides which rights that name has.
 
 mod client;
 mod peer;
@@ -62,8 +63,9 @@ impl Certificate {
 
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc-rs")]
 fn provider() -> Arc<CryptoProvider> {
-    // The default also has P-384, which takes milliseconds for each handshake. That delays a failover, in which all clients
-    // connect at once. Every implementation of TLS 1.3 supports P-256.
+    // Leave out the key exchange P-384, which rustls offers by default. It takes milliseconds for each handshake, and
+    // would delay a failover, in which all clients connect at once. No client needs it, because every implementation of
+    // TLS 1.3 supports P-256.
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }

@@ -17,8 +17,9 @@ use super::{HTTP2, NODE_NAME, provider};
 use crate::net::{BoxFuture, BoxedIo, Listener, Net, SharedNet};
 
 impl PortTls {
-    /// Returns a network whose outgoing connections use the certificates of this peer port. A connection fails if the other
-    /// side's certificate has another name than `node`. `None` accepts every node.
+    /// Returns a network whose outgoing connections use the certificates of this peer port. `node` is the name of the
+    /// node that must answer: a connection fails if the other side's certificate has a different name. `None` accepts
+    /// every node.
     pub fn to_peer(&self, net: SharedNet, node: Option<&str>) -> SharedNet {
         Arc::new(PeerNet { net, tls: self.clone(), node: node.map(str::to_owned) })
     }
@@ -39,6 +40,7 @@ impl Net for PeerNet {
         Box::pin(async move {
             let io = self.net.connect(address).await?;
             let settings = self.tls.settings();
+            // rustls requires a server name, but `ChainVerifier` ignores it.
             let server_name = ServerName::try_from(NODE_NAME).map_err(io::Error::other)?;
             let stream = connector(&settings).map_err(io::Error::other)?.connect(server_name, io).await?;
             let found = settings.name_in(stream.get_ref().1.peer_certificates())?.unwrap_or_default();
@@ -67,7 +69,8 @@ fn connector(settings: &PortSettings) -> Result<TlsConnector, rustls::Error> {
     Ok(Arc::new(config).into())
 }
 
-/// Makes all checks of rustls except for that of the host name. A node's name is in a URI, which `connect` checks instead.
+/// Verifies a node's certificate as rustls does, but doesn't check the host name. A certificate identifies a node by a
+/// URI that ends with the node's name, and `PeerNet::connect` checks that URI after the handshake.
 #[derive(Debug)]
 struct ChainVerifier {
     authorities: Arc<RootCertStore>,

@@ -1,4 +1,7 @@
 //! The certificates of one port of a node, which can change while the node runs.
+//!
+//! `PortSettings` is one immutable set of certificates. `PortTls` holds the current set, which each new connection
+//! uses.
 
 use std::io;
 use std::sync::Arc;
@@ -19,8 +22,9 @@ pub struct PortSettings {
     pub(super) authorities: Arc<RootCertStore>,
     /// The URI of each node is this text followed by the node's name. `None` at the client port.
     node_prefix: Option<String>,
-    /// Becomes true when later settings lack one of the authorities. Connections that were authenticated by a certificate end
-    /// then. Otherwise the thief of a key could keep a connection open after the key was replaced.
+    /// Becomes true when `PortTls::replace` removes one of the authorities. Connections that were authenticated by a
+    /// certificate then fail at their next read or write. Otherwise an attacker with a stolen key could keep using an
+    /// open connection after the key was replaced.
     pub(super) is_withdrawn: Arc<AtomicBool>,
 }
 
@@ -31,8 +35,11 @@ impl PortSettings {
         Self::new(certificate, authorities.unwrap_or_else(|| Arc::new(RootCertStore::empty())), None)
     }
 
-    /// Returns settings for the peer port of the node with this name. Peers must present a certificate whose URI differs from
-    /// this node's only in the name. So other services with certificates of the same authority can't pose as nodes.
+    /// Returns settings for the peer port of the node with the name `node`.
+    ///
+    /// The node's certificate must have one URI as a subject alternative name, of the form `PREFIX/NAME`. Peers must
+    /// present a certificate whose URI has the same prefix. So other services with certificates of the same authority
+    /// can't pose as nodes.
     pub fn for_peers(certificate: Certificate, authorities_pem: &str, node: &str) -> Result<Self, TlsError> {
         let uri = uri_of(certificate.0.end_entity_cert()?);
         let prefix = uri.as_deref().and_then(|uri| uri.strip_suffix(node)).filter(|rest| rest.ends_with('/'));
@@ -97,6 +104,7 @@ impl PortTls {
     pub fn replace(&self, mut new: PortSettings) {
         self.0.send_modify(|old| {
             if old.authorities.roots.iter().all(|authority| new.authorities.roots.contains(authority)) {
+                // Share the flag with the open connections, so that a later removal of an authority ends them too.
                 new.is_withdrawn = old.is_withdrawn.clone();
             } else {
                 old.is_withdrawn.store(true, Ordering::Relaxed);

@@ -1,7 +1,8 @@
 //! A TLS connection of a node.
 //!
-//! An accepted connection makes its handshake when it is first read or written. So a slow handshake delays no other
-//! connection, and the limits and timeouts for connections also cover handshakes.
+//! An accepted connection makes its handshake when it is first read or written, not in the loop that accepts
+//! connections. So a slow handshake delays no other connection, and the limits and timeouts of `connections.rs` also
+//! cover handshakes.
 
 use std::io;
 use std::pin::Pin;
@@ -35,6 +36,7 @@ pub(super) enum Stream {
         /// See [`PortSettings::is_withdrawn`]. `None` if no certificate has authenticated the other side.
         is_withdrawn: Option<Arc<AtomicBool>>,
     },
+    /// The handshake has failed.
     Failed,
 }
 
@@ -50,7 +52,8 @@ impl Stream {
                 }
                 Ok(Self::Open { stream: stream.into(), is_withdrawn })
             });
-            // Polling a handshake again after its error would panic.
+            // If `opened` is an error, `?` returns and the state stays `Failed`. It must not stay `Accepting`, because
+            // polling a failed handshake again would panic.
             *self = Self::Failed;
             *self = opened?;
         }

@@ -1,40 +1,49 @@
 //! Encodes commands, log entries, and rows of log entries.
 //!
-//! An entry is `[term u64][kind u8][body]`. The sled engine stores several entries together as a row. A row is
-//! `[version][checksum][first index u64][count u32]`, followed by the entries, each with its length in front. Messages
-//! between nodes contain entries in the same format.
+//! An entry is `[length u32][term u64][kind u8][body]`, in all engines on disk and in messages between nodes. `Record`
+//! is its decoded form.
+//!
+//! The sled engine stores several consecutive entries as one value, a *row*. A row is `[version][checksum][first index
+//! u64][count u32]`, followed by the entries.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use palisade_core::command::{Command, Envelope};
 use serde::{Deserialize, Serialize};
 
-use super::{DecodeError, FIRST, body_of, checked, decode, encode, encode_as, get_u32, get_u64, versioned};
+use super::{
+    DecodeError, FIRST_VERSION, decode, decode_body, encode, encode_as, get_u32, get_u64, strip_version,
+    strip_version_and_checksum,
+};
 use crate::types::{EncodedCommand, Entry, Membership, log_id};
 
 /// Maximum size of an encoded command in bytes.
 ///
-/// The reason for this limit is sled, which stores up to 17 rows together. If these exceed 2 MiB, sled puts them into a
-/// separate file that our fsync doesn't cover.
+/// The limit comes from the sled engine. sled stores up to 17 rows together in one node of its tree. If that node
+/// exceeds 2 MiB, sled puts it into a separate file, which the engine's fsync doesn't cover. 17 rows with one command
+/// of this size each stay below 2 MiB.
 pub const COMMAND_BYTES_MAX: usize = 96 << 10;
 
 /// Maximum size of a row with more than one entry. A single entry can be larger.
 pub(crate) const ROW_BYTES_MAX: usize = 64 << 10;
 
+/// Size of the term and the kind of an entry. The length in front of them isn't included.
 const ENTRY_HEAD: usize = 8 + 1;
+/// Size of the version, the checksum, the first index and the count of a row.
 const ROW_HEAD: usize = 1 + 4 + 8 + 4;
 
 /// Maximum size of an encoded membership. Fifty nodes need far less.
 const MEMBERSHIP_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// Encodes a command for the log. The buffer has no spare capacity, because it stays in memory with the newest entries.
+/// Encodes a command for the log. The result is copied into a buffer without spare capacity, because a node keeps its
+/// newest entries in memory.
 pub fn encode_command(envelope: &Envelope) -> Bytes {
-    // A command that sets the cluster version has the new version itself. So an older program can't decode it, and
-    // stops there.
+    // A command that sets the cluster version gets that version as its version byte. So a program that doesn't support
+    // the version can't decode the command, and stops at this log entry.
     let version = match &envelope.command {
-        Command::SetVersion(set) => set.version.0.max(FIRST),
-        Command::Bootstrap(bootstrap) => bootstrap.version.0.max(FIRST),
-        _ => FIRST,
+        Command::SetVersion(set) => set.version.0.max(FIRST_VERSION),
+        Command::Bootstrap(bootstrap) => bootstrap.version.0.max(FIRST_VERSION),
+        _ => FIRST_VERSION,
     };
     Bytes::copy_from_slice(&encode_as(version, envelope))
 }
@@ -45,7 +54,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<Envelope, DecodeError> {
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(DecodeError::TooLarge { item: ITEM, bytes: bytes.len(), max: COMMAND_BYTES_MAX });
     }
-    body_of(versioned(bytes, ITEM)?, ITEM)
+    decode_body(strip_version(bytes, ITEM)?, ITEM)
 }
 
 /// A log entry without its index, as engines store it.
@@ -73,7 +82,7 @@ impl Record {
             EntryPayload::Blank => (RecordKind::Blank, Bytes::new()),
             EntryPayload::Normal(command) => (RecordKind::Command, command.bytes.clone()),
             EntryPayload::Membership(members) => {
-                (RecordKind::Membership, encode(&Members::from(members)).into())
+                (RecordKind::Membership, encode(&EncodedMembership::from(members)).into())
             }
         };
         Self { term, kind, body }
@@ -84,18 +93,19 @@ impl Record {
             RecordKind::Blank => EntryPayload::Blank,
             RecordKind::Command => EntryPayload::Normal(EncodedCommand { bytes: self.body.clone() }),
             RecordKind::Membership => {
-                let members: Members = decode(&self.body, "a membership", MEMBERSHIP_BYTES_MAX)?;
-                EntryPayload::Membership(members.check()?)
+                let members: EncodedMembership = decode(&self.body, "a membership", MEMBERSHIP_BYTES_MAX)?;
+                EntryPayload::Membership(members.into_membership()?)
             }
         };
         Ok(Entry { log_id: log_id(self.term, index), payload })
     }
 
-    /// Returns the size of the entry in a row, in bytes.
+    /// Returns the size of the encoded entry in bytes, including the length in front of it.
     pub(crate) fn stored_bytes(&self) -> usize {
         4 + ENTRY_HEAD + self.body.len()
     }
 
+    /// Appends the encoded entry to `out`.
     pub(crate) fn put(&self, out: &mut impl BufMut) {
         // The length fits into 32 bits, because a body has at most COMMAND_BYTES_MAX bytes.
         out.put_u32_le((ENTRY_HEAD + self.body.len()) as u32);
@@ -108,7 +118,7 @@ impl Record {
         out.put_slice(&self.body);
     }
 
-    /// Decodes the next entry. Its body shares the memory of `bytes`.
+    /// Decodes the entry at the start of `bytes`, and advances `bytes` past it. The body isn't copied.
     pub(crate) fn get(bytes: &mut Bytes) -> Result<Self, DecodeError> {
         const ITEM: &str = "a log entry";
         let len = get_u32(bytes, ITEM)? as usize;
@@ -132,13 +142,13 @@ impl Record {
 
 /// The stored form of a membership, which doesn't depend on openraft's types.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Members {
+pub(crate) struct EncodedMembership {
     /// The voters. There are two sets while the membership changes.
     configs: Vec<std::collections::BTreeSet<u64>>,
     nodes: std::collections::BTreeMap<u64, crate::replica::PeerNode>,
 }
 
-impl From<&Membership> for Members {
+impl From<&Membership> for EncodedMembership {
     fn from(membership: &Membership) -> Self {
         Self {
             configs: membership.get_joint_config().clone(),
@@ -147,8 +157,9 @@ impl From<&Membership> for Members {
     }
 }
 
-impl Members {
-    pub(crate) fn check(self) -> Result<Membership, DecodeError> {
+impl EncodedMembership {
+    /// Converts to openraft's type. Fails if openraft considers the membership invalid.
+    pub(crate) fn into_membership(self) -> Result<Membership, DecodeError> {
         // Before the bootstrap, there are no members.
         if self.configs.is_empty() && self.nodes.is_empty() {
             return Ok(Membership::default());
@@ -157,7 +168,8 @@ impl Members {
     }
 }
 
-/// Encodes the first of `records` as a row: at least one, and as many as fit. Returns their number as well.
+/// Encodes one row from the start of `records`: as many entries as fit, but at least one. `first` is the log index of
+/// `records[0]`. Returns the row and the number of entries in it.
 pub(crate) fn encode_row(first: u64, records: &[Record]) -> (Vec<u8>, usize) {
     let mut bytes = ROW_HEAD;
     let mut count = 0;
@@ -169,7 +181,8 @@ pub(crate) fn encode_row(first: u64, records: &[Record]) -> (Vec<u8>, usize) {
         count += 1;
     }
     let mut row = Vec::with_capacity(bytes);
-    row.put_u8(FIRST);
+    row.put_u8(FIRST_VERSION);
+    // This is a placeholder for the checksum, which covers everything after it.
     row.put_u32_le(0);
     row.put_u64_le(first);
     row.put_u32_le(count as u32);
@@ -182,7 +195,7 @@ pub(crate) fn encode_row(first: u64, records: &[Record]) -> (Vec<u8>, usize) {
 /// Decodes the result of [`encode_row`]. Returns the index of the first entry, and the entries.
 pub(crate) fn decode_row(row: &[u8]) -> Result<(u64, Vec<Record>), DecodeError> {
     const ITEM: &str = "a row of the log";
-    let mut body = Bytes::copy_from_slice(checked(row, ITEM)?);
+    let mut body = Bytes::copy_from_slice(strip_version_and_checksum(row, ITEM)?);
     let first = get_u64(&mut body, ITEM)?;
     let count = get_u32(&mut body, ITEM)?;
     let mut records = Vec::with_capacity((count as usize).min(ROW_BYTES_MAX / ENTRY_HEAD));

@@ -1,8 +1,10 @@
 //! Encodes everything that is stored or sent between nodes.
 //!
-//! All data begins with a version byte, and newer versions are rejected. Stored data also has a checksum. bincode
-//! encodes single values, such as a command. Log entries and messages have their own layout around these bytes. So a
-//! command is encoded once, and then only copied.
+//! All data begins with a version byte, and a version that is newer than this program is rejected. Stored data also has
+//! a checksum. bincode encodes single values, such as a command. Log entries and messages don't use bincode for the
+//! commands in them, but add their own header to the encoded bytes. So a command is encoded once, and then only copied.
+//!
+//! Many functions have a parameter `item`. It names the data for error messages, for example "a vote".
 //!
 //! [`log`] encodes commands and log entries, `peer` encodes messages between nodes, and `snapshot` encodes the whole
 //! lock table.
@@ -22,12 +24,13 @@ use crate::version::{TooOld, newest_version};
 
 /// The newest version that this program can read. It can read all earlier ones as well.
 pub const VERSION: u8 = ClusterVersion::CURRENT.0;
-/// The version of all data whose format doesn't depend on the cluster version.
+/// The version byte of all data whose format doesn't depend on the cluster version.
 ///
-/// Only two kinds of data have another version: a lock table has the cluster version, and a command that sets the
-/// cluster version has the new one. So a program that doesn't support the new version stops there, before it misreads
-/// anything. Until the version is raised, the cluster can return to an older program.
-pub(crate) const FIRST: u8 = 1;
+/// Only two kinds of data can have another version byte. A lock table has the cluster version, and a command that sets
+/// the cluster version has the version that it sets. A program that is too old for that version fails to decode this
+/// table or command, and stops before it misreads anything. All other data stays readable for it. So nodes can be
+/// downgraded until the cluster version is raised.
+pub(crate) const FIRST_VERSION: u8 = 1;
 
 /// The reason why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +51,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Returns `Some` if a command or a snapshot belongs to a newer cluster version.
+    /// Returns `Some` if decoding failed because this program is too old for the cluster version of the data.
     pub(crate) fn too_old(&self) -> Option<TooOld> {
         match self {
             Self::Newer { found, .. } => Some(TooOld { cluster: ClusterVersion(*found) }),
@@ -69,7 +72,7 @@ fn options(limit: usize) -> impl Options {
 
 /// Encodes a version byte and `value`. This can't fail for the types of this crate and of `palisade-core`.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    encode_as(FIRST, value)
+    encode_as(FIRST_VERSION, value)
 }
 
 /// Does the same as [`encode`], but with the given version byte.
@@ -93,16 +96,16 @@ pub(crate) fn decode<T: DeserializeOwned>(
     if bytes.len() > max {
         return Err(DecodeError::TooLarge { item, bytes: bytes.len(), max });
     }
-    body_of(versioned(bytes, item)?, item)
+    decode_body(strip_version(bytes, item)?, item)
 }
 
 /// Decodes the bytes after the version byte.
-pub(crate) fn body_of<T: DeserializeOwned>(body: &[u8], item: &'static str) -> Result<T, DecodeError> {
+pub(crate) fn decode_body<T: DeserializeOwned>(body: &[u8], item: &'static str) -> Result<T, DecodeError> {
     options(body.len()).deserialize(body).map_err(|why| DecodeError::damaged(item, why))
 }
 
 /// Checks the version byte and returns what follows it.
-pub(crate) fn versioned<'a>(bytes: &'a [u8], item: &'static str) -> Result<&'a [u8], DecodeError> {
+pub(crate) fn strip_version<'a>(bytes: &'a [u8], item: &'static str) -> Result<&'a [u8], DecodeError> {
     let damaged = |why: &str| Err(DecodeError::Damaged { item, version: 0, why: why.into() });
     match bytes.split_first() {
         None => damaged("it is empty"),
@@ -121,14 +124,14 @@ pub fn encode_table(table: &LockTable) -> Bytes {
 /// Decodes the result of [`encode_table`].
 pub fn decode_table(bytes: &[u8]) -> Result<LockTable, DecodeError> {
     const ITEM: &str = "a table";
-    body_of(versioned(bytes, ITEM)?, ITEM)
+    decode_body(strip_version(bytes, ITEM)?, ITEM)
 }
 
 /// Encodes a version byte, a checksum and `value`, for storage.
 pub(crate) fn seal(value: &impl Serialize) -> Vec<u8> {
     let body = encode(value);
     let mut bytes = Vec::with_capacity(body.len() + 4);
-    bytes.push(FIRST);
+    bytes.push(FIRST_VERSION);
     bytes.extend_from_slice(&crc32fast::hash(&body[1..]).to_le_bytes());
     bytes.extend_from_slice(&body[1..]);
     bytes
@@ -136,12 +139,15 @@ pub(crate) fn seal(value: &impl Serialize) -> Vec<u8> {
 
 /// Decodes the result of [`seal`].
 pub(crate) fn unseal<T: DeserializeOwned>(bytes: &[u8], item: &'static str) -> Result<T, DecodeError> {
-    body_of(checked(bytes, item)?, item)
+    decode_body(strip_version_and_checksum(bytes, item)?, item)
 }
 
 /// Checks the version byte and the checksum, and returns what follows them.
-pub(crate) fn checked<'a>(bytes: &'a [u8], item: &'static str) -> Result<&'a [u8], DecodeError> {
-    let mut body = versioned(bytes, item)?;
+pub(crate) fn strip_version_and_checksum<'a>(
+    bytes: &'a [u8],
+    item: &'static str,
+) -> Result<&'a [u8], DecodeError> {
+    let mut body = strip_version(bytes, item)?;
     let expected = get_u32(&mut body, item)?;
     if crc32fast::hash(body) != expected {
         return Err(DecodeError::damaged(item, "its checksum does not match"));
@@ -185,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_too_large_or_too_long_are_rejected() {
+    fn oversized_empty_or_padded_input_is_rejected() {
         let mut bytes = encode(&7_u64);
         assert!(matches!(decode::<u64>(&bytes, "a vote", 8), Err(DecodeError::TooLarge { bytes: 9, .. })));
         bytes.push(0);
@@ -194,8 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_length_allocates_no_memory() {
-        let mut bytes = vec![FIRST];
+    fn a_huge_length_prefix_is_rejected() {
+        let mut bytes = vec![FIRST_VERSION];
         bytes.extend_from_slice(&u64::MAX.to_le_bytes());
         assert!(decode::<Vec<u8>>(&bytes, "a list", 100).is_err());
     }

@@ -8,7 +8,7 @@ use palisade_core::limits::TOKEN_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::log::{Record, put_entries};
-use super::{DecodeError, FIRST, decode, encode, get_u32, versioned};
+use super::{DecodeError, FIRST_VERSION, decode, encode, get_u32, strip_version};
 use crate::types::{AppendRequest, AppendResult, LogId, Vote};
 
 /// Maximum size of a message. The largest ones are requests to append entries, with about 1 MiB.
@@ -18,7 +18,8 @@ pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 /// Size of the chunks of a snapshot.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
-/// A request to append entries, without the entries. They follow `prev`, so their indexes aren't sent.
+/// The fields of an append request other than its entries. The indexes of the entries aren't sent, because they are
+/// consecutive and follow `prev`.
 #[derive(Serialize, Deserialize)]
 struct AppendHead {
     vote: Vote,
@@ -35,8 +36,9 @@ pub(crate) fn encode_append(request: &AppendRequest) -> Bytes {
         commit: request.leader_commit,
         count: request.entries.len() as u32,
     });
+    // 192 bytes is only an estimate for an entry. The buffer grows if necessary.
     let mut out = BytesMut::with_capacity(head.len() + 8 + request.entries.len() * 192);
-    out.put_u8(FIRST);
+    out.put_u8(FIRST_VERSION);
     out.put_u32_le(head.len() as u32);
     out.put_slice(&head);
     put_entries(&request.entries, &mut out);
@@ -48,7 +50,7 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> Result<AppendRequest, DecodeErr
     if bytes.len() > MESSAGE_BYTES_MAX {
         return Err(DecodeError::TooLarge { item: ITEM, bytes: bytes.len(), max: MESSAGE_BYTES_MAX });
     }
-    versioned(&bytes, ITEM)?;
+    strip_version(&bytes, ITEM)?;
     bytes.advance(1);
     let len = get_u32(&mut bytes, ITEM)? as usize;
     if len > bytes.len() {
@@ -57,10 +59,11 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> Result<AppendRequest, DecodeErr
     let head: AppendHead = decode(&bytes.split_to(len), ITEM, MESSAGE_BYTES_MAX)?;
     // openraft's log begins with the index 0.
     let first = head.prev.map_or(0, |prev| prev.index.saturating_add(1));
-    // A token is at least as high as its log index, so no index exceeds the highest token.
+    // A fencing token is the token base plus a log index, and is at most `TOKEN_MAX`. So a higher index can't be valid.
     let end = first.checked_add(u64::from(head.count)).filter(|end| *end <= TOKEN_MAX);
     let end = end.ok_or_else(|| DecodeError::damaged(ITEM, "its indexes are too large"))?;
-    // An encoded entry has more than 8 bytes. So a wrong count can't allocate too much memory.
+    // `count` comes from the network and may be wrong. An encoded entry has more than 8 bytes, so reserve memory only
+    // for as many entries as the message can contain.
     let mut entries = Vec::with_capacity((head.count as usize).min(bytes.len() / 8));
     for index in first..end {
         entries.push(Record::get(&mut bytes)?.to_entry(index)?);
@@ -115,7 +118,7 @@ const END: u8 = 2;
 
 pub(crate) fn encode_part(part: &SnapshotPart) -> Bytes {
     let mut out = BytesMut::new();
-    out.put_u8(FIRST);
+    out.put_u8(FIRST_VERSION);
     match part {
         SnapshotPart::Head(head) => {
             out.put_u8(HEAD);
@@ -136,7 +139,7 @@ pub(crate) fn encode_part(part: &SnapshotPart) -> Bytes {
 
 pub(crate) fn decode_part(mut bytes: Bytes) -> Result<SnapshotPart, DecodeError> {
     const ITEM: &str = "a part of a snapshot";
-    versioned(&bytes, ITEM)?;
+    strip_version(&bytes, ITEM)?;
     bytes.advance(1);
     match bytes.try_get_u8() {
         Ok(HEAD) => decode(&bytes, ITEM, MESSAGE_BYTES_MAX).map(SnapshotPart::Head),
@@ -192,7 +195,7 @@ mod tests {
         assert!(matches!(decode_part(chunk), Ok(SnapshotPart::Chunk(bytes)) if &bytes[..] == b"abc"));
         let end = encode_part(&SnapshotPart::End(7));
         assert!(matches!(decode_part(end), Ok(SnapshotPart::End(7))));
-        assert!(decode_part(Bytes::from_static(&[FIRST, 9])).is_err());
-        assert!(decode_part(Bytes::from_static(&[FIRST])).is_err());
+        assert!(decode_part(Bytes::from_static(&[FIRST_VERSION, 9])).is_err());
+        assert!(decode_part(Bytes::from_static(&[FIRST_VERSION])).is_err());
     }
 }

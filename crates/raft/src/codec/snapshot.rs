@@ -1,5 +1,5 @@
-//! Encodes snapshots: `[version][length u32][metadata][lock table]`. The snapshot store and the messages between nodes
-//! add checksums.
+//! Encodes snapshots: `[version][length of the metadata u32][metadata][lock table]`. This format has no checksum,
+//! because the snapshot store and the messages between nodes add their own.
 
 use std::io::{self, BufWriter, Write};
 
@@ -7,8 +7,8 @@ use bytes::Buf;
 use palisade_core::table::LockTable;
 use serde::{Deserialize, Serialize};
 
-use super::log::Members;
-use super::{DecodeError, body_of, get_u32, options, versioned};
+use super::log::EncodedMembership;
+use super::{DecodeError, decode_body, get_u32, options, strip_version};
 use crate::engine::LogPoint;
 use crate::types::{SnapshotMeta, StoredMembership};
 
@@ -19,10 +19,11 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// Which entries the snapshot covers, and the members of the cluster.
 #[derive(Serialize, Deserialize)]
 struct Metadata {
+    /// The last entry that the snapshot covers.
     last: Option<LogPoint>,
     /// The entry with the last change of the members.
     members_at: Option<LogPoint>,
-    members: Members,
+    members: EncodedMembership,
 }
 
 /// Writes a snapshot in small pieces. This is slow for large tables, so don't call it in asynchronous code.
@@ -31,19 +32,19 @@ pub(crate) fn write_snapshot(meta: &SnapshotMeta, table: &LockTable, to: &mut dy
     let metadata = Metadata {
         last: meta.last_log_id.map(LogPoint::from),
         members_at: meta.last_membership.log_id().map(LogPoint::from),
-        members: Members::from(meta.last_membership.membership()),
+        members: EncodedMembership::from(meta.last_membership.membership()),
     };
-    let write = bincode::DefaultOptions::new().with_fixint_encoding();
-    // The length replaces the four zeros when it is known.
+    let encoder = bincode::DefaultOptions::new().with_fixint_encoding();
+    // The four zeros are a placeholder for the length of the metadata.
     let mut bytes = vec![table.header().version.0, 0, 0, 0, 0];
-    write.serialize_into(&mut bytes, &metadata).map_err(io::Error::other)?;
+    encoder.serialize_into(&mut bytes, &metadata).map_err(io::Error::other)?;
     let len = (bytes.len() - 5) as u32;
     bytes[1..5].copy_from_slice(&len.to_le_bytes());
     // bincode writes each field separately, so these small writes need a buffer.
     let mut to = BufWriter::with_capacity(BUFFER_BYTES, to);
     to.write_all(&bytes)?;
-    let write = bincode::DefaultOptions::new().with_fixint_encoding();
-    write.serialize_into(&mut to, table).map_err(io::Error::other)?;
+    let encoder = bincode::DefaultOptions::new().with_fixint_encoding();
+    encoder.serialize_into(&mut to, table).map_err(io::Error::other)?;
     to.flush()
 }
 
@@ -55,12 +56,13 @@ pub(crate) fn decode_snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, DecodeE
 /// Decodes a whole snapshot. This is slow for large tables.
 pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<(SnapshotMeta, LockTable), DecodeError> {
     let (meta, body) = split(bytes)?;
-    Ok((meta, body_of(body, ITEM)?))
+    Ok((meta, decode_body(body, ITEM)?))
 }
 
+/// Decodes the metadata, and returns it with the bytes of the lock table, which are still encoded.
 fn split(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), DecodeError> {
     use bincode::Options;
-    let mut body = versioned(bytes, ITEM)?;
+    let mut body = strip_version(bytes, ITEM)?;
     let len = get_u32(&mut body, ITEM)? as usize;
     if len > body.remaining() {
         return Err(DecodeError::damaged(ITEM, "it ends early"));
@@ -68,7 +70,8 @@ fn split(bytes: &[u8]) -> Result<(SnapshotMeta, &[u8]), DecodeError> {
     let (metadata, table) = body.split_at(len);
     let metadata: Metadata =
         options(len).deserialize(metadata).map_err(|why| DecodeError::damaged(ITEM, why))?;
-    let membership = StoredMembership::new(metadata.members_at.map(Into::into), metadata.members.check()?);
+    let membership =
+        StoredMembership::new(metadata.members_at.map(Into::into), metadata.members.into_membership()?);
     Ok((SnapshotMeta { last_log_id: metadata.last.map(Into::into), last_membership: membership }, table))
 }
 

@@ -1,12 +1,15 @@
-//! Detects that a log has lost its end, with the number of the last fsync in a separate file.
+//! Detects that a log has lost entries at its end. For this, a separate file, `flushed`, records the last fsync.
 //!
-//! A log is read up to the first invalid record. This is the right end if a crash interrupted the last write, but not
-//! if the disk has damaged older records. So each fsync has a number, which is part of the log. After the fsync, the
-//! number is also written to the file, before the operations are reported as durable. A log that ends before that
-//! number has lost confirmed entries.
+//! At startup, a log is read up to the first invalid record. That record can have two causes. If a crash interrupted
+//! the last write, the rest was never reported as durable and can be dropped. But if the disk has damaged older
+//! records, dropping the rest would lose entries that the node has acknowledged.
 //!
-//! The file itself isn't synced. After a power failure it may have an older number, which detects less but is never
-//! wrong.
+//! To tell the two apart, each fsync gets an increasing number, which is written into the log with the data. After the
+//! fsync, the number is *confirmed*: it is also written to the file `flushed`. Only then are the operations reported as
+//! durable. If the readable part of the log ends with a lower number than the file has, the log is damaged.
+//!
+//! The file itself isn't synced, so after a power failure it may have an older number. The check can then miss damage
+//! to the latest writes, but it never rejects an intact log.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,8 +28,10 @@ pub(super) struct Flushed {
 }
 
 impl Flushed {
-    /// Compares the number in the file with `stored`, the last readable number in the log. `log` is the last file of
-    /// the log, and `ends` describes where it ends.
+    /// Opens the file in `dir`, or creates it for a new log. Fails if the file has a higher number than `stored`.
+    ///
+    /// `stored` is the last readable number in the log, or `None` if the log has none. The other two arguments are only
+    /// for the error message: `log` is the last file of the log, and `ends` describes where its readable part ends.
     pub(super) fn open(dir: &Path, log: &Path, stored: Option<u64>, ends: &str) -> Result<Self, OpenError> {
         let path = dir.join(NAME);
         let failed = |source| OpenError::io(&path, source);

@@ -1,7 +1,10 @@
-//! Runs the thread that writes the log. Operations that wait at the same time share one fsync.
+//! Runs the thread that writes the log for the engines on disk. Operations that are queued at the same time form a
+//! *group*, and share one fsync (group commit).
 //!
-//! The thread never waits to collect more operations. They collect while the previous fsync runs. No operation is
-//! reported as durable before its fsync, and all operations fail after the first error.
+//! The thread never delays an fsync to get a larger group. A group is whatever has queued up while the previous fsync
+//! ran. No operation is reported as durable before its fsync, and all operations fail after the first error.
+//!
+//! `Flusher::run` is the loop of the thread. Each engine implements `Store` to write its own file format.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,13 +24,14 @@ pub(super) enum Write {
     Identity(Box<Identity>),
 }
 
+/// A message to the flusher thread. A write has a callback if its caller waits until it is durable.
 pub(super) enum Op {
     Write(Write, Option<Done>),
     Close,
 }
 
 impl Op {
-    /// Reports an error to the caller.
+    /// Calls the callback of the operation with an error, if it has a callback.
     pub(super) fn fail(self, why: &str) {
         if let Self::Write(_, Some(done)) = self {
             done(Err(io::Error::other(why.to_owned())));
@@ -52,6 +56,7 @@ pub(super) trait Store: Send + 'static {
 
 pub(super) struct Flusher<S> {
     store: S,
+    /// The callbacks of the operations in the current group.
     dones: Vec<Done>,
     /// Reports the first error to the users of the engine.
     fail: watch::Sender<Option<String>>,
@@ -64,6 +69,7 @@ impl<S: Store> Flusher<S> {
         Self { store, dones: Vec::new(), fail, failed: None }
     }
 
+    /// Writes the operations from `queue`, group by group, until the engine is closed.
     pub(super) fn run(mut self, queue: &Receiver<Op>) {
         while let Ok(op) = queue.recv() {
             let mut closing = false;

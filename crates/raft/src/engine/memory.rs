@@ -1,4 +1,5 @@
-//! An engine in memory for tests and simulations. In a crash, it loses unsynced data like a disk.
+//! An engine in memory for tests and simulations. In a simulated crash, it loses everything that wasn't synced, as a
+//! disk can in a power failure.
 //!
 //! Tests set how long an fsync takes. Operations that wait at the same time share an fsync. The engine uses tokio's
 //! clock, and no threads.
@@ -32,11 +33,13 @@ struct Shared {
 #[derive(Default)]
 struct State {
     durable: Durable,
+    /// Operations that wait for an fsync. The fsync applies them to `durable`.
     queue: VecDeque<Op>,
     /// Whether a flush task is running.
     flushing: bool,
     /// Set by `crash`. Operations have no effect from then on.
     crashed: bool,
+    /// The error that was passed to `MemoryEngine::fail`.
     failed: Option<String>,
     /// Duration of an fsync.
     delay: Duration,
@@ -68,10 +71,10 @@ enum Op {
 impl MemoryEngine {
     /// Creates an empty log whose fsyncs take `delay`. If it is zero, everything is durable immediately.
     pub fn new(delay: Duration) -> Self {
-        Self::with(Durable::default(), delay)
+        Self::from_durable(Durable::default(), delay)
     }
 
-    fn with(durable: Durable, delay: Duration) -> Self {
+    fn from_durable(durable: Durable, delay: Duration) -> Self {
         let identity = durable.identity.clone();
         let state = State { durable, delay, identity, ..State::default() };
         let shared =
@@ -85,7 +88,7 @@ impl MemoryEngine {
         let mut state = self.shared.state.lock();
         state.crashed = true;
         let unsynced = std::mem::take(&mut state.queue);
-        let reopened = Self::with(state.durable.clone(), state.delay);
+        let reopened = Self::from_durable(state.durable.clone(), state.delay);
         drop(state);
         // The process has ended, so the callbacks don't run.
         drop(unsynced);
@@ -105,17 +108,22 @@ impl MemoryEngine {
         let failed = std::mem::take(&mut state.queue);
         drop(state);
         self.shared.fail.send_replace(Some(why.clone()));
-        failed.into_iter().filter_map(Op::done).for_each(|done| done(Err(io::Error::other(why.clone()))));
+        failed
+            .into_iter()
+            .filter_map(Op::into_callback)
+            .for_each(|done| done(Err(io::Error::other(why.clone()))));
     }
 
-    fn run(&self, op: Op) {
+    /// Makes `op` durable at once if fsyncs take no time. Otherwise queues it, and starts the flush task if `op` has a
+    /// callback.
+    fn submit(&self, op: Op) {
         let mut state = self.shared.state.lock();
         if state.crashed {
             return;
         }
         if let Some(why) = state.failed.clone() {
             drop(state);
-            if let Some(done) = op.done() {
+            if let Some(done) = op.into_callback() {
                 done(Err(io::Error::other(why)));
             }
             return;
@@ -129,10 +137,11 @@ impl MemoryEngine {
             }
             return;
         }
-        // Operations without a callback wait for the next one that has a callback.
-        let awaited = op.is_awaited();
+        // Nobody waits for an operation without a callback, so it starts no fsync. It stays queued until another
+        // operation starts one.
+        let has_callback = op.has_callback();
         state.queue.push_back(op);
-        if awaited && !state.flushing {
+        if has_callback && !state.flushing {
             state.flushing = true;
             drop(state);
             tokio::spawn(self.clone().flush());
@@ -156,7 +165,7 @@ impl MemoryEngine {
                 }
                 let group: Vec<_> = state.queue.drain(..count).collect();
                 let dones: Vec<_> = group.into_iter().filter_map(|op| state.durable.apply(op)).collect();
-                let more = state.queue.iter().any(Op::is_awaited);
+                let more = state.queue.iter().any(Op::has_callback);
                 state.flushing = more;
                 (dones, more)
             };
@@ -170,14 +179,14 @@ impl MemoryEngine {
 }
 
 impl Op {
-    fn done(self) -> Option<Done> {
+    fn into_callback(self) -> Option<Done> {
         match self {
             Self::Append { done, .. } | Self::Vote { done, .. } | Self::Identity { done, .. } => Some(done),
             Self::Truncate { .. } | Self::Purge { .. } | Self::Committed { .. } => None,
         }
     }
 
-    fn is_awaited(&self) -> bool {
+    fn has_callback(&self) -> bool {
         match self {
             Self::Append { .. } | Self::Vote { .. } | Self::Identity { .. } => true,
             Self::Truncate { .. } | Self::Purge { .. } | Self::Committed { .. } => false,
@@ -186,13 +195,18 @@ impl Op {
 }
 
 impl Durable {
+    /// Applies `op`, and returns its callback. The caller runs the callback after it has unlocked the state.
     fn apply(&mut self, op: Op) -> Option<Done> {
         match op {
             Op::Append { first, records, done } => {
                 if self.records.is_empty() {
                     self.first = first;
                 }
-                assert_eq!(self.first + self.records.len() as u64, first, "the log has no gap");
+                assert_eq!(
+                    self.first + self.records.len() as u64,
+                    first,
+                    "appended entries must directly follow the last entry"
+                );
                 self.records.extend(records);
                 Some(done)
             }
@@ -202,9 +216,10 @@ impl Durable {
                 None
             }
             Op::Purge { point } => {
-                let gone = (point.index + 1).saturating_sub(self.first).min(self.records.len() as u64);
-                self.records.drain(..usize::try_from(gone).unwrap_or(usize::MAX));
-                self.first = (self.first + gone).max(point.index + 1);
+                let purged_count =
+                    (point.index + 1).saturating_sub(self.first).min(self.records.len() as u64);
+                self.records.drain(..usize::try_from(purged_count).unwrap_or(usize::MAX));
+                self.first = (self.first + purged_count).max(point.index + 1);
                 self.purged = Some(point);
                 None
             }
@@ -255,28 +270,28 @@ impl Engine for MemoryEngine {
     }
 
     fn append(&self, first: u64, records: Vec<Record>, done: Done) {
-        self.run(Op::Append { first, records, done });
+        self.submit(Op::Append { first, records, done });
     }
 
     fn truncate_after(&self, last: Option<u64>) {
-        self.run(Op::Truncate { last });
+        self.submit(Op::Truncate { last });
     }
 
     fn purge_to(&self, point: LogPoint) {
-        self.run(Op::Purge { point });
+        self.submit(Op::Purge { point });
     }
 
     fn save_vote(&self, vote: SavedVote, done: Done) {
-        self.run(Op::Vote { vote, done });
+        self.submit(Op::Vote { vote, done });
     }
 
     fn save_committed(&self, committed: Option<LogPoint>) {
-        self.run(Op::Committed { committed });
+        self.submit(Op::Committed { committed });
     }
 
     fn save_identity(&self, identity: Identity, done: Done) {
         self.shared.state.lock().identity = Some(identity.clone());
-        self.run(Op::Identity { identity: Box::new(identity), done });
+        self.submit(Op::Identity { identity: Box::new(identity), done });
     }
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {

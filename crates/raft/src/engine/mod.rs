@@ -1,12 +1,16 @@
 //! Storage engines for the log, the vote and the identity of a node.
 //!
-//! Start with the trait [`Engine`]. Its operations take effect in the order of the calls. When `done` is called, the
-//! operation and all earlier ones are durable.
+//! Start with the trait [`Engine`]. Its write operations take effect in the order of the calls, and don't wait for the
+//! disk. Some of them take a callback, `done`. When `done` is called with `Ok`, that operation and all earlier ones are
+//! durable.
 //!
-//! After the first error, an engine rejects everything (docs/spec.md, section 11). The system may discard the data of a
-//! failed fsync. A second fsync would then succeed, although the data is lost.
+//! After the first write error, an engine fails all further writes (docs/spec.md, section 11). It never retries,
+//! because the operating system may discard the data of a failed fsync. A second fsync would then succeed, although the
+//! data is lost.
 //!
-//! The default engine is in `segments`. `sled` is the older one, and [`memory`] is for tests.
+//! The default engine is in `segments`. `sled` is the older one, and [`memory`] is for tests. The two engines on disk
+//! share three modules: `threaded` implements `Engine` for them, `flusher` runs the thread that writes, and `flushed`
+//! detects a log that has lost its end.
 
 mod flushed;
 mod flusher;
@@ -88,7 +92,7 @@ pub struct SavedVote {
     pub term: u64,
     /// The node that got the vote.
     pub node: u64,
-    /// Whether a majority voted for it.
+    /// Whether a majority has voted for `node`, which makes it the leader of the term. openraft calls this `committed`.
     pub granted: bool,
 }
 
@@ -105,7 +109,7 @@ impl From<SavedVote> for Vote {
     }
 }
 
-/// The stored data when an engine is opened.
+/// The data that an engine finds in its storage when it is opened.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
     pub vote: Option<SavedVote>,
@@ -115,17 +119,17 @@ pub struct Recovered {
     pub committed: Option<LogPoint>,
     /// The first and the last index of the log. `None` if it is empty.
     pub log: Option<(u64, u64)>,
-    /// The newest entries, at most [`TAIL_BYTES`].
+    /// The newest entries in the order of the log, with a total size of at most [`TAIL_BYTES`].
     pub tail: Vec<Record>,
 }
 
-/// Size of the newest entries that a replica keeps in memory, about 10,000 of them. For followers that are further
-/// behind, the leader reads from the disk.
+/// Total size of the newest entries that a replica keeps in memory. This is enough for about 10,000 entries. For
+/// followers that are further behind, the leader reads from the disk.
 pub const TAIL_BYTES: usize = 1 << 20;
 
 /// A durable log.
 pub trait Engine: Send + Sync + 'static {
-    /// Returns the location of the data, for messages.
+    /// Returns the location of the data, for error messages.
     fn path(&self) -> PathBuf;
 
     /// Returns `None` if no identity was saved yet.
@@ -141,8 +145,8 @@ pub trait Engine: Send + Sync + 'static {
     /// that has a `done`.
     fn truncate_after(&self, last: Option<u64>);
 
-    /// Removes all entries up to `point`. If the leader has sent a snapshot, `point` can be beyond the end of the log.
-    /// This becomes durable with the next operation that has a `done`.
+    /// Removes all entries up to and including `point`. If the leader has sent a snapshot, `point` can be beyond the
+    /// end of the log. This becomes durable with the next operation that has a `done`.
     fn purge_to(&self, point: LogPoint);
 
     fn save_vote(&self, vote: SavedVote, done: Done);
@@ -153,8 +157,8 @@ pub trait Engine: Send + Sync + 'static {
 
     fn save_identity(&self, identity: Identity, done: Done);
 
-    /// Reads durable entries from the start of `range`: at least one, and otherwise at most `bytes_max` bytes. This can
-    /// block.
+    /// Reads durable entries from the start of `range`, up to a total size of `bytes_max`. The first entry is returned
+    /// even if it is larger. Fails if the first entry isn't in the log. This can block.
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>>;
 
     /// Returns whether [`read`](Self::read) and [`close`](Self::close) can block. If so, don't call them in
@@ -164,7 +168,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Returns the durations of the fsyncs.
     fn flushes(&self) -> &FlushMeter;
 
-    /// Returns a channel that gets the first error. The node must stop then.
+    /// Returns a channel whose value changes from `None` to the message of the first write error. The node must stop
+    /// then.
     fn failed(&self) -> watch::Receiver<Option<String>>;
 
     /// Waits until all operations are durable, and closes the files. All later operations fail.

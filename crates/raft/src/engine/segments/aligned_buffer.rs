@@ -2,7 +2,8 @@
 
 use super::BLOCK;
 
-/// Grows to the next power of 2 that holds the largest write, so to at most 2 MiB.
+/// A reusable buffer. It allocates one block more than a write needs, so that an aligned range always fits. Its size is
+/// rounded up to a power of 2 and never shrinks. The largest writes make it 2 MiB.
 #[derive(Default)]
 pub(super) struct AlignedBuffer {
     memory: Vec<u8>,

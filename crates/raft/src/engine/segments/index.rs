@@ -1,8 +1,12 @@
 //! Finds durable entries in the segments, and reads them.
 //!
-//! The index divides the log into chunks of about 64 KiB. For each chunk, it stores the first log index and the
-//! position of the frames. After a truncation, a new frame and a new chunk begin. So the frames of a chunk contain each
-//! of its entries only once.
+//! A segment is one file of the log. It consists of frames, which contain the entries. The index exists only in memory,
+//! and is rebuilt when the log is opened. It divides the log into *chunks*: consecutive frames of one segment, about 64
+//! KiB in total. For each chunk, it stores the first log index and the position of the frames. To read an entry,
+//! `EntryReader` reads and decodes its whole chunk.
+//!
+//! Truncated entries stay in the file, and their replacements get the same log indexes. So a new frame and a new chunk
+//! begin after each truncation. Thus a chunk never contains two entries with the same log index.
 
 use std::collections::VecDeque;
 use std::io;
@@ -90,7 +94,8 @@ impl Index {
     }
 
     fn append(&mut self, indexes: Range<u64>, frame: u64, bytes: Range<u64>) {
-        // The first condition holds if the chunk already contains earlier entries of the same frame.
+        // Entries of a frame that is already part of the chunk always belong to that chunk. A new frame is added only
+        // if the chunk stays within `CHUNK_BYTES`.
         let fits = |chunk: &&mut Chunk| {
             bytes.start < chunk.bytes.end || bytes.end - chunk.bytes.start <= CHUNK_BYTES
         };
@@ -106,7 +111,8 @@ impl Index {
         }
     }
 
-    /// Returns the oldest segment that is still needed.
+    /// Returns the number of the oldest segment that is still needed: that of the first chunk, or the newest segment if
+    /// there are no chunks. `None` if there is no segment yet.
     pub(super) fn oldest(&self) -> Option<u64> {
         let newest = self.segments.back().map(|(sequence, _)| *sequence);
         self.chunks.front().map(|chunk| chunk.segment).or(newest)
@@ -129,7 +135,7 @@ impl Index {
         enough.or(self.chunks.front()).map(|chunk| chunk.first)
     }
 
-    /// Returns the chunk that contains the entry `index`, all indexes of the chunk, and its file.
+    /// Returns the chunk that contains the entry `index`, the log indexes of the chunk's entries, and its file.
     fn find(&self, index: u64) -> Option<(Chunk, Range<u64>, Arc<SegmentFile>)> {
         let next = self.chunks.partition_point(|chunk| chunk.first <= index);
         let chunk = self.chunks.get(next.checked_sub(1)?)?;
@@ -140,9 +146,9 @@ impl Index {
 }
 
 /// Reads entries with the help of the index.
-pub(super) struct Entries(pub(super) Arc<Mutex<Index>>);
+pub(super) struct EntryReader(pub(super) Arc<Mutex<Index>>);
 
-impl Reader for Entries {
+impl Reader for EntryReader {
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -152,7 +158,8 @@ impl Reader for Entries {
             let wanted = next..range.end.min(indexes.end);
             let read = match read_chunk(&chunk, wanted.clone(), &file) {
                 Ok(read) => read,
-                // The entries were purged meanwhile, and the file is used for another segment.
+                // The index isn't locked during the read. If it no longer has this chunk, the entries may have been
+                // purged and their file reused meanwhile. So the error doesn't mean that the file is damaged.
                 Err(_) if self.0.lock().find(next).is_none_or(|(found, _, _)| found != chunk) => break,
                 Err(why) => {
                     let at = format!("{}, at byte {}: {why}", file.path.display(), chunk.bytes.start);
@@ -186,10 +193,10 @@ fn read_chunk(chunk: &Chunk, wanted: Range<u64>, file: &SegmentFile) -> Result<V
     let (mut at, mut number) = (0, chunk.frame);
     while at < buffer.len() {
         let frame = frame::parse(&buffer[at..])?;
-        if frame.link.number != number {
-            return Err(format!("found frame {} instead of frame {number}", frame.link.number));
+        if frame.id.number != number {
+            return Err(format!("found frame {} instead of frame {number}", frame.id.number));
         }
-        let mut items = buffer.slice(at + HEAD..at + HEAD + frame.items);
+        let mut items = buffer.slice(at + HEAD..at + HEAD + frame.items_bytes);
         while !items.is_empty() {
             let Item::Entries(run) = Item::get(&mut items).map_err(|why| why.to_string())? else { continue };
             for entry in run.records() {

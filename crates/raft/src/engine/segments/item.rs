@@ -1,4 +1,8 @@
-//! Encodes the items of a frame. An item is `[name, 4 letters][size u32][body]`.
+//! Encodes items. An item records one operation on the log, such as an append, a truncation or a vote. Items are packed
+//! into frames (`frame`), and the recovery replays them in order.
+//!
+//! An item is `[name, 4 letters][size of the body u32][body]`. Appended entries are stored as a *run* of consecutive
+//! entries, whose body is `[first index u64][count u32][entries]`.
 
 use bytes::{Buf, BufMut, Bytes};
 use serde::de::DeserializeOwned;
@@ -24,13 +28,14 @@ pub(super) enum Item {
     Entries(Run),
     /// All entries from this index on are removed.
     Truncated(u64),
-    /// All entries up to this one are removed.
+    /// All entries up to and including this one are removed.
     Purged(LogPoint),
     Vote(SavedVote),
     Committed(Option<LogPoint>),
     Identity(Box<Identity>),
-    /// The first index of the log and the index after its last one. Each segment starts with this item, so that missing
-    /// older segments are noticed.
+    /// The first index of the log and the index after its last one, at the time when the segment began. Each segment
+    /// starts with this item. It tells the recovery which entries must be in older segments, so that a missing segment
+    /// is noticed.
     Span(u64, u64),
 }
 
@@ -51,7 +56,7 @@ impl Run {
 }
 
 impl Item {
-    /// Writes any item except entries. Use [`begin_run`] and [`end_run`] for these.
+    /// Appends the encoded item to `out`. Does nothing for `Entries`: write those with [`begin_run`] and [`end_run`].
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let (name, body) = match self {
             Self::Entries(_) => return,
@@ -99,7 +104,8 @@ fn value<T: DeserializeOwned>(body: &Bytes) -> Result<T, DecodeError> {
     decode(body, ITEM, body.len())
 }
 
-/// Begins a run of entries at the end of `out`. Returns its position for [`end_run`].
+/// Appends the headers of a run to `out`, with zeros for its size and its count. The caller appends the entries next.
+/// Returns the position of the run for [`end_run`].
 pub(super) fn begin_run(out: &mut Vec<u8>, first: u64) -> usize {
     let at = out.len();
     out.put_slice(ENTRIES);
@@ -109,7 +115,7 @@ pub(super) fn begin_run(out: &mut Vec<u8>, first: u64) -> usize {
     at
 }
 
-/// Completes the run at the position `at`.
+/// Fills in the size and the count of the run that begins at the position `at` and extends to the end of `out`.
 pub(super) fn end_run(out: &mut [u8], at: usize, count: u32) {
     // This fits into 32 bits, because frames have a maximum size.
     let bytes = (out.len() - at - HEAD) as u32;

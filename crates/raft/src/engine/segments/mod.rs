@@ -1,11 +1,13 @@
-//! Stores the log in preallocated files of equal size, which are reused. This is the default engine.
+//! Stores the log in preallocated files of equal size, which are reused. This is the default engine. A *segment* is the
+//! part of the log that is in one file.
 //!
-//! An fsync of such a file is fast, because the file system has no new size and no new blocks to record.
+//! An fsync of a preallocated file is fast, because the file system has no new size and no new blocks to record.
 //!
-//! - Operations are encoded as items (`item`), and items are packed into frames with checksums (`frame`).
-//! - `writer` writes each group of operations with one durable write.
-//! - A segment begins with a copy of the state, such as the vote. So older segments aren't needed after their entries
-//!   are purged, and `supply` reuses their files.
+//! - Each operation, such as an append or a vote, is encoded as an *item* (`item`). Items are packed into *frames* with
+//!   checksums (`frame`). A file has a header (`segment_file`), followed by frames.
+//! - `writer` gets the operations that were queued at the same time, a *group*, and writes them with one durable write.
+//! - A segment begins with a copy of everything except the entries, such as the vote (`state`). So an older segment
+//!   isn't needed after its entries are purged, and `supply` reuses its file.
 //! - `recover` reads and checks the whole log when it is opened.
 //! - `index` finds entries for reading.
 //!
@@ -29,7 +31,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use self::aligned_buffer::AlignedBuffer;
-use self::index::Entries;
+use self::index::EntryReader;
 use self::supply::Supply;
 use self::writer::Writer;
 use super::flushed::Flushed;
@@ -38,13 +40,13 @@ use super::{Engine, Record, Recovered, TAIL_BYTES};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
 
-pub(super) use self::segment_file::any;
+pub(super) use self::segment_file::has_segment_files;
 
 /// Size of a file. Larger files delay the first start of a node, which fills one with zeros. Smaller files waste more
 /// space, because the end of a file stays unused if the next entry doesn't fit.
 const SEGMENT_BYTES: u64 = 8 << 20;
-/// Maximum number of unused files that are kept. With the default settings, a purge frees about this number, and the
-/// log needs them again until the next purge.
+/// Maximum number of unused files that are kept for reuse. With the default settings, a purge frees about this many
+/// files, and the log fills as many again before the next purge.
 const SPARES_MAX: usize = 16;
 /// Writes have a multiple of this size. It must be at least the size of a memory page.
 const BLOCK: usize = 4 << 10;
@@ -52,9 +54,10 @@ const BLOCK: usize = 4 << 10;
 const GROUP_BYTES: usize = 1 << 20;
 /// A new frame begins when the current one has this size.
 const FRAME_BYTES: usize = 64 << 10;
-/// Maximum size of a frame: an almost full frame and the largest entry.
+/// Maximum size of a frame: an almost full frame, plus the largest entry, plus 4 KiB for headers.
 const FRAME_BYTES_MAX: usize = FRAME_BYTES + crate::COMMAND_BYTES_MAX + (4 << 10);
-/// Size of a chunk of the index. To read an entry, its whole chunk is read.
+/// The index has one position for about this many bytes of the log, a *chunk*. To read an entry, its whole chunk is
+/// read.
 const CHUNK_BYTES: u64 = 64 << 10;
 
 /// Opens the log in `dir`, and creates it if necessary.
@@ -62,24 +65,26 @@ pub(super) fn open_segments(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     open_sized(dir, SEGMENT_BYTES)
 }
 
+/// Opens the log with files of `segment_bytes` bytes. Tests use small files.
 fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenError> {
     let lock = recover::lock(dir)?;
     let mut recovery = recover::read(dir)?;
-    // In this engine, the number of an fsync is the number of the last frame that it covers.
+    // `Flushed` checks that the log reaches the last fsync that was reported as durable. This engine identifies an
+    // fsync by the number of the last frame that it covers.
     let stored = recovery.newest.is_some().then_some(recovery.last.number);
-    let flushed = Flushed::open(dir, &recovery.path(dir), stored, &recovery.ends())?;
-    // A damaged log must stay as it is. So its files are changed only from here on, after the checks.
+    let flushed = Flushed::open(dir, &recovery.path(dir), stored, &recovery.describe_end())?;
+    // All checks have passed, so files may be changed from here on. A damaged log must stay as it was found.
     recovery.clear_unused()?;
     let failed = |source| OpenError::io(dir, source);
     let free = std::mem::take(&mut recovery.free);
     let mut supply = Supply::start(dir, segment_bytes, free, recovery.next_name).map_err(failed)?;
     let is_new = recovery.newest.is_none();
     let (file, sequence, (buffer, base)) = match recovery.newest {
-        Some(newest) => (newest.file.clone(), newest.sequence, newest.open_block()?),
+        Some(newest) => (newest.file.clone(), newest.sequence, newest.read_last_block()?),
         None => (supply.take().map_err(failed)?, 1, (Vec::new(), 0)),
     };
     let index = Arc::new(Mutex::new(recovery.index));
-    let reader = Entries(index.clone());
+    let reader = EntryReader(index.clone());
     let recovered = recovered(&recovery.state, &reader).map_err(|why| OpenError::damaged(dir, why))?;
     let flushes = Arc::new(FlushMeter::default());
     let mut writer = Writer {
@@ -89,21 +94,22 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
         sequence,
         buffer,
         base,
-        frame: None,
+        frame_start: None,
         last: recovery.last,
-        opening: rand::random(),
+        nonce: rand::random(),
         state: recovery.state,
         index,
         changes: Vec::new(),
-        sealed: 0,
+        sealed_changes: 0,
         supply,
         flushed,
         flushes: flushes.clone(),
         _lock: lock,
     };
     if is_new {
-        // The first segment needs no older ones, so it names itself as the oldest.
-        writer.begin(1);
+        // The header of a segment names the oldest segment that is still needed. For segment 1, that is segment 1
+        // itself.
+        writer.write_segment_start(1);
     }
     let identity = writer.state.identity.clone();
     let opened = Opened { store: writer, reader, path: dir.to_owned(), identity, recovered, flushes };
@@ -111,18 +117,19 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
 }
 
 /// Returns the recovered data, with the newest entries.
-fn recovered(state: &state::State, reader: &Entries) -> io::Result<Recovered> {
+fn recovered(state: &state::State, reader: &EntryReader) -> io::Result<Recovered> {
     let log = state.log.clone();
     let mut tail = Vec::new();
     if !log.is_empty() {
         let from = reader.0.lock().tail_start().unwrap_or(log.start).max(log.start);
         tail = reader.read(from..log.end, usize::MAX)?;
-        // The index knows only where chunks begin, so `tail` can begin too early.
+        // The index knows only where chunks begin, so `tail` can be larger than `TAIL_BYTES`. Drop its oldest entries
+        // until it fits, but keep at least one.
         let mut bytes: usize = tail.iter().map(Record::stored_bytes).sum();
         let surplus = tail.iter().take_while(|record| {
-            let drops = bytes > TAIL_BYTES;
+            let is_too_large = bytes > TAIL_BYTES;
             bytes -= record.stored_bytes();
-            drops
+            is_too_large
         });
         let surplus = surplus.count().min(tail.len() - 1);
         tail.drain(..surplus);

@@ -1,9 +1,16 @@
 //! Reads and checks the whole log when it is opened.
 //!
-//! The frames are read from the oldest needed segment to the newest one. The log ends before the first frame that
-//! doesn't continue it. Then two things can show that more frames were durable: the number of the last fsync
-//! (`engine/flushed`), and later frames. If so, the log is damaged and isn't opened. Otherwise, the rest is an
-//! interrupted write, and is overwritten.
+//! The log consists of segments, one in each file, and a segment consists of numbered frames with checksums (`frame`).
+//! `read` replays the frames from the oldest needed segment to the newest one, which rebuilds the state and the index.
+//! The log ends before the first frame of the newest segment that is invalid or doesn't follow the previous frame.
+//!
+//! The bytes after that end are normally unused space or a write that a crash interrupted, and the writer overwrites
+//! them. But they could also be durable frames that the disk has damaged. Two things can prove that: a later frame that
+//! records them as durable (`check_end`), and the number of the last fsync (`engine/flushed`, which the caller checks).
+//! With such a proof, opening the log fails.
+//!
+//! An older segment may be missing or incomplete, because files are deleted or reused after a purge. That is an error
+//! only if some of its entries were never purged (`check_missing`).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -14,46 +21,49 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::BLOCK;
-use super::frame::{self, Link};
+use super::frame::{self, FrameId};
 use super::index::{Change, Index};
 use super::item::Item;
-use super::segment_file::{self, Found, Head, SegmentFile};
+use super::segment_file::{self, Head, HeadStatus, SegmentFile};
 use super::state::State;
 use crate::error::OpenError;
 
-/// The contents of the directory.
+/// Everything that was read from the files of the log.
 #[derive(Default)]
 pub(super) struct Recovery {
     pub(super) state: State,
     pub(super) index: Index,
     /// The newest segment, if there is one.
-    pub(super) newest: Option<Newest>,
+    pub(super) newest: Option<NewestSegment>,
     /// Files that are no longer needed.
     pub(super) free: Vec<Arc<SegmentFile>>,
     /// The number for the name of the next file.
     pub(super) next_name: u64,
     /// The last valid frame.
-    pub(super) last: Link,
-    /// Entries before this index were in segments that no longer exist. They must have been purged.
+    pub(super) last: FrameId,
+    /// Entries before this index are in segments that weren't read, because these are missing, incomplete or no longer
+    /// needed. The log is intact only if all these entries were purged.
     missing_end: u64,
-    /// The error to report if they weren't.
-    gap: Option<OpenError>,
+    /// Describes the first gap between two segments. `check_missing` returns it if entries before `missing_end` weren't
+    /// purged.
+    gap_error: Option<OpenError>,
 }
 
 /// The newest segment, which the writer continues.
-pub(super) struct Newest {
+pub(super) struct NewestSegment {
     pub(super) sequence: u64,
     pub(super) file: Arc<SegmentFile>,
     /// The position after the last valid frame.
     pub(super) end: usize,
     /// The reason why there is no valid frame at `end`.
-    pub(super) why: &'static str,
+    pub(super) end_reason: &'static str,
 }
 
 /// Files with their headers, by the number of the segment.
 type Segments = BTreeMap<u64, (Arc<SegmentFile>, Head)>;
 
-/// Creates the directory if necessary, and locks it. Other processes can't open the log while the result exists.
+/// Creates the directory if necessary, and locks it. Other processes can't open the log until the returned handle is
+/// dropped.
 pub(super) fn lock(dir: &Path) -> Result<File, OpenError> {
     let failed = |source| OpenError::io(dir, source);
     fs::create_dir_all(dir).map_err(failed)?;
@@ -71,14 +81,14 @@ pub(super) fn lock(dir: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Reads the log in `dir` without changing it. Removes new files that were never completed.
+/// Reads and checks the log in `dir`. The only change that it makes is to delete files whose creation was interrupted.
 pub(super) fn read(dir: &Path) -> Result<Recovery, OpenError> {
     let (files, next_name) = segment_file::list(dir)?;
     let mut segments = Segments::new();
-    let mut rest = Vec::new();
+    let mut unused = Vec::new();
     for file in files.into_iter().map(Arc::new) {
         match file.head()? {
-            Found::Segment(head) => {
+            HeadStatus::Segment(head) => {
                 if head.bytes != file.bytes {
                     let why = format!("it should have {} bytes, but has {}", head.bytes, file.bytes);
                     return Err(OpenError::damaged(&file.path, why));
@@ -93,39 +103,42 @@ pub(super) fn read(dir: &Path) -> Result<Recovery, OpenError> {
                     return Err(OpenError::damaged(path, why));
                 }
             }
-            Found::Blank | Found::Unreadable => rest.push(file),
+            HeadStatus::Blank | HeadStatus::Unreadable => unused.push(file),
         }
     }
-    drop_empty_segments(&mut segments, &mut rest)?;
+    drop_empty_segments(&mut segments, &mut unused)?;
     let mut recovery = Recovery { next_name, ..Recovery::default() };
     let needed = take_needed_segments(&mut segments);
     for (file, head) in needed.values() {
         recovery.read_segment(file, *head)?;
     }
     recovery.check_missing(dir, needed.first_key_value().map(|(sequence, _)| *sequence))?;
-    recovery.check_end(dir, &rest)?;
-    // Reuse the oldest segments first, and then files that were never used.
-    recovery.free = segments.into_values().map(|(file, _)| file).chain(rest).collect();
+    recovery.check_end(dir, &unused)?;
+    // `segments` now has only segments that are no longer needed. Reuse their files first, oldest first, and then the
+    // files without a valid segment.
+    recovery.free = segments.into_values().map(|(file, _)| file).chain(unused).collect();
     Ok(recovery)
 }
 
-/// Moves the newest segments to `rest` if they have no valid frame. The node crashed before it used them.
-fn drop_empty_segments(segments: &mut Segments, rest: &mut Vec<Arc<SegmentFile>>) -> Result<(), OpenError> {
+/// Moves the newest segments to `unused` as long as they lack a valid first frame. This happens if a crash interrupted
+/// the first write to a segment. If the cause is damage instead, the later checks of the log's end detect it.
+fn drop_empty_segments(segments: &mut Segments, unused: &mut Vec<Arc<SegmentFile>>) -> Result<(), OpenError> {
     while let Some(newest) = segments.last_entry() {
         let (file, head) = newest.get();
         let bytes = file.read_all()?;
         if frame::parse(bytes.get(segment_file::HEAD..).unwrap_or(&[]))
-            .is_ok_and(|first| first.follows(head.before))
+            .is_ok_and(|first| first.follows(head.previous_frame))
         {
             return Ok(());
         }
         let (file, _) = newest.remove();
-        rest.push(file);
+        unused.push(file);
     }
     Ok(())
 }
 
-/// Removes and returns the newest segment and the older ones that it needs. Stops at the first one that is missing.
+/// Removes and returns the segments to read: the newest one, and the older ones back to the one that its header names
+/// as the oldest needed. If a segment in between is missing, only the segments after it are returned.
 fn take_needed_segments(segments: &mut Segments) -> Segments {
     let Some((&newest, (_, head))) = segments.last_key_value() else { return Segments::new() };
     let (mut first, oldest) = (newest, head.oldest);
@@ -138,22 +151,23 @@ fn take_needed_segments(segments: &mut Segments) -> Segments {
 }
 
 impl Recovery {
-    /// Reads a segment. It must follow the previous one.
+    /// Replays the frames of a segment. Call it for the segments in ascending order.
     fn read_segment(&mut self, file: &Arc<SegmentFile>, head: Head) -> Result<(), OpenError> {
         if let Some(before) = self.newest.take()
-            && head.before != self.last
+            && head.previous_frame != self.last
         {
             let why = format!(
                 "at byte {}: {}, but the next segment continues after frame {}",
-                before.end, before.why, head.before.number
+                before.end, before.end_reason, head.previous_frame.number
             );
-            // Start again with this segment, which begins with a copy of the state. The gap is an error only if entries
-            // before it weren't purged later.
-            let gap = self.gap.take().unwrap_or(OpenError::damaged(&before.file.path, why));
-            *self = Self { gap: Some(gap), next_name: self.next_name, ..Self::default() };
+            // There is a gap between the previous segment and this one. Forget everything read so far, and start again
+            // with this segment, which begins with a copy of the state. The gap is harmless if the remaining frames
+            // purge all entries before it, so only save the error for `check_missing`.
+            let gap_error = self.gap_error.take().unwrap_or(OpenError::damaged(&before.file.path, why));
+            *self = Self { gap_error: Some(gap_error), next_name: self.next_name, ..Self::default() };
         }
-        let first = self.index.oldest().is_none();
-        self.last = head.before;
+        let is_first_segment = self.index.oldest().is_none();
+        self.last = head.previous_frame;
         self.index.apply(Change::Begin(head.sequence, file.clone()));
         let bytes = Bytes::from(file.read_all()?);
         let mut at = segment_file::HEAD;
@@ -163,24 +177,23 @@ impl Recovery {
                 Ok(_) => break "the frame does not follow the previous one",
                 Err(why) => break why,
             };
-            let items = bytes.slice(at + frame::HEAD..at + frame::HEAD + frame.items);
+            let items = bytes.slice(at + frame::HEAD..at + frame::HEAD + frame.items_bytes);
             let position = at as u64..(at + frame.bytes()) as u64;
-            self.read_frame(items, frame.link.number, position, first && at == segment_file::HEAD).map_err(
-                |why| {
-                    OpenError::damaged(
-                        &file.path,
-                        format!("at byte {at}, frame {}: {why}", frame.link.number),
-                    )
-                },
-            )?;
-            self.last = frame.link;
+            self.read_frame(items, frame.id.number, position, is_first_segment && at == segment_file::HEAD)
+                .map_err(|why| {
+                OpenError::damaged(&file.path, format!("at byte {at}, frame {}: {why}", frame.id.number))
+            })?;
+            self.last = frame.id;
             at += frame.bytes();
         };
-        self.newest = Some(Newest { sequence: head.sequence, file: file.clone(), end: at, why });
+        self.newest =
+            Some(NewestSegment { sequence: head.sequence, file: file.clone(), end: at, end_reason: why });
         Ok(())
     }
 
-    /// Applies the items of a frame. `is_first` is true for the first frame of the whole log.
+    /// Applies the items of a frame to the state and the index. `is_first` is true for the frame with which reading
+    /// starts, or starts again after a gap. Its `Span` item sets the range of the log. Later `Span` items must agree
+    /// with what was read.
     fn read_frame(
         &mut self,
         mut items: Bytes,
@@ -228,7 +241,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Checks that all entries of missing segments were purged.
+    /// Checks that all entries of missing segments were purged. `oldest` is the first segment that was read.
     fn check_missing(&mut self, dir: &Path, oldest: Option<u64>) -> Result<(), OpenError> {
         let log = &self.state.log;
         let (Some(oldest), true) = (oldest, log.start < log.end.min(self.missing_end)) else { return Ok(()) };
@@ -237,18 +250,20 @@ impl Recovery {
             log.start,
             log.end.min(self.missing_end) - 1
         );
-        Err(self.gap.take().unwrap_or(OpenError::damaged(dir, why)))
+        Err(self.gap_error.take().unwrap_or(OpenError::damaged(dir, why)))
     }
 
-    /// Checks that no frame after the end, and none in another file, proves that more frames were durable.
-    fn check_end(&self, dir: &Path, rest: &[Arc<SegmentFile>]) -> Result<(), OpenError> {
+    /// Fails if the log has lost durable frames at its end. The proof is a valid frame whose `synced` is higher than
+    /// the number of the last readable frame. It can be in the rest of the newest segment, or in a file that seems
+    /// unused because its header or first frame is damaged.
+    fn check_end(&self, dir: &Path, unused: &[Arc<SegmentFile>]) -> Result<(), OpenError> {
         let newest = self.newest.as_ref().map(|newest| (&newest.file, newest.end));
-        for (file, from) in newest.into_iter().chain(rest.iter().map(|file| (file, 0))) {
+        for (file, from) in newest.into_iter().chain(unused.iter().map(|file| (file, 0))) {
             let bytes = file.read_all()?;
             let Some((at, synced)) = frame::find_synced_after(&bytes, from, self.last.number) else {
                 continue;
             };
-            let end = self.ends();
+            let end = self.describe_end();
             let why = format!(
                 "it ends with {end}, but byte {at} of {} shows that frame {synced} was durable",
                 file.path.display()
@@ -258,10 +273,12 @@ impl Recovery {
         Ok(())
     }
 
-    /// Describes the end of the log, for messages.
-    pub(super) fn ends(&self) -> String {
+    /// Describes the end of the log, for error messages.
+    pub(super) fn describe_end(&self) -> String {
         match &self.newest {
-            Some(newest) => format!("frame {} (byte {}: {})", self.last.number, newest.end, newest.why),
+            Some(newest) => {
+                format!("frame {} (byte {}: {})", self.last.number, newest.end, newest.end_reason)
+            }
             None => "nothing".to_owned(),
         }
     }
@@ -271,23 +288,26 @@ impl Recovery {
         self.newest.as_ref().map_or(dir.to_owned(), |newest| newest.file.path.clone())
     }
 
-    /// Clears the headers of unused files that could be mistaken for newer segments at the next start.
+    /// Clears the header of each free file that is unreadable or belongs to a segment that `drop_empty_segments` has
+    /// dropped. The writer will use the number of a dropped segment again, possibly in another file. The next start
+    /// would then find two files with the same segment.
     pub(super) fn clear_unused(&self) -> Result<(), OpenError> {
         for file in &self.free {
             match file.head()? {
-                Found::Blank => {}
-                Found::Segment(head)
-                    if self.newest.as_ref().is_some_and(|it| head.sequence < it.sequence) => {}
-                Found::Segment(_) | Found::Unreadable => file.blank()?,
+                HeadStatus::Blank => {}
+                HeadStatus::Segment(head)
+                    if self.newest.as_ref().is_some_and(|newest| head.sequence < newest.sequence) => {}
+                HeadStatus::Segment(_) | HeadStatus::Unreadable => file.clear_head()?,
             }
         }
         Ok(())
     }
 }
 
-impl Newest {
-    /// Reads the used part of the last block. Returns it with its position.
-    pub(super) fn open_block(&self) -> Result<(Vec<u8>, u64), OpenError> {
+impl NewestSegment {
+    /// Reads the used part of the block in which the log ends, and returns it with the block's position in the file.
+    /// The writer needs it because it writes only whole blocks.
+    pub(super) fn read_last_block(&self) -> Result<(Vec<u8>, u64), OpenError> {
         let base = self.end - self.end % BLOCK;
         let mut block = vec![0; self.end - base];
         let read = self.file.handle.read_exact_at(&mut block, base as u64);

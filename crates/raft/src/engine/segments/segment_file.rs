@@ -1,4 +1,6 @@
-//! The files of the log. Each contains one segment, and is reused for a later one.
+//! Creates, lists, reads and writes the files of the log. Each file contains one segment, a consecutive part of the
+//! log, and is later reused for a newer segment. So the number in a file's name says nothing about its place in the
+//! log. Only the segment number in its header does.
 //!
 //! The header is `[PALISLOG][version][3 zero bytes][checksum u32]`, followed by the fields of [`Head`]. A new file is
 //! filled with zeros and synced before it gets its final name. So later fsyncs write only data, and don't change the
@@ -10,14 +12,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::BLOCK;
-use super::frame::Link;
-use crate::codec::{DecodeError, FIRST, VERSION};
+use super::frame::FrameId;
+use crate::codec::{DecodeError, FIRST_VERSION, VERSION};
 use crate::error::OpenError;
 
 /// Size of the header. The first frame follows it.
 pub(super) const HEAD: usize = 64;
 const MAGIC: &[u8; 8] = b"PALISLOG";
-const NAME: &str = "segment-";
+const NAME_PREFIX: &str = "segment-";
 
 #[derive(Debug)]
 pub(super) struct SegmentFile {
@@ -26,6 +28,7 @@ pub(super) struct SegmentFile {
     /// A handle that bypasses the page cache, so that a durable write is a single system call. `None` if the file
     /// system doesn't support it.
     direct: Option<File>,
+    /// Size of the file.
     pub(super) bytes: u64,
 }
 
@@ -37,8 +40,8 @@ pub(super) struct Head {
     /// Size of the file.
     pub(super) bytes: u64,
     /// The last frame of the previous segment.
-    pub(super) before: Link,
-    /// The oldest segment that was still needed when this one began.
+    pub(super) previous_frame: FrameId,
+    /// The number of the oldest segment that was still needed when this one began. The recovery starts reading there.
     pub(super) oldest: u64,
 }
 
@@ -46,11 +49,11 @@ impl Head {
     pub(super) fn encode(&self) -> [u8; HEAD] {
         let mut head = [0; HEAD];
         head[..8].copy_from_slice(MAGIC);
-        head[8] = FIRST;
+        head[8] = FIRST_VERSION;
         head[16..24].copy_from_slice(&self.sequence.to_le_bytes());
         head[24..32].copy_from_slice(&self.bytes.to_le_bytes());
-        head[32..40].copy_from_slice(&self.before.number.to_le_bytes());
-        head[40..44].copy_from_slice(&self.before.checksum.to_le_bytes());
+        head[32..40].copy_from_slice(&self.previous_frame.number.to_le_bytes());
+        head[40..44].copy_from_slice(&self.previous_frame.checksum.to_le_bytes());
         head[48..56].copy_from_slice(&self.oldest.to_le_bytes());
         let checksum = checksum(&head);
         head[12..16].copy_from_slice(&checksum.to_le_bytes());
@@ -58,6 +61,7 @@ impl Head {
     }
 }
 
+/// Returns the checksum of a header. It leaves out bytes 12..16, where it is stored.
 fn checksum(head: &[u8; HEAD]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&head[..12]);
@@ -67,7 +71,7 @@ fn checksum(head: &[u8; HEAD]) -> u32 {
 
 /// The result of reading a header.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum HeadStatus {
     Segment(Head),
     /// All bytes are zero, because the file was never used or the recovery has cleared its header.
     Blank,
@@ -86,7 +90,7 @@ impl SegmentFile {
 
     /// Creates a file that is filled with zeros. It gets its final name when it is complete.
     pub(super) fn create(dir: &Path, name: u64, bytes: u64) -> io::Result<Self> {
-        let path = dir.join(format!("{NAME}{name:06}"));
+        let path = dir.join(format!("{NAME_PREFIX}{name:06}"));
         let temporary = path.with_extension("tmp");
         let mut file = palisade_host::create_private(&temporary)?;
         let zeros = vec![0; 1 << 20];
@@ -103,36 +107,37 @@ impl SegmentFile {
     }
 
     /// Reads the header.
-    pub(super) fn head(&self) -> Result<Found, OpenError> {
+    pub(super) fn head(&self) -> Result<HeadStatus, OpenError> {
         let mut head = [0; HEAD];
         if self.bytes < HEAD as u64 {
-            return Ok(Found::Unreadable);
+            return Ok(HeadStatus::Unreadable);
         }
         self.handle.read_exact_at(&mut head, 0).map_err(|source| OpenError::io(&self.path, source))?;
         if head.iter().all(|byte| *byte == 0) {
-            return Ok(Found::Blank);
+            return Ok(HeadStatus::Blank);
         }
         if &head[..8] != MAGIC {
-            return Ok(Found::Unreadable);
+            return Ok(HeadStatus::Unreadable);
         }
         if head[8] > VERSION {
             let newer = DecodeError::Newer { item: "a segment of the log", found: head[8] };
             return Err(OpenError::decode(&self.path, newer));
         }
-        let four = |at: usize| head[at..at + 4].try_into().map_or(0, u32::from_le_bytes);
-        let eight = |at: usize| head[at..at + 8].try_into().map_or(0, u64::from_le_bytes);
-        if head[8] != FIRST || four(12) != checksum(&head) {
-            return Ok(Found::Unreadable);
+        let u32_at = |at: usize| head[at..at + 4].try_into().map_or(0, u32::from_le_bytes);
+        let u64_at = |at: usize| head[at..at + 8].try_into().map_or(0, u64::from_le_bytes);
+        if head[8] != FIRST_VERSION || u32_at(12) != checksum(&head) {
+            return Ok(HeadStatus::Unreadable);
         }
-        Ok(Found::Segment(Head {
-            sequence: eight(16),
-            bytes: eight(24),
-            before: Link { number: eight(32), checksum: four(40) },
-            oldest: eight(48),
+        Ok(HeadStatus::Segment(Head {
+            sequence: u64_at(16),
+            bytes: u64_at(24),
+            previous_frame: FrameId { number: u64_at(32), checksum: u32_at(40) },
+            oldest: u64_at(48),
         }))
     }
 
-    /// Writes whole blocks, and returns when they are durable.
+    /// Writes whole blocks at the file position `at`, and returns when they are durable. `blocks` must have an aligned
+    /// address (see `AlignedBuffer`).
     pub(super) fn write_durably(&self, blocks: &[u8], at: u64) -> io::Result<()> {
         if let Some(direct) = &self.direct
             && write_direct(direct, blocks, at)?
@@ -147,8 +152,8 @@ impl SegmentFile {
         fs::read(&self.path).map_err(|source| OpenError::io(&self.path, source))
     }
 
-    /// Overwrites the header with zeros, so that the file no longer counts as a segment.
-    pub(super) fn blank(&self) -> Result<(), OpenError> {
+    /// Overwrites the first block, which contains the header, with zeros. The file then no longer counts as a segment.
+    pub(super) fn clear_head(&self) -> Result<(), OpenError> {
         let zeros = [0; BLOCK];
         let bytes = self.bytes.min(BLOCK as u64) as usize;
         let written = self.handle.write_all_at(&zeros[..bytes], 0).and_then(|()| self.handle.sync_data());
@@ -195,9 +200,9 @@ fn write_direct(_file: &File, _blocks: &[u8], _at: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Returns whether `dir` contains a log, even an incomplete one.
-pub(in crate::engine) fn any(dir: &Path) -> io::Result<bool> {
-    Ok(names(dir)?.iter().any(|name| name.starts_with(NAME)))
+/// Returns whether `dir` contains a segment file, even one whose creation was interrupted.
+pub(in crate::engine) fn has_segment_files(dir: &Path) -> io::Result<bool> {
+    Ok(names(dir)?.iter().any(|name| name.starts_with(NAME_PREFIX)))
 }
 
 fn names(dir: &Path) -> io::Result<Vec<String>> {
@@ -211,12 +216,13 @@ fn names(dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Returns all files, sorted by the number in their names, and the number for the next file.
+/// Opens all segment files. Returns them sorted by the number in their names, and the number for the next file. Deletes
+/// files whose creation was interrupted.
 pub(super) fn list(dir: &Path) -> Result<(Vec<SegmentFile>, u64), OpenError> {
     let mut found = Vec::new();
     for name in names(dir).map_err(|source| OpenError::io(dir, source))? {
         let path = dir.join(&name);
-        let Some(number) = name.strip_prefix(NAME) else { continue };
+        let Some(number) = name.strip_prefix(NAME_PREFIX) else { continue };
         if number.ends_with(".tmp") {
             // The node crashed while it created this file.
             fs::remove_file(&path).map_err(|source| OpenError::io(&path, source))?;

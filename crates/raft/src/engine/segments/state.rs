@@ -1,4 +1,7 @@
-//! The current state of the log. The writer and the recovery both update it.
+//! Tracks everything about the log except the contents of its entries: the identity, the vote and the range of indexes.
+//!
+//! The writer updates this state with each operation, and writes a copy of it at the start of each segment (a file of
+//! the log). The recovery rebuilds the state from such a copy and the operations after it.
 
 use std::ops::Range;
 
@@ -18,7 +21,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns the items for the start of a segment. With them, older segments aren't needed for the state.
+    /// Returns the state as items, for the start of a segment. This copy lets an older segment be reused even if it
+    /// contains the last vote, for example.
     pub(super) fn items(&self) -> Vec<Item> {
         let mut items = vec![Item::Span(self.log.start, self.log.end)];
         items.extend(self.identity.clone().map(|identity| Item::Identity(Box::new(identity))));
@@ -44,7 +48,7 @@ impl State {
         self.log.end = self.log.end.min(end).max(self.log.start);
     }
 
-    /// Removes all entries up to `point`.
+    /// Removes all entries up to and including `point`.
     pub(super) fn purge(&mut self, point: LogPoint) {
         self.purged = self.purged.max(Some(point));
         let next = point.index.saturating_add(1);

@@ -22,10 +22,13 @@ pub(super) struct Supply {
     /// Size of each file.
     bytes: u64,
     free: VecDeque<Arc<SegmentFile>>,
+    /// The number for the name of the next file that is created.
     next_name: u64,
     /// Whether the thread is creating a file.
     creating: bool,
+    /// Sends work to the thread. `drop` sets it to `None`, which ends the thread.
     jobs: Option<Sender<Job>>,
+    /// Receives the results of `Job::Create`.
     created: Receiver<io::Result<SegmentFile>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -70,8 +73,8 @@ impl Supply {
         Ok(supply)
     }
 
-    /// Takes back a file that is no longer needed. Removes it if there are enough, or if a program with another segment
-    /// size created it.
+    /// Takes back a file that is no longer needed. Deletes it instead if `SPARES_MAX` files are already free, or if its
+    /// size differs from the current segment size.
     pub(super) fn put_back(&mut self, file: Arc<SegmentFile>) {
         if file.bytes != self.bytes || self.free.len() >= SPARES_MAX {
             self.send(Job::Remove(file.path.clone()));
@@ -80,14 +83,16 @@ impl Supply {
         }
     }
 
-    /// Creates a file in the background if none is free.
+    /// Collects the file that the thread has finished, if any. Starts creating one in the background if no file is
+    /// free.
     pub(super) fn prepare(&mut self) {
         if self.creating
-            && let Ok(made) = self.created.try_recv()
+            && let Ok(result) = self.created.try_recv()
         {
             self.creating = false;
-            // If this failed, `take` tries again and returns the error.
-            self.free.extend(made.ok().map(Arc::new));
+            // Ignore an error here. When the file is needed, `take` tries again, and returns the error if that fails
+            // too.
+            self.free.extend(result.ok().map(Arc::new));
         }
         if self.free.is_empty() && !self.creating {
             self.create();
@@ -103,8 +108,8 @@ impl Supply {
             self.create();
         }
         self.creating = false;
-        let made = self.created.recv().map_err(io::Error::other)?;
-        made.map(Arc::new)
+        let result = self.created.recv().map_err(io::Error::other)?;
+        result.map(Arc::new)
     }
 
     fn create(&mut self) {

@@ -1,8 +1,12 @@
-//! Writes groups of operations to the newest segment, each with one durable write.
+//! Writes groups of operations to the newest segment (a file of the log), each group with one durable write.
 //!
-//! The file is written in whole blocks. So the buffer begins with the used part of the last block, and the frames
-//! follow. If a group doesn't fit into the segment, the first part is written there, and the rest goes to a new
-//! segment.
+//! The flusher thread calls `add` for each operation, which encodes it as an item in the current frame of a buffer.
+//! Then it calls `commit`, which writes the buffer and updates the index. The modules `item` and `frame` describe the
+//! format.
+//!
+//! Writes that bypass the page cache must consist of whole blocks. So each write repeats the used part of the last
+//! block, and the buffer always begins with these bytes. If a group doesn't fit into the segment, its first part is
+//! written there, and the rest goes to a new segment.
 
 use std::fs::File;
 use std::io;
@@ -12,7 +16,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::aligned_buffer::AlignedBuffer;
-use super::frame::{self, Link};
+use super::frame::{self, FrameId};
 use super::index::{Change, Index};
 use super::item::{self, Item};
 use super::segment_file::{self, SegmentFile};
@@ -31,23 +35,25 @@ pub(super) struct Writer {
     pub(super) sequence: u64,
     /// The contents of the file from `base` on, followed by data that isn't written yet.
     pub(super) buffer: Vec<u8>,
-    /// A position in the file, and a multiple of [`BLOCK`].
+    /// The position in the file at which `buffer` begins. It is a multiple of [`BLOCK`].
     pub(super) base: u64,
-    /// A copy of the buffer for the system call.
+    /// A copy of `buffer` at an aligned address, which the system call requires.
     pub(super) aligned: AlignedBuffer,
-    /// The first bytes of the buffer, up to this position, are durable.
+    /// The number of bytes at the start of `buffer` that are already durable.
     pub(super) durable: usize,
-    /// The position of the current frame in the buffer.
-    pub(super) frame: Option<usize>,
+    /// The position in `buffer` of the current frame, to which items are added. `None` between two frames.
+    pub(super) frame_start: Option<usize>,
     /// The last complete frame.
-    pub(super) last: Link,
+    pub(super) last: FrameId,
     /// A random number for each start of the node. The module `frame` explains its purpose.
-    pub(super) opening: u32,
+    pub(super) nonce: u32,
     pub(super) state: State,
     pub(super) index: Arc<Mutex<Index>>,
-    /// Changes that the index gets when the data is durable. Those from `sealed` on belong to the current frame.
+    /// Changes that are applied to the index as soon as the buffer is durable.
     pub(super) changes: Vec<Change>,
-    pub(super) sealed: usize,
+    /// The number of `changes` that `end_frame` no longer needs to complete. The later ones belong to the current
+    /// frame, whose end position isn't known yet.
+    pub(super) sealed_changes: usize,
     pub(super) supply: Supply,
     pub(super) flushed: Flushed,
     pub(super) flushes: Arc<FlushMeter>,
@@ -77,7 +83,8 @@ impl Store for Writer {
                 Ok(())
             }
             Write::Identity(identity) => {
-                // The state can change first here, because a segment may contain the same identity twice.
+                // Unlike above, the state changes before `put`. If `put` begins a new segment, the copy of the state
+                // already has the new identity, and the item repeats it. That is harmless.
                 self.state.identity = Some((*identity).clone());
                 self.put(&Item::Identity(identity))
             }
@@ -97,7 +104,8 @@ impl Store for Writer {
             let began = Instant::now();
             self.file.write_durably(self.aligned.copy(&self.buffer), self.base)?;
             self.flushes.record(began.elapsed());
-            // This saves the number in a separate file. The next start then notices if the log has lost this frame.
+            // Save the number of the last frame in the file `flushed`. The next start then notices if the log has lost
+            // this frame.
             self.flushed.confirm(self.last.number)?;
             // Full blocks don't change any more. The next write continues the last block.
             let full = end - end % BLOCK;
@@ -106,7 +114,7 @@ impl Store for Writer {
             self.base += full as u64;
             self.durable = self.buffer.len();
         }
-        self.publish();
+        self.update_index();
         // Prepare the next file early, so that the writer doesn't wait for it when this one is full.
         if self.base > self.file.bytes / 2 {
             self.supply.prepare();
@@ -116,6 +124,7 @@ impl Store for Writer {
 }
 
 impl Writer {
+    /// Adds entries to the buffer. They are split into several runs if they don't fit into one frame or one segment.
     fn append(&mut self, first: u64, records: &[Record]) -> io::Result<()> {
         let (mut first, mut rest) = (first, records);
         if records.iter().any(|record| record.body.len() > crate::COMMAND_BYTES_MAX) {
@@ -123,12 +132,13 @@ impl Writer {
         }
         while let Some(record) = rest.first() {
             self.reserve(item::HEAD + item::RUN_HEAD + record.stored_bytes())?;
-            let began = self.frame.unwrap_or(self.buffer.len());
+            let frame_start = self.frame_start.unwrap_or(self.buffer.len());
             let run = item::begin_run(&mut self.buffer, first);
             let mut count = 0;
             for record in rest {
-                let room = self.buffer.len() - began < FRAME_BYTES && self.fits(record.stored_bytes());
-                if count > 0 && !room {
+                let has_room =
+                    self.buffer.len() - frame_start < FRAME_BYTES && self.fits(record.stored_bytes());
+                if count > 0 && !has_room {
                     break;
                 }
                 record.put(&mut self.buffer);
@@ -137,8 +147,8 @@ impl Writer {
             item::end_run(&mut self.buffer, run, count as u32);
             self.state.append(first, count as u64).map_err(io::Error::other)?;
             let end = first + count as u64;
-            let at = self.base + began as u64;
-            // `end_frame` sets the end of `bytes`.
+            let at = self.base + frame_start as u64;
+            // The end of the frame isn't known yet, so `end_frame` sets the end of `bytes` later.
             self.changes.push(Change::Entries {
                 indexes: first..end,
                 frame: self.last.number + 1,
@@ -150,7 +160,8 @@ impl Writer {
     }
 
     fn truncate(&mut self, end: u64) -> io::Result<()> {
-        // The index requires that the removed entries and their replacements are in different frames.
+        // The replacements of the removed entries will have the same log indexes. Keep them in different frames,
+        // because a reader decodes whole frames and would otherwise find both.
         self.end_frame();
         self.put(&Item::Truncated(end))?;
         self.state.truncate(end);
@@ -158,16 +169,18 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes an item. Change the state only afterwards, because a new segment may begin here with a copy of the state.
+    /// Adds an item to the buffer. Apply the operation to `state` only afterwards: a new segment may begin here, and
+    /// its copy of the state must match the items before it. Otherwise the recovery would report a mismatch, for
+    /// example after a purge.
     fn put(&mut self, item: &Item) -> io::Result<()> {
-        self.reserve(ITEM_BYTES)?;
+        self.reserve(ITEM_BYTES_MAX)?;
         item.put(&mut self.buffer);
         Ok(())
     }
 
     /// Begins a new frame or segment if necessary, so that `bytes` more fit into the current frame.
     fn reserve(&mut self, bytes: usize) -> io::Result<()> {
-        if self.frame.is_some_and(|began| self.buffer.len() - began >= FRAME_BYTES) {
+        if self.frame_start.is_some_and(|start| self.buffer.len() - start >= FRAME_BYTES) {
             self.end_frame();
         }
         if self.is_full() {
@@ -180,7 +193,7 @@ impl Writer {
                 return Err(io::Error::other(format!("{bytes} bytes do not fit into a segment")));
             }
         }
-        if self.frame.is_none() {
+        if self.frame_start.is_none() {
             self.begin_frame();
         }
         Ok(())
@@ -192,31 +205,34 @@ impl Writer {
     }
 
     fn begin_frame(&mut self) {
-        self.frame = Some(self.buffer.len());
+        self.frame_start = Some(self.buffer.len());
         self.buffer.resize(self.buffer.len() + frame::HEAD, 0);
     }
 
+    /// Completes the current frame, if there is one: fills in its header, pads it, and sets its end position in
+    /// `changes`.
     fn end_frame(&mut self) {
-        let Some(began) = self.frame.take() else { return };
-        self.last = frame::seal(&mut self.buffer[began..], self.last, self.flushed.number(), self.opening);
+        let Some(start) = self.frame_start.take() else { return };
+        self.last = frame::seal(&mut self.buffer[start..], self.last, self.flushed.number(), self.nonce);
         self.buffer.resize(self.buffer.len().next_multiple_of(frame::ALIGN), 0);
         let end = self.base + self.buffer.len() as u64;
-        for change in &mut self.changes[self.sealed..] {
+        for change in &mut self.changes[self.sealed_changes..] {
             if let Change::Entries { bytes, .. } = change {
                 bytes.end = end;
             }
         }
-        self.sealed = self.changes.len();
+        self.sealed_changes = self.changes.len();
     }
 
-    /// Updates the index after everything is durable.
-    fn publish(&mut self) {
+    /// Applies `changes` to the index, so that readers find the new entries, and frees the files that are no longer
+    /// needed. The buffer must be durable.
+    fn update_index(&mut self) {
         let freed = {
             let mut index = self.index.lock();
             self.changes.drain(..).for_each(|change| index.apply(change));
             index.release()
         };
-        self.sealed = 0;
+        self.sealed_changes = 0;
         freed.into_iter().for_each(|file| self.supply.put_back(file));
     }
 
@@ -225,19 +241,24 @@ impl Writer {
         self.file = self.supply.take()?;
         self.sequence += 1;
         let oldest = self.index.lock().oldest().unwrap_or(self.sequence);
-        self.begin(oldest);
+        self.write_segment_start(oldest);
         Ok(())
     }
 
-    /// Writes the header of a segment, and begins a frame with a copy of the state.
-    pub(super) fn begin(&mut self, oldest: u64) {
-        let head =
-            segment_file::Head { sequence: self.sequence, bytes: self.file.bytes, before: self.last, oldest };
+    /// Restarts the buffer with the header of the new segment, and begins a frame with a copy of the state. `oldest` is
+    /// the number of the oldest segment that is still needed.
+    pub(super) fn write_segment_start(&mut self, oldest: u64) {
+        let head = segment_file::Head {
+            sequence: self.sequence,
+            bytes: self.file.bytes,
+            previous_frame: self.last,
+            oldest,
+        };
         self.buffer.clear();
         self.buffer.extend_from_slice(&head.encode());
         (self.base, self.durable) = (0, 0);
         self.changes.push(Change::Begin(self.sequence, self.file.clone()));
-        self.sealed = self.changes.len();
+        self.sealed_changes = self.changes.len();
         self.begin_frame();
         for item in self.state.items() {
             item.put(&mut self.buffer);
@@ -246,4 +267,4 @@ impl Writer {
 }
 
 /// Maximum size of all items except entries. The largest is the identity.
-const ITEM_BYTES: usize = 1 << 10;
+const ITEM_BYTES_MAX: usize = 1 << 10;

@@ -1,15 +1,16 @@
-//! Stores the log in sled. By default, new nodes use the `segments` engine instead.
+//! Stores the log in sled, an embedded key-value database. By default, new nodes use the `segments` engine instead.
 //!
-//! Several consecutive log entries are stored together as one value, a *row*. Its key contains the index of the first entry.
+//! Several consecutive log entries are stored together as one value, a *row*. Its key contains the index of the first
+//! entry. `open` checks the rows at startup, `store` writes them, and this file reads them.
 //!
-//! sled needs some help to be durable:
+//! sled alone isn't durable enough for a Raft log, so this engine works around three gaps:
 //!
-//! - Its flush doesn't call fsync. So each group of operations ends with sled's flush and then `fdatasync` on the same
-//!   file.
-//! - It stores large values in separate files, which `fdatasync` doesn't cover. The threshold depends on sled's own
-//!   `segment_size`. So that setting is 8 MiB, and rows stay small (see `codec::log`).
-//! - It can't detect that the end of its file is missing. So each row has a checksum and its index, gaps are errors,
-//!   and the number of the last fsync is stored separately (see `engine/flushed`).
+//! - sled's flush doesn't call fsync. So each group of operations ends with sled's flush and then `fdatasync` on sled's
+//!   file `db`.
+//! - sled stores large values in separate files, which that `fdatasync` doesn't cover. The threshold grows with sled's
+//!   setting `segment_size`. So that setting is 8 MiB, and rows stay small (see `codec::log`).
+//! - sled can't detect that the end of its file is missing. So each row has a checksum and its index, gaps are errors,
+//!   and the number of the last fsync is also stored outside of sled (see `engine/flushed`).
 //!
 //! One problem remains if a disk ignores fsync: sled can overwrite an old part of its file before the newer copy of that
 //! data is durable.
@@ -30,18 +31,22 @@ use crate::codec::log::decode_row;
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
 
+/// sled's setting `segment_size`. It has nothing to do with the `segments` engine.
 const SEGMENT_BYTES: usize = 8 << 20;
 const CACHE_BYTES: u64 = 8 << 20;
 
+// The keys in the tree. Those of metadata begin with `M:`, and those of rows with `L` (for log).
 const VOTE: &[u8] = b"M:vote";
 const PURGED: &[u8] = b"M:purged";
 const COMMITTED: &[u8] = b"M:committed";
 const IDENTITY: &[u8] = b"M:ident";
 const FLUSHED: &[u8] = b"M:flushed";
-const ROW: u8 = b'L';
+const ROW_PREFIX: u8 = b'L';
 
+/// Returns the key of the row that begins with the entry `first`. The index is big-endian, so that keys sort in log
+/// order.
 fn row_key(first: u64) -> [u8; 9] {
-    let mut key = [ROW; 9];
+    let mut key = [ROW_PREFIX; 9];
     key[1..].copy_from_slice(&first.to_be_bytes());
     key
 }
@@ -54,7 +59,7 @@ pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     let mut found = open::open(dir)?;
     let flushes = Arc::new(FlushMeter::default());
     let opened = Opened {
-        reader: Rows(found.tree.clone()),
+        reader: RowReader(found.tree.clone()),
         path: dir.join("db"),
         identity: found.identity.take(),
         recovered: std::mem::take(&mut found.recovered),
@@ -64,9 +69,9 @@ pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     threaded::start(dir, opened)
 }
 
-struct Rows(sled::Tree);
+struct RowReader(sled::Tree);
 
-impl Reader for Rows {
+impl Reader for RowReader {
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
         read(&self.0, range, bytes_max)
     }
@@ -75,17 +80,17 @@ impl Reader for Rows {
 fn read(tree: &sled::Tree, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {
     let missing =
         || io::Error::new(io::ErrorKind::NotFound, format!("entry {} is not in the log", range.start));
-    // The row that contains the first entry can begin with an earlier one.
+    // `range.start` can be in the middle of a row. So start with the last row that begins at or before it.
     let (start_key, _) = tree
         .get_lt(row_key(range.start.saturating_add(1)))?
-        .filter(|(key, _)| key.first() == Some(&ROW))
+        .filter(|(key, _)| key.first() == Some(&ROW_PREFIX))
         .ok_or_else(missing)?;
     let mut records = VecDeque::new();
     let mut next = None;
     let mut bytes = 0;
     for row in tree.range(start_key..sled::IVec::from(&row_key(range.end))) {
         let (first, row) = decode_row(&row?.1).map_err(io::Error::other)?;
-        // If entries are missing here, the flusher has removed their row since this read began.
+        // Stop at a gap between two rows. The thread that writes has purged or truncated entries since this read began.
         if next.is_some_and(|next| next != first) {
             break;
         }

@@ -1,5 +1,5 @@
-//! Opens the store, and checks that the whole log is readable and has no gaps. A row of the store contains one or more
-//! consecutive entries.
+//! Opens the sled database, and checks that the whole log is readable and has no gaps. The log is stored in *rows*:
+//! values that contain one or more consecutive entries.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -8,17 +8,20 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{CACHE_BYTES, COMMITTED, FLUSHED, IDENTITY, PURGED, ROW, RowSpan, SEGMENT_BYTES, VOTE, row_key};
+use super::{
+    CACHE_BYTES, COMMITTED, FLUSHED, IDENTITY, PURGED, ROW_PREFIX, RowSpan, SEGMENT_BYTES, VOTE, row_key,
+};
 use crate::codec::log::decode_row;
 use crate::codec::unseal;
 use crate::engine::flushed::Flushed;
 use crate::engine::{Identity, LogPoint, Record, Recovered, TAIL_BYTES};
 use crate::error::OpenError;
 
-/// Timeout for the file lock.
+/// How long to wait if sled's file is locked.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 
-pub(super) struct Found {
+/// The open database, and the data that was read from it.
+pub(super) struct OpenedDb {
     pub(super) db: sled::Db,
     pub(super) tree: sled::Tree,
     /// Another handle of sled's file, for `fdatasync`.
@@ -30,20 +33,21 @@ pub(super) struct Found {
     pub(super) identity: Option<Identity>,
 }
 
-pub(super) fn open(dir: &Path) -> Result<Found, OpenError> {
+pub(super) fn open(dir: &Path) -> Result<OpenedDb, OpenError> {
     fs::create_dir_all(dir).map_err(|source| OpenError::io(dir, source))?;
     let (db, tree) = open_with_retry(dir)?;
     let file = sync_files(dir)?;
     let read = catch_unwind(AssertUnwindSafe(|| {
-        // This number is also in a separate file. If the file has a higher one, sled has lost the end of its log.
-        let stored = record(dir, &tree, FLUSHED, "the number of the last fsync")?;
+        // The number of the last fsync is stored both in sled and in the separate file `flushed`. If that file has a
+        // higher number, sled has lost its latest writes, and `Flushed::open` fails.
+        let stored = read_metadata(dir, &tree, FLUSHED, "the number of the last fsync")?;
         let ends = format!("fsync {}", stored.unwrap_or(0));
         let flushed = Flushed::open(dir, &dir.join("db"), stored, &ends)?;
         Ok((flushed, recover(dir, &tree)?))
     }));
     let (flushed, (recovered, rows, identity)) =
         read.unwrap_or_else(|_| Err(OpenError::damaged(dir.join("db"), "sled could not read it")))?;
-    Ok(Found { db, tree, file, flushed, rows, recovered, identity })
+    Ok(OpenedDb { db, tree, file, flushed, rows, recovered, identity })
 }
 
 /// Opens the store. If the file is locked, it waits: when a store is closed, sled's threads keep the lock a little
@@ -87,7 +91,8 @@ fn open_error(dir: &Path, error: sled::Error) -> OpenError {
     }
 }
 
-/// Syncs the directories and the file `conf`, because sled doesn't.
+/// Syncs sled's files `db` and `conf` and its directories, because sled doesn't. Returns a handle of `db` for later
+/// syncs.
 fn sync_files(dir: &Path) -> Result<File, OpenError> {
     let db = dir.join("db");
     let file =
@@ -106,18 +111,20 @@ fn sync_files(dir: &Path) -> Result<File, OpenError> {
     Ok(file)
 }
 
-type Read = (Recovered, VecDeque<RowSpan>, Option<Identity>);
+type Contents = (Recovered, VecDeque<RowSpan>, Option<Identity>);
 
-fn recover(dir: &Path, tree: &sled::Tree) -> Result<Read, OpenError> {
+/// Reads the metadata and all rows. Fails if a row is damaged or entries are missing.
+fn recover(dir: &Path, tree: &sled::Tree) -> Result<Contents, OpenError> {
     let file = dir.join("db");
-    let vote = record(dir, tree, VOTE, "the vote")?;
-    let purged: Option<LogPoint> = record(dir, tree, PURGED, "the last purged entry")?;
-    let committed = record(dir, tree, COMMITTED, "the last committed entry")?;
-    let identity = record(dir, tree, IDENTITY, "the identity")?;
+    let vote = read_metadata(dir, tree, VOTE, "the vote")?;
+    let purged: Option<LogPoint> = read_metadata(dir, tree, PURGED, "the last purged entry")?;
+    let committed = read_metadata(dir, tree, COMMITTED, "the last committed entry")?;
+    let identity = read_metadata(dir, tree, IDENTITY, "the identity")?;
     let mut rows = VecDeque::new();
     let mut tail = Tail::default();
+    // The index at which the next row must begin. `None` accepts any index.
     let mut next = purged.map(|point: LogPoint| point.index + 1);
-    for row in tree.range([ROW]..[ROW + 1]) {
+    for row in tree.range([ROW_PREFIX]..[ROW_PREFIX + 1]) {
         let (key, row) = row.map_err(|error| open_error(dir, error))?;
         let (first, records) = decode_row(&row).map_err(|source| OpenError::decode(&file, source))?;
         if key != row_key(first) {
@@ -130,10 +137,11 @@ fn recover(dir: &Path, tree: &sled::Tree) -> Result<Read, OpenError> {
             rows.push_back((first, count));
             continue;
         }
-        // This row can contain purged entries and later ones.
-        let straddles = purged.is_some_and(|point| first <= point.index) && tail.end.is_none();
+        // A purge removes only whole rows. So the first row of the log may begin before `next`, with entries that are
+        // purged.
+        let is_partly_purged = purged.is_some_and(|point| first <= point.index) && tail.end.is_none();
         match next {
-            Some(next) if first != next && !straddles => {
+            Some(next) if first != next && !is_partly_purged => {
                 return Err(OpenError::damaged(
                     &file,
                     format!("entry {} is followed by entry {first}", next.saturating_sub(1)),
@@ -149,7 +157,8 @@ fn recover(dir: &Path, tree: &sled::Tree) -> Result<Read, OpenError> {
     Ok((recovered, rows, identity))
 }
 
-fn record<T: serde::de::DeserializeOwned>(
+/// Decodes the value of `key`, or returns `None` if there is none. `item` names the value for error messages.
+fn read_metadata<T: serde::de::DeserializeOwned>(
     dir: &Path,
     tree: &sled::Tree,
     key: &[u8],
@@ -173,9 +182,11 @@ struct Tail {
 }
 
 impl Tail {
-    fn push(&mut self, first: u64, records: Vec<Record>, from: u64) {
+    /// Adds the entries of a row that begins with the index `first`, except purged ones. Then drops the oldest entries
+    /// until the rest fits into `TAIL_BYTES`.
+    fn push(&mut self, first: u64, records: Vec<Record>, first_unpurged: u64) {
         for (index, record) in (first..).zip(records) {
-            if index < from {
+            if index < first_unpurged {
                 continue;
             }
             if self.end.is_none() {

@@ -1,4 +1,5 @@
-//! Writes groups of operations as rows of a sled tree.
+//! Writes operations to a sled tree. The flusher thread adds the operations that are queued at the same time, a
+//! *group*, and then commits them with one fsync. Consecutive entries are stored together as one value, a *row*.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -6,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::open::Found;
+use super::open::OpenedDb;
 use super::{COMMITTED, FLUSHED, IDENTITY, PURGED, RowSpan, VOTE, row_key};
 use crate::codec::log::{decode_row, encode_row};
 use crate::codec::seal;
@@ -23,21 +24,26 @@ const GROUP_ENTRIES: usize = 4_096;
 pub(super) struct SledStore {
     db: sled::Db,
     tree: sled::Tree,
+    /// A handle of sled's file `db`, for `fdatasync`.
     file: File,
     flushed: Flushed,
+    /// All rows in the tree, oldest first.
     rows: VecDeque<RowSpan>,
     flushes: Arc<FlushMeter>,
     group: Group,
 }
 
-/// Operations that aren't durable yet.
+/// The parts of the current group that aren't in the tree yet. Entries are collected so that several appends can share
+/// a row.
 #[derive(Default)]
 struct Group {
     /// The index of the first entry in `entries`.
     first: u64,
     entries: Vec<Record>,
+    /// Size of all entries of the group, including those that are already in the tree.
     bytes: usize,
-    /// `None` if it doesn't change.
+    /// The last committed entry, to be saved with this group. `None` keeps the saved value, and `Some(None)` deletes
+    /// it.
     committed: Option<Option<LogPoint>>,
 }
 
@@ -59,7 +65,8 @@ impl Store for SledStore {
             Write::Truncate { last } => self.truncate(last),
             Write::Purge { point } => self.purge(point),
             Write::Vote(vote) => {
-                // After a crash, the log may have only the first part of a group. So keep the order of the operations.
+                // Write the collected entries first, because they were appended before this vote. A crash can keep only
+                // the first writes of a group, and must not keep a later operation without the earlier ones.
                 self.write_entries()?;
                 self.put(VOTE, seal(&vote))
             }
@@ -101,15 +108,15 @@ impl Store for SledStore {
     }
 
     fn abandon(&mut self) {
-        // sled flushes when its last handle is dropped. After a failed fsync, the second one could succeed although
-        // data is lost.
+        // sled flushes when its last handle is dropped, so leak a handle to prevent that. After a failed fsync, nothing may
+        // be flushed again: a second attempt could succeed although the data of the first one is lost.
         std::mem::forget(self.db.clone());
     }
 }
 
 impl SledStore {
-    pub(super) fn new(found: Found, flushes: Arc<FlushMeter>) -> Self {
-        let Found { db, tree, file, flushed, rows, .. } = found;
+    pub(super) fn new(found: OpenedDb, flushes: Arc<FlushMeter>) -> Self {
+        let OpenedDb { db, tree, file, flushed, rows, .. } = found;
         Self { db, tree, file, flushed, rows, flushes, group: Group::default() }
     }
 
@@ -145,7 +152,8 @@ impl SledStore {
                 self.tree.remove(row_key(first))?;
                 continue;
             }
-            // This row also contains entries that remain. Overwrite it, because a crash after a removal would lose them.
+            // This row also contains entries that remain. Overwrite it with a shorter row in one step. If it were
+            // removed first, a crash before the new row is written would lose these entries.
             let row = self.tree.get(row_key(first))?;
             let row = row.ok_or_else(|| io::Error::other(format!("the row of entry {first} is missing")))?;
             let (_, mut records) = decode_row(&row).map_err(io::Error::other)?;
@@ -159,7 +167,8 @@ impl SledStore {
 
     fn purge(&mut self, point: LogPoint) -> io::Result<()> {
         self.write_entries()?;
-        // Save the purged index first. After a crash, all rows before it are ignored.
+        // Save the purge point before removing rows. After a crash in between, `open` ignores the purged rows that are
+        // left. In the opposite order, the removed rows would look like lost entries.
         self.put(PURGED, seal(&point))?;
         while let Some(&(first, count)) = self.rows.front() {
             if first + count > point.index + 1 {

@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use super::*;
 use crate::engine::tests::{append, record, records};
 
+/// sled moves large values to separate files in `blobs/`, which the engine doesn't sync. So that directory must stay
+/// empty, even with entries of the maximum size.
 #[test]
 fn large_entries_stay_in_the_synced_file() {
     let dir = TempDir::new().expect("a temporary directory");
@@ -21,7 +23,7 @@ fn large_entries_stay_in_the_synced_file() {
         first += 3 + 300 * (round as u64 % 3 + 1);
     }
     drop(engine);
-    let blobs = fs::read_dir(dir.path().join("blobs")).expect("sled creates it");
+    let blobs = fs::read_dir(dir.path().join("blobs")).expect("sled creates this directory");
     assert_eq!(blobs.count(), 0, "fsync doesn't cover separate files");
 }
 
@@ -29,13 +31,13 @@ fn large_entries_stay_in_the_synced_file() {
 fn opening_waits_until_the_file_is_unlocked() {
     let dir = TempDir::new().expect("a temporary directory");
     drop(open_sled(dir.path()).expect("the log opens"));
-    // sled's threads do the same for a moment after a store is closed.
-    let held = File::open(dir.path().join("db")).expect("the row exists");
+    // Lock the file, as sled's threads still do for a moment after a store is closed.
+    let held = File::open(dir.path().join("db")).expect("the file exists");
     held.lock().expect("the file is not locked");
     let path = dir.path().to_owned();
     let opening = thread::spawn(move || open_sled(&path).map(drop));
     thread::sleep(Duration::from_millis(20));
-    assert!(!opening.is_finished(), "it did not wait");
+    assert!(!opening.is_finished(), "opening must wait for the lock");
     drop(held);
     opening.join().expect("the thread ends").expect("the log opens");
 }
@@ -131,13 +133,15 @@ fn an_interrupted_write_is_ignored() {
     append(&*engine, 11, records(1, 10)).expect("the entries are durable");
     drop(engine);
     let whole = fs::read(&db).expect("the file is readable");
-    // The second write is incomplete, so the number of its fsync isn't saved yet.
+    // Simulate a crash in the middle of the second write: cut off half of it, and restore the file `flushed`, which is
+    // updated only after a successful fsync.
     fs::write(&db, &whole[..usize::midpoint(before.0, whole.len())]).expect("the file is written");
     fs::write(&flushed, before.1).expect("the file is written");
     let engine = open_sled(dir.path()).expect("the log opens");
     assert_eq!(engine.load().expect("the log loads").tail, records(1, 10));
 }
 
+/// Opens the database without the engine, so that `change` can damage it.
 fn with_tree(dir: &TempDir, change: impl FnOnce(&sled::Tree)) {
     // Wait for sled's threads, which keep the file locked for a moment after a store is closed.
     File::open(dir.path().join("db")).and_then(|file| file.lock()).expect("the file can be locked");

@@ -1,11 +1,13 @@
-//! Tests that opening a log fails if confirmed entries are damaged.
+//! Tests that opening a log fails if *confirmed* data is damaged, which is data that the engine has reported as
+//! durable.
 
 use super::*;
 
-/// Returns the files of a small log with all kinds of items.
-fn small() -> BTreeMap<String, Vec<u8>> {
+/// Returns the files of a small log with entries, a vote, a truncation, a purge and a commit index. It has 4 frames,
+/// one for each `append` and `vote`.
+fn small_log() -> BTreeMap<String, Vec<u8>> {
     let dir = TempDir::new().expect("a temporary directory");
-    let (engine, _) = opened(dir.path());
+    let (engine, _) = must_open(dir.path());
     append(&*engine, 1, records(1, 5)).expect("the entries are durable");
     vote(&*engine, 2).expect("the vote is durable");
     engine.truncate_after(Some(3));
@@ -17,7 +19,8 @@ fn small() -> BTreeMap<String, Vec<u8>> {
     files(dir.path())
 }
 
-fn check_same(recovered: &Recovered) {
+/// Asserts that the log has everything that `small_log` wrote.
+fn assert_is_small_log(recovered: &Recovered) {
     assert_eq!(recovered.log, Some((3, 8)));
     assert_eq!(recovered.tail, [records(1, 1), records(2, 5)].concat());
     assert_eq!(recovered.vote.map(|vote| vote.term), Some(2));
@@ -25,12 +28,13 @@ fn check_same(recovered: &Recovered) {
     assert_eq!(recovered.committed, Some(LogPoint { term: 2, index: 5 }));
 }
 
-/// Returns whether the log can't be opened. Panics if it can be opened, but lacks confirmed data.
+/// Puts `files` into `dir`, and returns true if opening the log fails. Panics if the log opens, but differs from
+/// `small_log`.
 fn is_rejected(dir: &TempDir, files: &BTreeMap<String, Vec<u8>>) -> bool {
     put_files(dir.path(), files);
     match open(dir.path()) {
         Ok((_, recovered)) => {
-            check_same(&recovered);
+            assert_is_small_log(&recovered);
             false
         }
         Err(OpenError::Damaged { .. } | OpenError::Newer { .. }) => true,
@@ -38,42 +42,45 @@ fn is_rejected(dir: &TempDir, files: &BTreeMap<String, Vec<u8>>) -> bool {
     }
 }
 
-fn used(segment: &[u8]) -> usize {
+/// Returns the length of a file without the zeros at its end.
+fn used_bytes(segment: &[u8]) -> usize {
     segment.iter().rposition(|byte| *byte != 0).expect("the file is not empty") + 1
 }
 
 #[test]
 fn a_changed_byte_is_detected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let whole = small();
-    assert!(!is_rejected(&dir, &whole));
+    let intact = small_log();
+    assert!(!is_rejected(&dir, &intact));
     let mut unnoticed = 0;
-    for (name, bytes) in &whole {
-        for at in 0..used(bytes) + 64 {
-            let mut damaged = whole.clone();
+    for (name, bytes) in &intact {
+        for at in 0..used_bytes(bytes) + 64 {
+            let mut damaged = intact.clone();
             let Some(byte) = damaged.get_mut(name).and_then(|bytes| bytes.get_mut(at)) else { continue };
             *byte ^= 0x5a;
             unnoticed += usize::from(!is_rejected(&dir, &damaged));
         }
     }
-    // Some bytes after the end and between the frames have no checksum.
+    // No checksum covers the padding between frames, or the 64 bytes after the end of the log that the loop also
+    // changes. Changing these bytes is harmless.
     assert!(unnoticed < 150, "{unnoticed} bytes can change unnoticed");
 }
 
 #[test]
 fn zeros_instead_of_confirmed_data_are_detected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let whole = small();
-    let end = used(&whole["segment-000000"]);
+    let intact = small_log();
+    let end = used_bytes(&intact["segment-000000"]);
     for bytes in [1, 8, 64, 512] {
         for at in (0..end).step_by(13) {
-            let mut damaged = whole.clone();
+            let mut damaged = intact.clone();
             let segment = damaged.get_mut("segment-000000").expect("the file exists");
             let range = at..(at + bytes).min(end);
             let changes = segment[range.clone()].iter().any(|byte| *byte != 0);
             segment[range].fill(0);
-            // Zeros at the end of the log must be an error. Elsewhere the log may open, and `is_rejected` checks that
-            // no confirmed data is missing.
+            // If several bytes up to the very end of the log become zeros, this looks like an interrupted write, but
+            // must be an error. In the other cases the log may open, and `is_rejected` checks that no confirmed data is
+            // missing.
             assert!(
                 is_rejected(&dir, &damaged) || !changes || bytes == 1 || at + bytes < end,
                 "{bytes} bytes at {at}"
@@ -85,15 +92,15 @@ fn zeros_instead_of_confirmed_data_are_detected() {
 #[test]
 fn a_truncated_or_missing_file_is_detected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let whole = small();
-    let segment = &whole["segment-000000"];
+    let intact = small_log();
+    let segment = &intact["segment-000000"];
     for kept in (0..segment.len()).step_by(97) {
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged.insert("segment-000000".into(), segment[..kept].to_vec());
         assert!(is_rejected(&dir, &damaged), "{kept} bytes");
     }
-    for name in whole.keys() {
-        let mut damaged = whole.clone();
+    for name in intact.keys() {
+        let mut damaged = intact.clone();
         damaged.remove(name);
         assert!(is_rejected(&dir, &damaged), "without {name}");
     }
@@ -102,49 +109,50 @@ fn a_truncated_or_missing_file_is_detected() {
 #[test]
 fn a_missing_or_damaged_segment_is_detected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let (engine, _) = opened(dir.path());
+    let (engine, _) = must_open(dir.path());
     for index in 1..=60 {
         append(&*engine, index, vec![record(1, 1_000)]).expect("the entries are durable");
     }
     drop(engine);
-    let whole = files(dir.path());
-    let names: Vec<_> = whole.keys().filter(|name| name.starts_with("segment-")).cloned().collect();
+    let intact = files(dir.path());
+    let names: Vec<_> = intact.keys().filter(|name| name.starts_with("segment-")).cloned().collect();
     assert!(names.len() >= 4);
     for name in &names {
         // A file with only zeros was created in advance, and contains no data yet.
-        if whole[name].iter().all(|byte| *byte == 0) {
+        if intact[name].iter().all(|byte| *byte == 0) {
             continue;
         }
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged.remove(name);
         let error = open(with_files(&damaged).path()).err().unwrap_or_else(|| panic!("without {name}"));
         assert!(error.to_string().contains("must not continue with this data"), "{error}");
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged.get_mut(name).expect("the file exists")[5_000] ^= 1;
         let error = open(with_files(&damaged).path()).err().unwrap_or_else(|| panic!("{name} is damaged"));
         assert!(error.to_string().contains("at byte") || error.to_string().contains("frame"), "{error}");
     }
 }
 
-/// After a power failure, the file `flushed`, which records how much of the log is durable, may be outdated.
-/// But later frames also prove that earlier ones were durable.
+/// After a power failure, the file `flushed`, which records how much of the log is durable, may be outdated. The test
+/// resets it to 0. Damage must still be detected, because each frame records which earlier frames were already durable.
 #[test]
 fn damage_before_a_later_fsync_is_detected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let mut whole = small();
-    whole.insert("flushed".into(), crate::codec::seal(&0_u64));
-    assert!(!is_rejected(&dir, &whole));
-    let segment = whole["segment-000000"].clone();
+    let mut intact = small_log();
+    intact.insert("flushed".into(), crate::codec::seal(&0_u64));
+    assert!(!is_rejected(&dir, &intact));
+    let segment = intact["segment-000000"].clone();
     // The last frame proves that all earlier ones were durable.
     let last = frame_at(&segment, 4);
     for at in 0..last {
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged.get_mut("segment-000000").expect("the file exists")[at] ^= 0x5a;
-        // Some bytes have no checksum, so the log may open. Then this checks its contents.
+        // Padding has no checksum, so the log may open. `is_rejected` then panics if any data is missing.
         is_rejected(&dir, &damaged);
     }
+    // These bytes are in the segment header (0 and 20), and in frames 1, 2 and 3. Changing them must be an error.
     for at in [0, 20, segment_file::HEAD + 3, frame_at(&segment, 2) + 9, frame_at(&segment, 3) + 40] {
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         damaged.get_mut("segment-000000").expect("the file exists")[at] ^= 0x5a;
         assert!(is_rejected(&dir, &damaged), "byte {at}");
     }
@@ -152,7 +160,7 @@ fn damage_before_a_later_fsync_is_detected() {
 
 #[test]
 fn the_error_names_position_and_remedy() {
-    let mut damaged = small();
+    let mut damaged = small_log();
     let segment = damaged.get_mut("segment-000000").expect("the file exists");
     let second = frame_at(segment, 2);
     segment[second + 40] ^= 1;
@@ -168,7 +176,8 @@ fn the_error_names_position_and_remedy() {
 
 #[test]
 fn a_segment_with_a_newer_version_is_an_error() {
-    let mut newer = small();
+    let mut newer = small_log();
+    // Byte 8 of the segment header is the version.
     newer.get_mut("segment-000000").expect("the file exists")[8] = crate::codec::VERSION + 1;
     let error = open(with_files(&newer).path()).err().expect("the version is too new");
     assert!(matches!(&error, OpenError::Newer { .. }), "{error}");

@@ -1,4 +1,5 @@
-//! Tests of the segments. They use small files, so that these are often filled and reused.
+//! Tests of the `segments` engine, and helpers for them. Most tests use small files, so that a few entries fill a file
+//! and files are soon reused.
 
 mod damage;
 mod power;
@@ -24,14 +25,15 @@ fn open(dir: &Path) -> Result<(Arc<dyn Engine>, Recovered), OpenError> {
     Ok((engine, recovered))
 }
 
-fn opened(dir: &Path) -> (Arc<dyn Engine>, Recovered) {
-    open(dir).unwrap_or_else(|error| panic!("it opens: {error}"))
+fn must_open(dir: &Path) -> (Arc<dyn Engine>, Recovered) {
+    open(dir).unwrap_or_else(|error| panic!("could not open the log: {error}"))
 }
 
-/// Reads all files. Skips those that the engine creates or removes meanwhile.
+/// Returns the contents of all files by name. Skips files that the engine's background thread is just creating or
+/// removing.
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let names = fs::read_dir(dir)
-        .expect("the file is readable")
+        .expect("the directory is readable")
         .map(|file| file.expect("the file is readable").file_name());
     let names = names.map(|name| name.to_string_lossy().into_owned()).filter(|name| !name.ends_with(".tmp"));
     names.filter_map(|name| Some((name.clone(), fs::read(dir.join(name)).ok()?))).collect()
@@ -46,7 +48,7 @@ fn with_files(files: &BTreeMap<String, Vec<u8>>) -> TempDir {
 
 /// Replaces all files of a directory.
 fn put_files(dir: &Path, files: &BTreeMap<String, Vec<u8>>) {
-    for file in fs::read_dir(dir).expect("the file is readable") {
+    for file in fs::read_dir(dir).expect("the directory is readable") {
         let file = file.expect("the file is readable");
         if !files.contains_key(&*file.file_name().to_string_lossy()) {
             fs::remove_file(file.path()).expect("the file is removed");
@@ -57,40 +59,43 @@ fn put_files(dir: &Path, files: &BTreeMap<String, Vec<u8>>) {
     }
 }
 
-fn segments(dir: &Path) -> usize {
+fn count_segment_files(dir: &Path) -> usize {
     files(dir).keys().filter(|name| name.starts_with("segment-")).count()
 }
 
 #[test]
 fn all_operations_fail_after_an_entry_that_is_too_large() {
     let dir = TempDir::new().expect("a temporary directory");
-    let (engine, _) = opened(dir.path());
+    let (engine, _) = must_open(dir.path());
     append(&*engine, 1, records(1, 1)).expect("the entries are durable");
     assert!(append(&*engine, 2, vec![record(1, crate::COMMAND_BYTES_MAX + 1)]).is_err());
     assert!(engine.failed().borrow().as_ref().is_some_and(|why| why.contains("larger")));
     assert!(append(&*engine, 2, records(1, 1)).is_err());
     drop(engine);
-    assert_eq!(opened(dir.path()).1.tail, records(1, 1));
+    assert_eq!(must_open(dir.path()).1.tail, records(1, 1));
 }
 
 #[test]
 fn a_gap_between_entries_is_rejected() {
     let dir = TempDir::new().expect("a temporary directory");
-    let (engine, _) = opened(dir.path());
+    let (engine, _) = must_open(dir.path());
     append(&*engine, 1, records(1, 3)).expect("the entries are durable");
     assert!(append(&*engine, 5, records(1, 1)).is_err());
     drop(engine);
-    assert_eq!(opened(dir.path()).1.log, Some((1, 3)));
+    assert_eq!(must_open(dir.path()).1.log, Some((1, 3)));
 }
 
+/// A crash interrupts a write of frames 2 and 3, and only frame 3 reaches the disk intact. The restarted log ends with
+/// frame 1 and gets a new frame 2. At the next start, the old frame 3 has the right position and number, but must not
+/// become part of the log.
 #[test]
 fn frames_after_an_interrupted_write_never_return() {
     let dir = TempDir::new().expect("a temporary directory");
-    let (engine, _) = opened(dir.path());
+    let (engine, _) = must_open(dir.path());
     append(&*engine, 1, records(1, 1)).expect("the entries are durable");
     let before = files(dir.path());
-    // Write frames 2 and 3. Later, frame 2 is damaged and frame 3 isn't. Frame 2 ends at the end of a block, so a new
-    // frame in its place doesn't overwrite frame 3.
+    // Write frames 2 and 3. Choose the size of frame 2 so that it ends at the end of a block. Then writing a new frame
+    // 2 of the same size doesn't overwrite frame 3.
     let first = &before["segment-000000"][segment_file::HEAD..];
     let end = segment_file::HEAD + frame::parse(first).unwrap_or_else(|why| panic!("{why}")).bytes();
     let bytes = BLOCK - end - frame::HEAD - item::HEAD - item::RUN_HEAD - record(1, 0).stored_bytes();
@@ -98,6 +103,7 @@ fn frames_after_an_interrupted_write_never_return() {
     append(&*engine, 3, vec![record(9, 3_000)]).expect("the entries are durable");
     drop(engine);
     let mut damaged = files(dir.path());
+    // Restore the old record of the last fsync, as if frames 2 and 3 had never been reported as durable.
     damaged.insert("flushed".into(), before["flushed"].clone());
     // Set `synced` of frame 3 (bytes 16..24) to 1, as if frames 2 and 3 had been written together. Otherwise recovery would
     // know that frame 2 was durable, and report a damaged log.
@@ -109,12 +115,12 @@ fn frames_after_an_interrupted_write_never_return() {
     reseal(segment, third);
     segment[second + 100] ^= 1;
     let dir = with_files(&damaged);
-    let (engine, recovered) = opened(dir.path());
+    let (engine, recovered) = must_open(dir.path());
     assert_eq!(recovered.log, Some((1, 1)));
     // The new frame has the same length as the damaged one, so the old frame 3 comes directly after it.
     append(&*engine, 2, vec![record(5, bytes)]).expect("the entries are durable");
     drop(engine);
-    assert_eq!(opened(dir.path()).1.tail, [records(1, 1), vec![record(5, bytes)]].concat());
+    assert_eq!(must_open(dir.path()).1.tail, [records(1, 1), vec![record(5, bytes)]].concat());
 }
 
 /// Returns the position of the frame `number`.
@@ -122,7 +128,7 @@ fn frame_at(segment: &[u8], number: u64) -> usize {
     let mut at = segment_file::HEAD;
     loop {
         let frame = frame::parse(&segment[at..]).unwrap_or_else(|why| panic!("frame {number}: {why}"));
-        if frame.link.number == number {
+        if frame.id.number == number {
             return at;
         }
         at += frame.bytes();

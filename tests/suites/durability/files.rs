@@ -105,3 +105,27 @@ async fn check_identity(kind: EngineKind) {
         );
     }
 }
+
+/// A killed node may have written data without flushing it. After a restart, the node reads this data from the page cache.
+#[tokio::test]
+async fn a_restarted_node_flushes_its_log_before_it_responds() {
+    for kind in EngineKind::ALL {
+        let mut cluster = nodes(kind, 1);
+        cluster.start_all().expect("the node starts");
+        Holder::open(&cluster, 0).await;
+        cluster.kill(0);
+        let file = wrap(&mut cluster, 0, &[]);
+        cluster.start_all().expect("the node starts again");
+        Holder::open(&cluster, 0).await;
+        cluster.signal(0, Signal::TERM);
+        let trace = Trace::read(&file).await;
+
+        let calls = exchanges(&trace.calls, &cluster.nodes()[0].client_address);
+        let responded = calls.iter().filter_map(|call| call.answered).min().expect("the node has responded");
+        let flushed = trace.flushed(&log_file(&cluster, kind, 0), 0);
+        assert!(
+            flushed.is_some_and(|at| at < responded),
+            "{kind:?}: flush at {flushed:?}, response at {responded}"
+        );
+    }
+}

@@ -80,7 +80,12 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     let mut supply = Supply::start(dir, segment_bytes, free, recovery.next_name).map_err(failed)?;
     let is_new = recovery.newest.is_none();
     let (file, sequence, (buffer, base)) = match recovery.newest {
-        Some(newest) => (newest.file.clone(), newest.sequence, newest.read_last_block()?),
+        Some(newest) => {
+            // If the previous process was killed between a write and its fsync, the last frames are only in the page cache.
+            // The node is about to treat them as durable, for example when the leader asks which entries it has.
+            newest.file.handle.sync_data().map_err(|source| OpenError::io(&newest.file.path, source))?;
+            (newest.file.clone(), newest.sequence, newest.read_last_block()?)
+        }
         None => (supply.take().map_err(failed)?, 1, (Vec::new(), 0)),
     };
     let index = Arc::new(Mutex::new(recovery.index));

@@ -52,6 +52,8 @@ impl User {
 
     async fn try_dev(&self, line: &str) -> Option<Dev> {
         let mut command = tokio::process::Command::from(self.command(line));
+        let log = tempfile::NamedTempFile::new().unwrap();
+        command.stderr(log.reopen().unwrap());
         let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut export = None;
@@ -59,7 +61,7 @@ impl User {
             let line = soon("palisade dev prints", lines.next_line()).await.unwrap()?;
             export = export.or(line.strip_prefix("  export PALISADE_CONTEXT=").map(str::to_owned));
             if line == "  palisade status" {
-                return Some(Dev { process, export });
+                return Some(Dev { process, export, log });
             }
         }
     }
@@ -69,13 +71,19 @@ struct Dev {
     process: tokio::process::Child,
     /// The context in the `export` command, if one was printed.
     export: Option<String>,
+    /// The file that receives stderr.
+    log: tempfile::NamedTempFile,
 }
 
 impl Dev {
+    /// Sends SIGTERM. The program must succeed, and its nodes must not complain about each other while they stop.
     async fn stop(mut self) {
+        let logged_before = fs::read_to_string(&self.log).unwrap().len();
         let pid = Pid::from_raw(self.process.id().unwrap().try_into().unwrap()).unwrap();
         kill_process(pid, Signal::TERM).unwrap();
         assert!(soon("palisade dev ends", self.process.wait()).await.unwrap().success());
+        let log = fs::read_to_string(&self.log).unwrap().split_off(logged_before);
+        assert!(!log.contains("no majority") && !log.contains("ERROR"), "{log}");
     }
 }
 

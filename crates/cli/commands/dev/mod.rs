@@ -122,13 +122,9 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
             _ = interrupt.recv() => None,
         }
     };
-    if let Some(failure) = failure {
-        return Err(failure.into());
-    }
-    for node in nodes {
-        node.stop().await;
-    }
-    Ok(Exit::OK)
+    // The nodes are dropped together. Everything that they have confirmed is on disk already. If they stopped one after the
+    // other, each leader would try to transfer its leadership, and the last node would warn that it has lost its quorum.
+    failure.map_or(Ok(Exit::OK), |failure| Err(failure.into()))
 }
 
 /// Prints commands to try.

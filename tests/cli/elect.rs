@@ -52,8 +52,11 @@ async fn observer_sees_each_leader_with_its_value_and_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn observer_prints_json_for_each_leader() {
     let live = Live::start(1).await;
-    let mut leader =
-        Wrapper::start_as("elect", &live, &["e", "--value", "v", "--", "sh", "-c", "echo up; sleep 1000"]);
+    let mut leader = Wrapper::start_as(
+        "elect",
+        &live,
+        &["e", "--value", "v", "--", "sh", "-c", "echo up; exec sleep 1000"],
+    );
     assert_eq!(leader.line().await.as_deref(), Some("up"));
     let mut observer = Wrapper::start_as("elect", &live, &["-o", "json", "e", "--observe", "--count", "1"]);
     let document: Value = serde_json::from_str(&observer.line().await.unwrap()).unwrap();

@@ -53,7 +53,8 @@ impl Globals {
         self.context.as_deref().filter(|named| !named.is_empty()).map(Path::new)
     }
 
-    /// Reads the context of this run. `--endpoints` replaces the endpoints of a named context.
+    /// Reads the context that this command uses. With both `--context` and `--endpoints`, it returns that context, but with
+    /// the endpoints of the flag. With only `--endpoints`, it returns a context without TLS and without an access token.
     pub(crate) fn context(&self) -> Result<ContextInUse, ContextError> {
         let mut found = ContextInUse::find(self.named_context(), &self.endpoints)?;
         if !self.endpoints.is_empty() {

@@ -1,5 +1,8 @@
-//! Writes the audit log on its own thread. The node creates these lines while it applies entries, so it must not wait
-//! for a slow reader of its output.
+//! Writes the audit log (`--audit`) on its own thread.
+//!
+//! A node creates audit lines while it applies Raft log entries. If it wrote them directly, a slow reader of its stderr would
+//! block the node. So the lines go through a bounded queue. When the queue is full, new lines are dropped, and a later line
+//! says how many are missing.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -9,9 +12,11 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 /// Maximum number of lines that wait to be written. Further ones are dropped and counted.
 const WAITING_LINES_MAX: usize = 16_384;
 
+/// The sending end of the queue. Writing to it never blocks.
 #[derive(Clone)]
 pub(crate) struct AuditWriter {
     lines: SyncSender<Vec<u8>>,
+    /// Number of lines that were dropped since the last "lines dropped" notice.
     dropped: Arc<AtomicU64>,
 }
 
@@ -37,7 +42,7 @@ impl AuditWriter {
 }
 
 impl Write for AuditWriter {
-    /// Takes one whole line, as `tracing` writes it.
+    /// Queues one line. `tracing` passes each line in a single call, so lines are never dropped in part.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.lines.try_send(line.to_vec()).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);

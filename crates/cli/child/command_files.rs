@@ -19,6 +19,7 @@ pub(crate) struct CommandFiles {
 
 impl CommandFiles {
     /// Creates the files. `checkpoint` is the checkpoint of the previous holder, or `None` if the command needs no file for it.
+    /// `progress` says whether the command needs a progress file.
     pub(crate) fn new(checkpoint: Option<&str>, progress: bool) -> io::Result<Self> {
         let checkpoint = checkpoint.map(|previous| {
             let mut file = private_file("checkpoint")?;

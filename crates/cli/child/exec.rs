@@ -39,7 +39,8 @@ pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
 /// Ends this process with SIGINT. Returns only if that fails.
 ///
 /// After Ctrl-C, bash stops a loop or a script only if the command died of SIGINT. The exit code 130 isn't enough. This process
-/// catches SIGINT and can't restore the default action, but a new program starts with it.
+/// has a handler for SIGINT and can't remove it, but exec resets all handlers. So this process replaces itself with a shell
+/// that sends SIGINT to itself.
 pub(crate) fn die_of_sigint() {
     // This fails if there is no shell. Then the caller exits with code 130 instead.
     let _ = Command::new("/bin/sh").args(["-c", "kill -INT $$"]).exec();

@@ -1,7 +1,8 @@
-//! The processes of a command: sends them signals, counts them, and ends them.
+//! Sends signals to the processes of the command that `palisade lock` runs, counts them, and ends them.
 //!
-//! The command's first process isn't reaped before its process group is empty. Until then, the kernel can't give its ID to
-//! another process, so signals can't reach the wrong group.
+//! The command's first process is the *leader* of its process group, and its PID is the ID of the group. (This has nothing to
+//! do with a Raft leader.) When the leader exits, it stays a zombie until the other processes of the group have ended. That
+//! keeps its PID reserved, so a signal can't reach an unrelated group that has been given the same ID.
 
 use std::fmt;
 use std::io;
@@ -14,10 +15,11 @@ use tokio::time::{Instant, timeout_at};
 use super::ProcessGroup;
 use super::signals::Signals;
 
-/// Time between two checks of a process group that must end. The kernel reports only the end of direct children.
+/// Time between two checks of whether a process group has ended. Polling is needed, because the kernel notifies a process
+/// only when its direct children exit.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Time to wait for processes to disappear after SIGKILL. A process that waits for a broken disk can take forever.
-const KILLED_MAX: Duration = Duration::from_secs(5);
+const WAIT_AFTER_KILL: Duration = Duration::from_secs(5);
 
 /// The state of the command's first process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,19 +42,19 @@ pub(super) enum StopReason {
 pub(super) struct Group {
     /// The command's first process. With [`ProcessGroup::OwnGroup`], this is the ID of the group as well.
     leader: Pid,
-    place: ProcessGroup,
+    process_group: ProcessGroup,
     /// The first process has ended, but was not reaped.
     ended: bool,
 }
 
 impl Group {
-    pub(super) fn new(leader: Pid, place: ProcessGroup) -> Self {
-        Self { leader, place, ended: false }
+    pub(super) fn new(leader: Pid, process_group: ProcessGroup) -> Self {
+        Self { leader, process_group, ended: false }
     }
 
     /// Returns the ID of the command's own process group, if it has one.
     pub(super) fn id(&self) -> Option<Pid> {
-        (self.place == ProcessGroup::OwnGroup).then_some(self.leader)
+        (self.process_group == ProcessGroup::OwnGroup).then_some(self.leader)
     }
 
     /// Returns the state of the first process without reaping it.
@@ -70,12 +72,14 @@ impl Group {
         Ok(state)
     }
 
-    /// Returns whether the first process was stopped since the last call, or has just ended.
+    /// Returns `Stopped` if the first process was stopped since the last call, `Ended` if it has just exited, and otherwise
+    /// `Running`.
     fn stop_state(&self) -> io::Result<LeaderState> {
         // Without NOWAIT, the kernel reports each stop only once.
         let stopped = match waitid(WaitId::Pid(self.leader), WaitIdOptions::NOHANG | WaitIdOptions::STOPPED) {
             Ok(stopped) => stopped,
-            // The process has ended in this moment. It can't be stopped any more, so the kernel finds no child to wait for.
+            // The process exited just after `leader_state` checked for that. A zombie can't be stopped, so the kernel
+            // finds no child to wait for.
             Err(Errno::CHILD) => return Ok(LeaderState::Ended),
             Err(error) => return Err(error.into()),
         };
@@ -91,17 +95,17 @@ impl Group {
     pub(super) fn forward(&self, signal: Signal) {
         // If the command is in the process group of `palisade`, the terminal has already sent it these signals.
         let from_terminal = matches!(signal, Signal::INT | Signal::QUIT | Signal::TSTP);
-        if self.place == ProcessGroup::OwnGroup || !from_terminal {
+        if self.process_group == ProcessGroup::OwnGroup || !from_terminal {
             self.send(signal);
         }
-        // A stopped process handles these only after it was continued.
+        // A stopped process handles these signals only when it runs again, so continue it.
         if matches!(signal, Signal::TERM | Signal::HUP | Signal::INT | Signal::QUIT) {
             self.send(Signal::CONT);
         }
     }
 
     pub(super) fn send(&self, signal: Signal) {
-        let sent = match self.place {
+        let sent = match self.process_group {
             ProcessGroup::OwnGroup => kill_process_group(self.leader, signal),
             ProcessGroup::Foreground => kill_process(self.leader, signal),
         };
@@ -112,7 +116,7 @@ impl Group {
 
     /// Ends all processes: sends SIGTERM, and SIGKILL after `grace`. Meanwhile, forwards received signals except Ctrl-Z.
     ///
-    /// Returns the number of processes that are still alive [`KILLED_MAX`] after SIGKILL.
+    /// Returns the number of processes that are still alive [`WAIT_AFTER_KILL`] after SIGKILL.
     pub(super) async fn end(&mut self, grace: Duration, signals: &mut Signals) -> io::Result<usize> {
         if self.alive()? == 0 {
             return Ok(0);
@@ -123,7 +127,7 @@ impl Group {
             return Ok(0);
         }
         self.send(Signal::KILL);
-        self.ends_by(Instant::now() + KILLED_MAX, signals).await?;
+        self.ends_by(Instant::now() + WAIT_AFTER_KILL, signals).await?;
         self.alive()
     }
 
@@ -146,7 +150,7 @@ impl Group {
     /// Returns the number of processes that are alive.
     fn alive(&mut self) -> io::Result<usize> {
         let leader = usize::from(self.leader_state()? != LeaderState::Ended);
-        match self.place {
+        match self.process_group {
             ProcessGroup::Foreground => Ok(leader),
             // Without `/proc`, only the first process can be counted.
             ProcessGroup::OwnGroup => Ok(alive_in(self.leader).unwrap_or(leader)),
@@ -156,7 +160,7 @@ impl Group {
 
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.place {
+        match self.process_group {
             ProcessGroup::OwnGroup => write!(f, "process group {}", self.leader.as_raw_nonzero()),
             ProcessGroup::Foreground => write!(f, "process {}", self.leader.as_raw_nonzero()),
         }
@@ -170,8 +174,9 @@ pub(super) fn alive_in(group: Pid) -> Option<usize> {
 
 /// Returns whether all processes of a group are stopped. Returns `None` on systems without `/proc`.
 ///
-/// A shell that was stopped while it started a command counts as stopped. It waits in the kernel (state D) for a child
-/// that is stopped (state T).
+/// Processes in state D (uninterruptible sleep) count as stopped if at least one other process is in state T (stopped). The
+/// reason is that SIGSTOP can hit a shell while it starts a command. The shell then stays in state D, because it waits in
+/// the kernel for its stopped child.
 pub(crate) fn all_stopped(group: Pid) -> Option<bool> {
     let states = states_in(group)?;
     Some(states.contains(&'T') && states.iter().all(|state| matches!(state, 'T' | 'D')))
@@ -228,8 +233,9 @@ mod tests {
         assert_eq!(stat, Stat { state: 'S', parent: 1, group: 15 });
     }
 
+    // `leader_state` first checks for an exit and then for a stop. The process can exit between these two checks.
     #[test]
-    fn a_process_that_ends_before_the_second_check_has_ended() {
+    fn stop_check_reports_an_exited_process_as_ended() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = Pid::from_child(&child);
         waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).unwrap();

@@ -1,6 +1,8 @@
 //! Tells the command about its lock, through environment variables, a private file and a pipe.
 //!
-//! The file disappears and the pipe closes when the lock is lost.
+//! The command is the one that `palisade lock` or `palisade drill` runs. The private file contains the sequencer. The pipe
+//! carries no data. When the lock is lost, `palisade lock` removes the file and closes the pipe, so the command can notice
+//! the loss either way. `LockEnv` has the values of the variables, and `ExposedLock` owns the file and the pipe.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -22,7 +24,7 @@ use tempfile::NamedTempFile;
 /// Private files are named `palisade-RANDOM.SUFFIX`.
 const PREFIX: &str = "palisade-";
 const SUFFIXES: [&str; 3] = [".sequencer", ".checkpoint", ".progress"];
-/// Younger files are not removed, because their owner may not have locked them yet.
+/// Minimum age of a file that is cleaned up as abandoned. The owner of a newer file may not have called `flock` on it yet.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
 
 /// The values of the environment variables for one command.
@@ -36,7 +38,7 @@ pub(crate) struct LockEnv {
     pub(crate) held: String,
     /// Token and end reason of the previous hold. `None` if the cluster doesn't remember it.
     pub(crate) previous: Option<(u64, &'static str)>,
-    /// Paths of further files, with the names of their variables.
+    /// Variable names and paths of the checkpoint file and the progress file, if the command has them.
     pub(crate) files: Vec<(&'static str, OsString)>,
     pub(crate) session: u64,
     /// Empty if the cluster has no key.
@@ -112,10 +114,10 @@ impl LockEnv {
 
 /// Creates a file that other users can't read. Dropping it removes it.
 ///
-/// If this process is killed, a later `palisade lock` removes the file.
+/// This process holds a `flock` on the file. If it is killed, a later `palisade lock` finds the file unlocked and removes it.
 pub(super) fn private_file(kind: &str) -> io::Result<NamedTempFile> {
     let folder = std::env::var_os("XDG_RUNTIME_DIR").map_or_else(std::env::temp_dir, Into::into);
-    // If the first folder can't be used, the file is created in the second one. So clean up both.
+    // If XDG_RUNTIME_DIR can't be used, the file is created in the temporary folder. So old files can be in both.
     for folder in [&folder, &std::env::temp_dir()] {
         remove_abandoned_files(folder);
     }
@@ -172,7 +174,7 @@ impl ExposedLock {
     }
 }
 
-/// Removes the private files of `palisade lock` processes that were killed. These are the files that no process has locked.
+/// Removes the private files of `palisade lock` processes that were killed. No process holds a `flock` on these files.
 ///
 /// Errors are ignored, because they mean that another user owns the file or that it's already gone.
 fn remove_abandoned_files(folder: &Path) {
@@ -191,7 +193,7 @@ fn remove_abandoned_files(folder: &Path) {
 }
 
 fn is_abandoned(path: &Path) -> io::Result<bool> {
-    // Don't follow a link of another user, and don't wait for the other end of a pipe.
+    // Another user can put a symbolic link or a named pipe into /tmp. Don't follow the link, and don't block on the pipe.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(path, flags, rustix::fs::Mode::empty())?);
     let metadata = file.metadata()?;
@@ -199,7 +201,7 @@ fn is_abandoned(path: &Path) -> io::Result<bool> {
     Ok(metadata.is_file() && old && flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok())
 }
 
-/// A lock of a parent process: this process was started by a `palisade lock` that held it.
+/// A lock of an outer `palisade lock`. In `palisade lock a -- palisade lock b -- ./job`, the inner process inherits `a`.
 pub(crate) struct InheritedLock {
     pub(crate) lock: String,
     pub(crate) sequencer: String,
@@ -218,7 +220,7 @@ pub(crate) fn inherited_locks() -> Vec<InheritedLock> {
     parse_held(&std::env::var("PALISADE_HELD").unwrap_or_default())
 }
 
-/// Skips everything that `palisade lock` didn't write.
+/// Parses the value of `PALISADE_HELD`. Skips entries without a lock or a sequencer, and returns none for invalid JSON.
 fn parse_held(text: &str) -> Vec<InheritedLock> {
     let entries: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
     let inherited = entries.into_iter().filter_map(|entry| {
@@ -267,7 +269,8 @@ mod tests {
         flock(&holder, FlockOperation::NonBlockingLockExclusive).unwrap();
         remove_abandoned_files(folder.path());
         assert_eq!([&abandoned, &held, &young, &other].map(|path| path.exists()), [false, true, true, true]);
-        // Closing isn't enough. While another test starts a process, that process has a copy of the descriptor.
+        // Unlock explicitly instead of closing the file. If another test forks at this moment, its child has a copy of the
+        // descriptor, which would keep the file locked.
         flock(&holder, FlockOperation::Unlock).unwrap();
         remove_abandoned_files(folder.path());
         assert!(!held.exists());

@@ -1,4 +1,4 @@
-//! Runs a command while a lock is held, and stops it when the lock is lost.
+//! Runs a command while a lock is held, and stops it when the lock is lost. This is the core of `palisade lock`.
 //!
 //! The command runs without a shell in its own process group. This process forwards signals such as SIGTERM to that group,
 //! and lends it the terminal. When the lock is lost, the group gets SIGTERM and, after a grace period, SIGKILL. [`watch`]
@@ -44,7 +44,7 @@ pub(crate) struct Program<'a> {
     pub(crate) command: &'a [OsString],
     /// Time between SIGTERM and SIGKILL.
     pub(crate) kill_after: Duration,
-    pub(crate) place: ProcessGroup,
+    pub(crate) process_group: ProcessGroup,
 }
 
 /// The process group in which the command runs.
@@ -56,7 +56,7 @@ pub(crate) enum ProcessGroup {
     Foreground,
 }
 
-/// The end of a command.
+/// How a command ended.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) exit: Exit,
@@ -81,7 +81,7 @@ pub(crate) async fn watch(
     held: impl Fn() -> bool,
 ) -> io::Result<Ended> {
     let mut child_changed = signal(SignalKind::child())?;
-    let mut group = Group::new(pid(&child)?, program.place);
+    let mut group = Group::new(pid(&child)?, program.process_group);
     let mut lost = pin!(lost);
     let mut interrupted = false;
     if let Some(terminal) = &mut terminal {
@@ -93,7 +93,9 @@ pub(crate) async fn watch(
         match group.leader_state()? {
             LeaderState::Ended => break (!held()).then(|| "its lease had ended".to_owned()),
             LeaderState::Running => {}
-            LeaderState::Stopped(reason) => command_stopped(program, &group, terminal.as_mut(), reason),
+            LeaderState::Stopped(reason) => {
+                handle_stopped_command(program, &group, terminal.as_mut(), reason);
+            }
         }
         tokio::select! {
             biased;
@@ -113,7 +115,8 @@ pub(crate) async fn watch(
             _ = child_changed.recv() => {}
         }
     };
-    // Remove the file and close the pipe before the signal, so that the command can find out why it is stopped.
+    // Remove the sequencer file and close the pipe before sending SIGTERM. The command's signal handler can then see that
+    // the lock is gone.
     drop(exposed);
     if let Some(reason) = &reason {
         say!("palisade: lost {}: {reason}; sending SIGTERM to {group}", program.lock);
@@ -131,9 +134,14 @@ pub(crate) async fn watch(
     Ok(Ended { exit: if reason.is_some() { Exit::LOST } else { Exit::of(status) }, survivors, interrupted })
 }
 
-/// Lends the terminal to a command that needs it. Otherwise, stops this process together with the command, so that the
-/// shell notices the stop and can continue both.
-fn command_stopped(
+/// Reacts to a command that was stopped (suspended). The first of these cases applies:
+///
+/// 1. The command needs the terminal, and this process can lend it. The command gets the terminal and continues.
+/// 2. A shell with job control started this process. This process stops as well, so that the shell notices the stop and
+///    `fg` continues both. Meanwhile, nobody renews the lease.
+/// 3. The command has the terminal and was stopped, for example by Ctrl-Z. No shell could continue it, so this process does.
+/// 4. Otherwise the command stays stopped, and this process keeps the lock.
+fn handle_stopped_command(
     program: &Program<'_>,
     group: &Group,
     mut terminal: Option<&mut Terminal>,
@@ -171,11 +179,11 @@ fn command_stopped(
 /// It starts this program again as `palisade exec-child`. That process asks the kernel to kill it when its parent dies, and
 /// then becomes the command. Call this on the main thread, because the kernel kills the command when the calling thread ends.
 pub(crate) fn spawn(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Child> {
-    prepared(program, exposed)?.spawn()
+    build_command(program, exposed)?.spawn()
 }
 
-/// Returns the command that [`spawn`] starts.
-pub(crate) fn prepared(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
+/// Returns the command that [`spawn`] starts, for callers that want to change it first.
+pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
     let mut command = Command::new(own_path()?);
     command
         .arg("exec-child")
@@ -184,7 +192,7 @@ pub(crate) fn prepared(program: &Program<'_>, exposed: &ExposedLock) -> io::Resu
         .arg("--")
         .args(program.command);
     command.envs(exposed.environment());
-    if program.place == ProcessGroup::OwnGroup {
+    if program.process_group == ProcessGroup::OwnGroup {
         command.process_group(0);
     }
     Ok(command)
@@ -228,7 +236,7 @@ mod tests {
             lock: "nightly",
             command: &[],
             kill_after: Duration::from_millis(grace_ms),
-            place: ProcessGroup::OwnGroup,
+            process_group: ProcessGroup::OwnGroup,
         };
         let mut signals = Signals::catch().unwrap();
         watch(script.child, &program, script.exposed, &mut signals, None, lost, || held).await.unwrap()

@@ -1,4 +1,4 @@
-//! Catches the signals that are forwarded to the command.
+//! Catches the signals that `palisade lock` forwards to the command that it runs.
 
 use std::fs;
 use std::future::poll_fn;
@@ -22,7 +22,8 @@ const FORWARDED: [Signal; 10] = [
     Signal::WINCH,
 ];
 
-/// Catches signals. From its creation on, they no longer have their default action, for example to end this process.
+/// Receives the forwarded signals. Once this value has been created, they lose their default action. For example, SIGTERM no
+/// longer ends this process.
 pub(crate) struct Signals {
     caught: Vec<(Signal, unix::Signal)>,
 }
@@ -50,7 +51,7 @@ impl Signals {
         .await
     }
 
-    /// Waits for the next signal that asks this process to end. Ctrl-Z stops this process.
+    /// Waits for the next signal that asks this process to end. If Ctrl-Z arrives meanwhile, this process is suspended as usual.
     ///
     /// Use this only while no command runs, because it forwards nothing.
     pub(crate) async fn next_ending(&mut self) -> Signal {
@@ -75,6 +76,7 @@ pub(crate) fn stop_self() {
     let _ = rustix::process::kill_process(rustix::process::getpid(), Signal::STOP);
 }
 
+/// Returns the bit of a signal in the mask that `ignored` returns.
 fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }

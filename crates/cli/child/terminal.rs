@@ -1,7 +1,8 @@
-//! Lends the controlling terminal to the command, as a shell does for its jobs.
+//! Lends the controlling terminal to the command that `palisade lock` runs, as a shell does for its jobs.
 //!
 //! Only the foreground process group of a terminal can read from it, and only that group gets Ctrl-C and Ctrl-Z. The
 //! command runs in its own process group. If that isn't the foreground group, the kernel stops the command when it reads.
+//! To *lend* the terminal means to make the command's group the foreground group.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -55,7 +56,8 @@ impl Terminal {
         self.lent
     }
 
-    /// Call this after a shell has continued this process, because the shell may have changed the foreground group.
+    /// Checks again which group has the terminal, and lends it if possible. Call this after SIGCONT, because the shell may
+    /// have changed the foreground group while this process was stopped.
     pub(super) fn handle_continued(&mut self, group: &Group) {
         let foreground = tcgetpgrp(&self.device).ok();
         self.lent = foreground.is_some() && foreground == group.id();
@@ -79,7 +81,8 @@ impl Terminal {
 
     /// Takes the terminal back after a signal has killed the command, and restores the settings of the terminal.
     ///
-    /// Only the command's process group got Ctrl-C. A script that runs this process must end as well, so this passes SIGINT on.
+    /// While the terminal was lent, Ctrl-C reached only the command's process group. If a script started `palisade lock`, the
+    /// user expects that script to end as well. So if `signal` is SIGINT, it is also sent to the group of this process.
     pub(super) fn take_back_after(&mut self, signal: i32) {
         if !self.lent {
             return;

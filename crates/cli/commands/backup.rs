@@ -26,7 +26,7 @@ Examples:
   palisade backup palisade-$(date +%F).jsonl
   palisade backup --data-dir /var/lib/palisade saved.jsonl
 
-Exit codes: 0 saved, 1 the node runs or a disk failed, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]
+Exit codes: 0 saved, 1 node still running or disk error, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]
 pub(crate) struct BackupArgs {
     /// File to write
     file: PathBuf,
@@ -58,7 +58,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &BackupArgs) -> Result<Exi
 
 fn read_directory(directory: &Path) -> Result<LockTable, Failure> {
     let path = directory.display();
-    // Opening the log can create files, which the node must be able to read later.
+    // Opening the log can create files. If another user such as root created them, the node might not be able to open them.
     if let Ok(owner) = directory.join("log").metadata().map(|log| log.uid())
         && owner != rustix::process::geteuid().as_raw()
     {
@@ -76,7 +76,10 @@ fn read_directory(directory: &Path) -> Result<LockTable, Failure> {
     }
 }
 
-/// Returns the lines of all pages, and the last page's header. Its `last_token` is at least as new as every line.
+/// Reads a backup page by page. `read` returns the page at a cursor, which is empty for the first page.
+///
+/// Returns the header of the last page, and the lines of all pages. The cluster can change between two pages, so only the
+/// last header is sure to have a `last_token` that is at least as high as every token in the lines.
 async fn read_pages(
     read: impl AsyncFn(&str) -> Result<v1::BackupResponse, Failure>,
 ) -> Result<(v1::BackupHeader, Vec<String>), Failure> {

@@ -1,6 +1,7 @@
 //! Reads and writes backup files (docs/backup.md).
 //!
-//! A file has JSON lines: a header, the items, and an end with the checksum of everything before it.
+//! Each line of a file is a JSON object. The first line is the header, and one line follows for each item. The last line has
+//! the number of items and the checksum of everything before it.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -46,7 +47,7 @@ impl BackupFile {
         Ok(Self { header, lines: lines.collect::<Result<_, _>>()? })
     }
 
-    /// Returns what the cluster would have returned when it was backed up.
+    /// Answers a history query from the file, as the cluster would have at the time of the backup.
     pub(super) fn history(&self, query: &HistoryQuery) -> v1::GetHistoryResponse {
         let is_listed =
             |hold: &&v1::EndedHold| hold.lock == query.lock.as_str() && is_before(hold, query.before);
@@ -61,7 +62,7 @@ impl BackupFile {
         }
     }
 
-    /// Returns what the cluster would have returned when it was backed up.
+    /// Answers a query for incidents from the file, as the cluster would have at the time of the backup.
     pub(super) fn incidents(&self, query: &IncidentQuery) -> v1::ListIncidentsResponse {
         let mut listed = self.lines.iter().filter_map(|line| {
             let Line::Incident(incident) = line else { return None };
@@ -77,7 +78,9 @@ impl BackupFile {
     }
 }
 
-/// Returns whether the hold's sequence number, which is its ID minus 1, is below `number`. `None` means no limit.
+/// Returns whether the hold's sequence number is below `number`, the `before` limit of a query. `None` means no limit.
+///
+/// Queries count ended holds from 0, but `hold.id` counts them from 1. That is why the comparison is `<=`.
 fn is_before(hold: &v1::EndedHold, number: Option<u64>) -> bool {
     number.is_none_or(|number| hold.id <= number)
 }
@@ -107,8 +110,9 @@ fn parse_header(line: &str) -> anyhow::Result<v1::BackupHeader> {
 
 fn parse_line(text: &str) -> anyhow::Result<Line> {
     let line = Line::parse(text)?;
+    // The conversion only validates the line. Its result is dropped, so the time doesn't matter.
     line.to_item(WallTime(0))?;
-    // These names are printed, so they must not control the terminal.
+    // Validate the names that are printed later. A crafted file could otherwise send escape sequences to the terminal.
     if let Some(hold) = ended_hold(&line) {
         LockName::new(&hold.lock)?;
         ClientName::new(&hold.client)?;
@@ -140,8 +144,11 @@ pub(super) fn write(path: &Path, header: &v1::BackupHeader, lines: &[String]) ->
         .map_err(|error| Failure::new(Exit::NO, error))
 }
 
-/// Returns whether nothing is lost if a new backup replaces the file. After a disaster, a scheduled backup of the empty
-/// cluster must not replace the only good one. Nor must the data of a node that was behind.
+/// Returns whether a new backup with this header may be written to `path`. The file must be missing, empty, or a backup of
+/// the same incarnation that isn't newer.
+///
+/// This protects the only good backup in two cases. After a disaster, the cluster is bootstrapped again, and a scheduled job
+/// would overwrite the file with a backup of the empty cluster. Or somebody runs `backup --data-dir` on a node that was behind.
 fn is_replaceable(path: &Path, header: &v1::BackupHeader) -> bool {
     let Ok(metadata) = fs::symlink_metadata(path) else { return true };
     let existing = || {

@@ -21,12 +21,12 @@ use crate::args::{Globals, duration};
 use crate::exit::Exit;
 use crate::output::{Output, table};
 
-/// Duration of the load before each measurement.
+/// Time for which the tasks run before each measurement starts.
 const WARMUP: Duration = Duration::from_secs(1);
 /// Pause after an error, so that a cluster without a leader isn't flooded with requests.
-const REST: Duration = Duration::from_millis(20);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(20);
 /// Longest latency that a histogram distinguishes, in microseconds: a minute.
-const LATENCY_MAX: u64 = 60_000_000;
+const LATENCY_MAX_US: u64 = 60_000_000;
 
 /// `palisade bench`
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) struct BenchArgs {
     /// Requests to measure
     #[arg(value_enum)]
     workload: Workload,
-    /// Number of tasks; each of these numbers is measured
+    /// Numbers of concurrent tasks, separated by commas; one measurement for each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     tasks: Vec<u32>,
     /// Duration of each measurement, for example 10s
@@ -58,13 +58,14 @@ enum Workload {
 }
 
 /// State that the tasks of one measurement share.
-struct Shared {
+struct Measurement {
     workload: Workload,
     stop: Cell<bool>,
     operations: Cell<u64>,
     errors: Cell<u64>,
-    /// Responses that a correct cluster never gives.
+    /// Number of responses that a correct cluster never gives, such as a grant of a lock that another task holds.
     wrong: Cell<u64>,
+    /// In microseconds.
     latencies: RefCell<Histogram<u64>>,
 }
 
@@ -73,7 +74,7 @@ struct Lock {
     name: LockName,
     /// The highest token so far.
     token: Cell<u64>,
-    /// Tasks that hold the lock now. More than one is an error of the cluster.
+    /// Tasks that hold the lock now. More than one means that the cluster has a bug.
     holders: Cell<u32>,
     /// When a task last started to release the lock.
     released: Cell<Option<Instant>>,
@@ -88,23 +89,26 @@ pub(crate) async fn run(globals: &Globals, arguments: &BenchArgs) -> Result<Exit
         rows.push((tasks, measured));
     }
     let seconds = arguments.duration.as_secs_f64();
-    let millis = |shared: &Shared, at: f64| shared.latencies.borrow().value_at_quantile(at) as f64 / 1e3;
-    let line = |(tasks, shared): &(u32, Rc<Shared>)| {
-        let quantiles = [0.5, 0.99, 0.999].map(|at| format!("{:.2}", millis(shared, at)));
-        let mut line = vec![tasks.to_string(), format!("{:.0}", shared.operations.get() as f64 / seconds)];
+    let millis = |measurement: &Measurement, at: f64| {
+        measurement.latencies.borrow().value_at_quantile(at) as f64 / 1e3
+    };
+    let line = |(tasks, measurement): &(u32, Rc<Measurement>)| {
+        let quantiles = [0.5, 0.99, 0.999].map(|at| format!("{:.2}", millis(measurement, at)));
+        let mut line =
+            vec![tasks.to_string(), format!("{:.0}", measurement.operations.get() as f64 / seconds)];
         line.extend(quantiles);
-        line.extend([shared.errors.get().to_string(), shared.wrong.get().to_string()]);
+        line.extend([measurement.errors.get().to_string(), measurement.wrong.get().to_string()]);
         line
     };
-    let row = |(tasks, shared): &(u32, Rc<Shared>)| {
+    let row = |(tasks, measurement): &(u32, Rc<Measurement>)| {
         json!({
             "tasks": tasks,
-            "per_second": shared.operations.get() as f64 / seconds,
-            "p50_ms": millis(shared, 0.5),
-            "p99_ms": millis(shared, 0.99),
-            "p999_ms": millis(shared, 0.999),
-            "errors": shared.errors.get() as u32,
-            "wrong": shared.wrong.get() as u32,
+            "per_second": measurement.operations.get() as f64 / seconds,
+            "p50_ms": millis(measurement, 0.5),
+            "p99_ms": millis(measurement, 0.99),
+            "p999_ms": millis(measurement, 0.999),
+            "errors": measurement.errors.get() as u32,
+            "wrong": measurement.wrong.get() as u32,
         })
     };
     let header = ["TASKS", "PER SECOND", "p50 ms", "p99", "p99.9", "ERRORS", "WRONG"];
@@ -113,16 +117,16 @@ pub(crate) async fn run(globals: &Globals, arguments: &BenchArgs) -> Result<Exit
         |_| table(&header, rows.iter().map(line)),
         || json!({ "rows": rows.iter().map(row).collect::<Vec<Value>>() }),
     )?;
-    let is_right = rows.iter().all(|(_, shared)| shared.wrong.get() == 0);
-    match rows.iter().all(|(_, shared)| shared.operations.get() > 0) {
+    let is_right = rows.iter().all(|(_, measurement)| measurement.wrong.get() == 0);
+    match rows.iter().all(|(_, measurement)| measurement.operations.get() > 0) {
         true => Ok(if is_right { Exit::OK } else { Exit::NO }),
         false => Ok(Exit::UNAVAILABLE),
     }
 }
 
-async fn measure(globals: &Globals, arguments: &BenchArgs, tasks: u32) -> Result<Rc<Shared>, Failure> {
-    let latencies = Histogram::new_with_max(LATENCY_MAX, 3).map_err(anyhow::Error::from)?;
-    let shared = Rc::new(Shared {
+async fn measure(globals: &Globals, arguments: &BenchArgs, tasks: u32) -> Result<Rc<Measurement>, Failure> {
+    let latencies = Histogram::new_with_max(LATENCY_MAX_US, 3).map_err(anyhow::Error::from)?;
+    let measurement = Rc::new(Measurement {
         workload: arguments.workload,
         stop: Cell::new(false),
         operations: Cell::new(0),
@@ -132,7 +136,7 @@ async fn measure(globals: &Globals, arguments: &BenchArgs, tasks: u32) -> Result
     });
     let mut sessions = Vec::new();
     // 16 tasks share a session and its connection. A few tasks use 3 sessions, one for each node of a usual cluster.
-    // There are at most 66.
+    // The number of sessions is capped at 66, so beyond about 1,000 tasks, more than 16 share a session.
     for number in 0..(tasks as usize / 16).clamp(3.min(tasks) as usize, 66) {
         let mut config = client_config(globals, None)?;
         let nodes = config.endpoints.len();
@@ -148,25 +152,26 @@ async fn measure(globals: &Globals, arguments: &BenchArgs, tasks: u32) -> Result
     let mut running = JoinSet::new();
     for task in 0..tasks as usize {
         let (client, session) = sessions[task % sessions.len()].clone();
-        running.spawn_local(shared.clone().repeat(client, session, locks[task % locks.len()].clone()));
+        running.spawn_local(measurement.clone().repeat(client, session, locks[task % locks.len()].clone()));
     }
     sleep(WARMUP).await;
-    shared.operations.set(0);
-    shared.latencies.borrow_mut().reset();
+    measurement.operations.set(0);
+    measurement.latencies.borrow_mut().reset();
     sleep(arguments.duration).await;
     // The tasks continue to count until they have stopped, so keep the numbers of this moment.
-    let measured = (shared.operations.get(), shared.latencies.borrow().clone());
-    shared.stop.set(true);
+    let measured = (measurement.operations.get(), measurement.latencies.borrow().clone());
+    measurement.stop.set(true);
     running.join_all().await;
-    shared.operations.set(measured.0);
-    shared.latencies.replace(measured.1);
+    measurement.operations.set(measured.0);
+    measurement.latencies.replace(measured.1);
     for (client, _) in sessions {
         client.close().await;
     }
-    Ok(shared)
+    Ok(measurement)
 }
 
-/// Acquires a lock once, so that a missing right is one error instead of a table without results.
+/// Acquires a lock once, so that the command fails with a clear error if the principal may not acquire it.
+/// Otherwise every task would fail again and again, and the table would have no results.
 async fn check_allowed(session: &Session, lock: &Lock) -> Result<(), Failure> {
     let acquired = session.lock(lock.name.clone()).acquire().await;
     acquired.map(drop).map_err(|error| Failure::new(exit_of_acquire(&error), error))
@@ -179,27 +184,27 @@ impl Lock {
     }
 }
 
-impl Shared {
+impl Measurement {
     async fn repeat(self: Rc<Self>, client: Client, session: Session, lock: Rc<Lock>) {
         while !self.stop.get() {
-            let done = match self.workload {
+            let result = match self.workload {
                 Workload::Grant | Workload::Contend => self.cycle(&session, &lock).await,
-                Workload::Check => self.checks(&client, &session, &lock).await,
+                Workload::Check => self.check_repeatedly(&client, &session, &lock).await,
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 tracing::warn!(%error, "a request failed");
                 self.errors.set(self.errors.get() + 1);
-                sleep(REST).await;
+                sleep(PAUSE_AFTER_ERROR).await;
             }
         }
     }
 
-    fn done(&self, began: Instant) {
+    fn record_operation(&self, began: Instant) {
         self.operations.set(self.operations.get() + 1);
         self.latencies.borrow_mut().saturating_record(began.elapsed().as_micros() as u64);
     }
 
-    fn wrong(&self, lock: &Lock, what: &str) {
+    fn record_violation(&self, lock: &Lock, what: &str) {
         tracing::error!(lock = %lock.name, "{what}");
         self.wrong.set(self.wrong.get() + 1);
     }
@@ -211,27 +216,28 @@ impl Shared {
         let began = Instant::now();
         let guard = session.lock(lock.name.clone()).acquire().await?;
         if self.workload == Workload::Contend {
-            self.done(lock.released.get().unwrap_or(began));
+            self.record_operation(lock.released.get().unwrap_or(began));
         }
         if lock.token.replace(guard.token().get()) >= guard.token().get() {
-            self.wrong(lock, "the token of a new grant isn't higher than the one before");
+            self.record_violation(lock, "the token of a new grant isn't higher than the one before");
         }
         if lock.holders.replace(lock.holders.get() + 1) > 0 {
-            self.wrong(lock, "two tasks hold the lock at the same time");
+            self.record_violation(lock, "two tasks hold the lock at the same time");
         }
-        // If there is another holder, it can run now and be noticed.
+        // Let the other tasks run while this one counts as a holder. If one of them was granted the lock too, the check
+        // above catches it.
         yield_now().await;
         lock.holders.set(lock.holders.get() - 1);
         lock.released.set(Some(Instant::now()));
         guard.release().await?;
         if self.workload == Workload::Grant {
-            self.done(began);
+            self.record_operation(began);
         }
         Ok(())
     }
 
     /// Holds the lock and checks its sequencer again and again, as a resource does by RPC.
-    async fn checks(&self, client: &Client, session: &Session, lock: &Lock) -> anyhow::Result<()> {
+    async fn check_repeatedly(&self, client: &Client, session: &Session, lock: &Lock) -> anyhow::Result<()> {
         let guard = session.lock(lock.name.clone()).acquire().await?;
         let sequencer = guard.sequencer().await?;
         let item = v1::CheckItem { sequencer, lock: lock.name.to_string(), ..v1::CheckItem::default() };
@@ -239,9 +245,9 @@ impl Shared {
             let began = Instant::now();
             let results = client.check_all(vec![item.clone()]).await?;
             if results.first().is_none_or(|result| result.state() != v1::check_result::State::Current) {
-                self.wrong(lock, "the token of a held lock isn't current");
+                self.record_violation(lock, "the token of a held lock isn't current");
             }
-            self.done(began);
+            self.record_operation(began);
         }
         guard.release().await?;
         Ok(())

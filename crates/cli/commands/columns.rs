@@ -1,13 +1,13 @@
-//! Tables that fit the width of the terminal.
+//! Formats tables and wraps text to fit the width of the terminal.
 //!
-//! A table that is too wide first shortens long names, then loses its least important columns. Output that doesn't go to
-//! a terminal stays complete, so that `grep` finds everything.
+//! If a table is too wide, its long names are shortened first. If that isn't enough, its least important columns are dropped.
+//! Output that doesn't go to a terminal stays complete, so that `grep` finds everything.
 
 use super::terminal;
 use crate::output::table;
 
 /// Names aren't shortened below this number of characters.
-const SHORTEST: usize = 16;
+const NAME_WIDTH_MIN: usize = 16;
 /// Blanks between two columns.
 const GAP: usize = 2;
 /// The last column of [`with_prose`] has at least this number of characters.
@@ -16,9 +16,9 @@ const PROSE_MIN: usize = 30;
 /// The columns of a table.
 pub(super) struct Columns {
     pub(super) header: &'static [&'static str],
-    /// Columns with names, which can be shortened. Numbers and times can't.
+    /// Headers of the columns that contain names. Only these columns can be shortened, unlike numbers and times.
     pub(super) names: &'static [&'static str],
-    /// Columns that a narrow terminal doesn't show, the least important one first.
+    /// Headers of the columns that can be dropped on a narrow terminal, the least important one first.
     pub(super) optional: &'static [&'static str],
 }
 
@@ -28,6 +28,7 @@ impl Columns {
         self.fit(rows, terminal::width())
     }
 
+    /// Returns a table of at most `width` characters per line, if possible. `None` means that the width is unlimited.
     fn fit<R: IntoIterator<Item = String>>(
         &self,
         rows: impl IntoIterator<Item = R>,
@@ -45,7 +46,7 @@ impl Columns {
                 }
                 break;
             }
-            // If the table is still too wide without them, the terminal wraps it, and the names stay complete.
+            // If no optional column is left to drop, give up: the names stay complete, and the terminal wraps the lines.
             let Some(dropped) = optional.next() else { break };
             if let Some(at) = header.iter().position(|name| name == dropped) {
                 header.remove(at);
@@ -61,11 +62,12 @@ fn widths(header: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     header.iter().enumerate().map(|(at, name)| widest(at).max(name.chars().count())).collect()
 }
 
-/// Takes width from the widest names until the table fits. Returns whether it does.
+/// Narrows the widest name column, one character at a time, until the table fits into `width`. Returns whether it fits.
 fn shrink(widths: &mut [usize], is_name: &[bool], width: usize) -> bool {
     let gaps = GAP * widths.len().saturating_sub(1);
     while widths.iter().sum::<usize>() + gaps > width {
-        let names = widths.iter_mut().zip(is_name).filter(|(width, is_name)| **is_name && **width > SHORTEST);
+        let names =
+            widths.iter_mut().zip(is_name).filter(|(width, is_name)| **is_name && **width > NAME_WIDTH_MIN);
         let Some((widest, _)) = names.max_by_key(|(width, _)| **width) else { return false };
         *widest -= 1;
     }
@@ -83,7 +85,7 @@ fn shortened(text: &str, width: usize) -> String {
     text.chars().take(start).chain(['…']).chain(text.chars().skip(length - end)).collect()
 }
 
-/// Returns a table whose last column is text. On a terminal, long text continues below its own column.
+/// Returns a table whose last column is text. On a terminal, long text is wrapped within that column.
 pub(super) fn with_prose<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -112,7 +114,7 @@ pub(super) fn sentence(text: String) -> String {
     labeled(indentation, words)
 }
 
-/// Returns a label and a text. On a terminal, a long text continues below its own start.
+/// Returns the label followed by the text. On a terminal, long text is wrapped, and indented by the width of the label.
 pub(super) fn labeled(label: &str, text: &str) -> String {
     let Some(width) = terminal::width() else { return format!("{label}{text}") };
     let indentation = visible_length(label);

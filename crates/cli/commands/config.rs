@@ -58,7 +58,7 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
     let program = program.ignore_errors(true);
     let matches = program.clone().try_get_matches_from(line);
     let matches = matches.map_err(|error| Failure::new(Exit::USAGE, error))?;
-    // The innermost subcommand also has the values of the global options.
+    // Find the innermost subcommand, such as `break` in `admin break`. Its matches include the global options.
     let (mut command, mut inner_matches) = (&program, &matches);
     while let Some((name, inner)) = inner_matches.subcommand() {
         command = command.find_subcommand(name).context("the parser returned an unknown command")?;
@@ -69,7 +69,7 @@ pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) 
         shown.extend(settings(command.get_arguments().filter(|arg| !arg.is_global_set()), inner_matches));
     }
     let to_text = |_: Output| lines(&shown, arguments.origin);
-    Output::new(globals).report("palisade.config/1", to_text, || document(&shown))?;
+    Output::new(globals).report("palisade.config/1", to_text, || to_json(&shown))?;
     Ok(Exit::OK)
 }
 
@@ -106,7 +106,7 @@ fn lines(settings: &[Setting], origin: bool) -> String {
     table(header, rows)
 }
 
-fn document(settings: &[Setting]) -> Value {
+fn to_json(settings: &[Setting]) -> Value {
     let settings = settings.iter().map(|setting| {
         json!({
             "name": setting.name,

@@ -7,7 +7,8 @@ use anyhow::anyhow;
 use super::Failure;
 use crate::exit::Exit;
 
-/// Asks the user to confirm. Without a terminal, it fails.
+/// Prints `what`, a sentence about the consequences, and asks whether to continue. Fails if the user declines, or if stdin
+/// isn't a terminal.
 pub(super) fn confirm(what: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::new(

@@ -1,4 +1,6 @@
-//! Addresses of the console. They never contain an access token, because browsers and proxies store addresses.
+//! Builds the URLs of web console pages, which commands print for the user.
+//!
+//! The URLs never contain an access token, because browsers and proxies store URLs.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,13 +19,14 @@ pub(super) fn now() -> WallTime {
     WallTime(SystemClock.wall_micros())
 }
 
-/// Returns the address of the overview at a node.
+/// Returns the URL of the console's overview page on the node at `endpoint`.
 pub(super) fn overview(context: &Context, endpoint: &str) -> String {
     let scheme = if context.authority.is_some() { "https" } else { "http" };
     format!("{scheme}://{}/ui/", host_and_port(endpoint))
 }
 
-/// Returns the address of the overview, if possible at a node that is running. `None` if the context has no endpoints.
+/// Returns the URL of the overview page, on a node that accepts connections if there is one. Returns `None` if the context
+/// has no endpoints.
 pub(super) async fn find_overview(context: &Context) -> Option<String> {
     for endpoint in &context.endpoints {
         if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(host_and_port(endpoint))).await {
@@ -37,7 +40,7 @@ fn host_and_port(endpoint: &str) -> &str {
     endpoint.trim_start_matches("http://").trim_end_matches('/')
 }
 
-/// Returns the address of a lock's timeline.
+/// Returns the URL of a lock's timeline for a time range. `overview` is the URL of the overview page.
 pub(super) fn timeline(overview: &str, lock: &LockName, time: Range<WallTime>) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'/' => char::from(byte).to_string(),

@@ -37,19 +37,24 @@ fn is_failure(problem: &Problem) -> bool {
     problem.severity() != Severity::Warning
 }
 
-/// Judges an endpoint by its response, because a member can have other addresses than the one that it advertises.
+/// Returns the problem with one endpoint of the user's context, if it has one. `response` is the status from that endpoint.
+///
+/// An endpoint belongs to the cluster if it reports the same incarnation. Comparing addresses wouldn't be enough, because a
+/// member can be reachable at other addresses than the one that it advertises.
 fn endpoint_problem(
     status: &GetStatusResponse,
     endpoint: &str,
     response: Result<GetStatusResponse, CallError>,
 ) -> Option<Problem> {
-    const RENEW: &str = "Correct its endpoints, or run: palisade context new";
+    const FIX_CONTEXT: &str = "Correct its endpoints, or run: palisade context new";
     let member = status.nodes.iter().find(|node| node.client_address == endpoint);
     let (code, severity, what, fix) = match (response, member) {
         (Ok(other), _) if other.incarnation.is_empty() || status.incarnation.is_empty() => return None,
         (Ok(other), _) if other.incarnation == status.incarnation => return None,
-        (Ok(_), _) => ("endpoint_foreign", Severity::Failure, "belongs to another cluster".to_owned(), RENEW),
-        // The cluster has reported this node already.
+        (Ok(_), _) => {
+            ("endpoint_foreign", Severity::Failure, "belongs to another cluster".to_owned(), FIX_CONTEXT)
+        }
+        // The cluster's own list of problems already includes this unreachable node.
         (Err(_), Some(node)) if node.role() == Role::Unreachable => return None,
         (Err(error), Some(_)) => {
             let fix = "Check firewalls, and the node's --listen and --advertise.";
@@ -64,7 +69,7 @@ fn endpoint_problem(
             "endpoint_unknown",
             Severity::Warning,
             "is no member's address and returned no status".to_owned(),
-            RENEW,
+            FIX_CONTEXT,
         ),
     };
     Some(Problem {
@@ -79,7 +84,7 @@ fn endpoint_problem(
 
 fn lines(output: Output, status: &GetStatusResponse) -> String {
     let line = |tone, word, text: &str| columns::labeled(&format!("{}  ", output.paint(tone, word)), text);
-    // Without a quorum, too few nodes were checked to call anything good.
+    // Print no "ok" lines without a quorum, because too few nodes were checked.
     let has_passed = |topic| status.serving && status.problems.iter().all(|problem| problem.topic() != topic);
     let passed = good_results(status).into_iter().filter(|(topic, _)| has_passed(*topic));
     let mut lines: Vec<_> = passed.map(|(_, text)| line(Tone::Good, "ok  ", &text)).collect();

@@ -55,7 +55,7 @@ pub(super) enum AccessCommand {
         /// Maximum number of held and requested locks, at most half of the setting locks_max
         #[arg(long)]
         locks: Option<u64>,
-        /// Maximum size of its sessions, locks, metadata and checkpoints
+        /// Maximum memory in bytes for its sessions, locks, metadata and checkpoints
         #[arg(long)]
         bytes: Option<u64>,
     },

@@ -21,7 +21,7 @@ use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, span};
 
-/// The connection and the options of one run.
+/// The client and the global options, which all subcommands need.
 struct Access<'a> {
     globals: &'a Globals,
     client: Client,
@@ -106,16 +106,17 @@ impl Access<'_> {
         issued: v1::AddPrincipalResponse,
         message: &str,
     ) -> Result<Exit, Failure> {
-        let set = |text: String| (!text.is_empty()).then_some(text);
+        let non_empty = |text: String| (!text.is_empty()).then_some(text);
         let context = Context {
             endpoints,
-            authority: set(issued.authority),
-            token: set(issued.access_token),
-            server_name: set(issued.server_name),
+            authority: non_empty(issued.authority),
+            token: non_empty(issued.access_token),
+            server_name: non_empty(issued.server_name),
             ..Context::default()
         };
         let mut stdout = std::io::stdout().lock();
-        // After `> FILE`, the shell has usually created a file that everybody can read.
+        // The context can contain an access token. If stdout is redirected to a file, the shell has usually created it
+        // readable for everybody, so restrict it to its owner.
         if rustix::fs::fstat(&stdout)
             .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile)
             && let Err(error) = rustix::fs::fchmod(&stdout, Mode::RUSR | Mode::WUSR)
@@ -130,7 +131,8 @@ impl Access<'_> {
     }
 
     async fn disallow(&self, principal: &Principal, rights: &[Right]) -> Result<Exit, Failure> {
-        // Otherwise an admin could believe that removing `acquire a/1` restricts `acquire a/*`.
+        // Fail unless the principal has exactly these rights. For example, removing `acquire a/1` from a principal with
+        // `acquire a/*` would change nothing, but the admin would believe that `a/1` is now forbidden.
         let current = self.find(principal).await?.rights;
         if let Some(missing) = rights.iter().find(|right| !current.contains(&right.to_string())) {
             let error =

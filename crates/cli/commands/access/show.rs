@@ -28,7 +28,7 @@ impl Access<'_> {
 
     pub(super) async fn show_limits(&self, principal: &Principal) -> Result<Exit, Failure> {
         let found = self.find(principal).await?;
-        let [sessions, locks, bytes] = numbers(found.limits);
+        let [sessions, locks, bytes] = usage_columns(found.limits);
         self.output.print(
             |_| format!("{principal} may use {sessions} sessions, {locks} locks and {bytes} bytes"),
             &found,
@@ -36,6 +36,7 @@ impl Access<'_> {
         Ok(Exit::OK)
     }
 
+    /// `palisade access why`: prints whether the principal may use the verb on the lock, or on all locks if `lock` is `None`.
     pub(super) async fn why(
         &self,
         principal: &Principal,
@@ -75,13 +76,13 @@ pub(super) fn sentence(principal: &Principal, rights: &[String]) -> String {
     }
 }
 
-fn numbers(usage: Option<v1::Usage>) -> [String; 3] {
+fn usage_columns(usage: Option<v1::Usage>) -> [String; 3] {
     let v1::Usage { sessions, locks, bytes } = usage.unwrap_or_default();
     [sessions, locks, bytes].map(|number| number.unwrap_or_default().to_string())
 }
 
 fn row(principal: &v1::Principal) -> [String; 7] {
-    let [sessions, locks, bytes] = numbers(principal.usage);
+    let [sessions, locks, bytes] = usage_columns(principal.usage);
     let seen =
         principal.last_seen_ago_ms.map_or_else(|| "–".to_owned(), |ago| format!("{} ago", view::millis(ago)));
     let mut credentials: Vec<_> =

@@ -62,6 +62,7 @@ pub(super) async fn move_leader(globals: &Globals, arguments: &MoveLeaderArgs) -
     Ok(Exit::OK)
 }
 
+/// Returns the name of the follower that has applied the most log entries.
 async fn best_follower(client: &Client) -> Result<String, Failure> {
     let followers =
         client.status(false).await?.nodes.into_iter().filter(|node| node.role() == Role::Follower);

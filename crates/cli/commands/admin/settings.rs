@@ -56,7 +56,7 @@ pub(crate) struct DelayRuleArgs {
     remove: bool,
 }
 
-/// A setting, and functions that read and write its field in the message.
+/// A setting, and functions that read and write its field in `v1::Settings`.
 struct Setting {
     name: &'static str,
     get: fn(&v1::Settings) -> Option<u64>,

@@ -18,7 +18,7 @@ use crate::output::Output;
 /// `palisade admin break`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The holder may notice it late and continue to work until its lease has ended. So nobody can acquire the lock for \
+The holder may notice the loss late and continue to work until its lease has ended. So nobody can acquire the lock for \
 the holder's TTL and then the lock-delay. With --lock-delay 0s the lock is free immediately, but then the old \
 and the new holder can work at the same time. Only resources that check tokens are safe from this.
 
@@ -54,6 +54,7 @@ pub(crate) struct EndSessionArgs {
     take: TakeArgs,
 }
 
+// The options that `break` and `end-session` share.
 #[derive(Debug, Args)]
 struct TakeArgs {
     /// How long nobody can acquire the lock afterwards [default: the holder's TTL and then its lock-delay]
@@ -74,7 +75,7 @@ impl TakeArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Before you add slots, allow them in the fences of your resources, which reject tokens of unknown slots. \
-The new number replaces the one that \
+The new number of slots overrides the capacity that \
 clients request, until nobody holds the lock or waits for it. If you lower the number, the holders of the \
 removed slots keep them, but these slots aren't granted again.
 
@@ -86,7 +87,7 @@ pub(crate) struct CapacityArgs {
     slots: u32,
 }
 
-/// Takes the lock away from its holder. Asks for a confirmation only if the user didn't name the token of the hold.
+/// Takes the lock away from its holder. Asks for a confirmation unless `--token` or `--yes` is given.
 pub(super) async fn break_lock(globals: &Globals, arguments: &BreakArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
     let name = LockName::new(&arguments.name).map_err(|error| usage(error.into()))?;
@@ -135,7 +136,7 @@ pub(super) async fn end_session(globals: &Globals, arguments: &EndSessionArgs) -
         return Ok(Exit::OK);
     }
     let session = arguments.session.unwrap_or_default();
-    // The list starts after the given ID, so its first session is the wanted one if that exists.
+    // Look the session up by listing one session after the ID `session - 1`. If the session exists, it is that one.
     let page = client.list_sessions("", 1, session.saturating_sub(1)).await?;
     let Some(found) = page.sessions.iter().find(|found| found.session == session) else {
         return Err(Failure::new(Exit::NOT_FOUND, anyhow!("there is no session {session}")));

@@ -1,4 +1,6 @@
-//! `palisade admin upgrade`: raises the cluster version without waiting for `--upgrade-after`.
+//! `palisade admin upgrade`: raises the cluster version to the newest one that the nodes support.
+//!
+//! Without this command, the cluster does that itself after the delay of `palisade serve --upgrade-after`.
 
 use anyhow::anyhow;
 use palisade_proto::v1::{self, node::Role};
@@ -11,7 +13,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 
 pub(super) const HELP: &str = "\
-Afterwards no node can return to a release that doesn't support the new version. Without this command, the version rises \
+Afterwards no node can be downgraded to a release that doesn't support the new version. Without this command, the version rises \
 an hour after the last node was upgraded.
 
 Exit codes: 0 raised or already the newest, 1 a node is unreachable or too old, 3 no response in time.";
@@ -40,6 +42,7 @@ pub(super) async fn run(globals: &Globals) -> Result<Exit, Failure> {
     Ok(Exit::OK)
 }
 
+/// Returns why the cluster version can't be raised to `version` now, or `None` if it can.
 fn obstacle(status: &v1::GetStatusResponse, version: u32) -> Option<String> {
     if !status.serving {
         return Some("the cluster has no quorum; see palisade status".to_owned());

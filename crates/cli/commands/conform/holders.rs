@@ -1,4 +1,7 @@
-//! Real holders of the lock, one after the other, and forged copies of their sequencers.
+//! Gets the sequencers that `palisade conform` sends to the service under test.
+//!
+//! `Holders` gets real ones. It releases and acquires the lock again and again, so each grant stands for a new holder and makes
+//! the earlier ones stale. `Forger` turns a real sequencer into forgeries that the service must reject.
 
 use std::time::Duration;
 
@@ -27,16 +30,16 @@ pub(super) struct Holders {
     lock: LockName,
     held: Option<LockGuard>,
     /// Longest wait for the lock.
-    limit: Duration,
+    timeout: Duration,
 }
 
 impl Holders {
-    pub(super) async fn new(client: &Client, lock: LockName, limit: Duration) -> Result<Self, Failure> {
-        Ok(Self { session: client.open_session().await?, lock, held: None, limit })
+    pub(super) async fn new(client: &Client, lock: LockName, timeout: Duration) -> Result<Self, Failure> {
+        Ok(Self { session: client.open_session().await?, lock, held: None, timeout })
     }
 
     /// Returns a number that is unique for this run of the command.
-    pub(super) fn run(&self) -> u64 {
+    pub(super) fn run_id(&self) -> u64 {
         self.session.id().0
     }
 
@@ -54,22 +57,22 @@ impl Holders {
         if let Some(held) = self.held.take() {
             held.release().await.map_err(|error| Failure::new(Exit::UNAVAILABLE, error))?;
         }
-        let (guard, holder) = acquire(request, self.limit).await?;
+        let (guard, holder) = acquire(request, self.timeout).await?;
         self.held = Some(guard);
         Ok(holder)
     }
 
-    /// Returns a holder of another lock.
-    pub(super) async fn of_another(&self, lock: LockName) -> Result<Holder, Failure> {
-        let (guard, holder) = acquire(self.session.lock(lock), self.limit).await?;
+    /// Acquires and releases another lock, and returns the token and sequencer of that grant.
+    pub(super) async fn of_another_lock(&self, lock: LockName) -> Result<Holder, Failure> {
+        let (guard, holder) = acquire(self.session.lock(lock), self.timeout).await?;
         guard.release().await.map_err(|error| Failure::new(Exit::UNAVAILABLE, error))?;
         Ok(holder)
     }
 }
 
-async fn acquire(request: AcquireBuilder, limit: Duration) -> Result<(LockGuard, Holder), Failure> {
+async fn acquire(request: AcquireBuilder, timeout: Duration) -> Result<(LockGuard, Holder), Failure> {
     // Without a lock-delay, other users of the service get the lock sooner if this process is killed.
-    let request = request.timeout(limit).lock_delay(Duration::ZERO).with_sequencer();
+    let request = request.timeout(timeout).lock_delay(Duration::ZERO).with_sequencer();
     let guard = request.acquire().await.map_err(not_acquired)?;
     let holder = Holder { token: guard.token().get(), sequencer: guard.sequencer().await? };
     Ok((guard, holder))
@@ -96,7 +99,8 @@ impl Forger {
 
     /// Returns the sequencer with a higher token and the old signature.
     ///
-    /// The token is higher by only 1. If the service accepts it, later holders soon have higher tokens again.
+    /// The token is higher by only 1. A faulty service may accept the forgery and raise its high-water mark. With a much
+    /// higher token, it would then reject the real holders of all later scenarios.
     pub(super) fn with_changed_token(&self, text: &str) -> Result<String, Failure> {
         let compact = parse(text).context("the cluster returned an invalid sequencer")?;
         let (header, claims) = with_next_token(text)?;
@@ -117,7 +121,7 @@ impl Forger {
         Ok(self.sign(&header, &claims))
     }
 
-    /// Returns a sequencer that is signed with the forger's key and has its key ID.
+    /// Returns a sequencer that is signed with the forger's key and names that key, which the service doesn't know.
     pub(super) fn with_own_key(&self, text: &str) -> Result<String, Failure> {
         let (header, claims) = with_next_token(text)?;
         Ok(self.sign(&self.with_own_key_id(header), &claims))

@@ -1,8 +1,10 @@
 //! `palisade conform`: tests whether the user's own HTTP or gRPC service rejects stale and forged tokens.
 //!
-//! It plays the scenarios of `palisade_fence::conformance` over the network. To get real sequencers, it acquires the lock of
-//! the service again and again. It judges the responses and, with `--read`, the stored data. Failures inside the service,
-//! such as a crash between check and commit, are left to the test suite of the library.
+//! It runs the scenarios of `palisade_fence::conformance` over the network. To get real sequencers, it acquires the lock of
+//! the service again and again. It checks the responses and, with `--read`, the stored data. It can't inject failures inside
+//! the service, such as a crash between check and commit. Only the test suite of `palisade_fence` does that.
+//!
+//! Read `scenarios.rs` first. The scenarios send their requests through `Subject`, which stands for the service under test.
 
 mod holders;
 mod rejection;
@@ -153,7 +155,7 @@ fn parse(globals: &Globals, arguments: &ConformArgs) -> Result<(Service, String)
     if arguments.read.is_some() && !body.contains(ID) {
         return Err(format!("with --read, the body must contain {ID}, so that the write can be found"));
     }
-    let service = Service { url, headers: arguments.headers.clone(), limit: globals.timeout };
+    let service = Service { url, headers: arguments.headers.clone(), timeout: globals.timeout };
     service.check_body(&body.replace(ID, "a"))?;
     Ok((service, body))
 }

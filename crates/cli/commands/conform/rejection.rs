@@ -5,7 +5,7 @@ use tonic::Code;
 use super::subject::{Outcome, failed};
 use super::wire::{Protocol, Response, Status, code_name};
 
-/// The expected status codes of a rejection.
+/// The status codes that are correct for one kind of rejection. The service may return any of them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejection {
     http: &'static [u16],
@@ -22,7 +22,7 @@ impl Rejection {
     /// Both the signing key and the cluster ID are wrong. The service may check either first, so both codes are correct.
     pub(super) const OTHER_CLUSTER: Self =
         Self { http: &[401, 403], grpc: &[Code::Unauthenticated, Code::PermissionDenied] };
-    /// During a race, a write can be stale, conflict with another one, or find the resource busy.
+    /// When several holders write concurrently, a write can be stale, conflict with another write, or find the resource busy.
     pub(super) const RACE: Self =
         Self { http: &[412, 409, 503], grpc: &[Code::FailedPrecondition, Code::Aborted, Code::Unavailable] };
 

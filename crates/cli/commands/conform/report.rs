@@ -1,4 +1,4 @@
-//! The results of all scenarios, as text and as JSON.
+//! Formats the results of `palisade conform` as text and as JSON.
 
 use serde_json::{Value, json};
 
@@ -10,9 +10,9 @@ use crate::output::{Output, Tone};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Passed,
-    /// With the reason.
+    /// The text says what the service did wrong.
     Failed(String),
-    /// With the reason.
+    /// The text says why the scenario didn't run, for example "no --claim".
     Skipped(&'static str),
 }
 
@@ -50,7 +50,7 @@ impl Report {
             [word.to_owned(), description.name.to_owned(), details]
         });
         let table = with_prose(["RESULT", "SCENARIO", "DETAILS"], rows);
-        // Colors inside a table would change the widths of its columns.
+        // Add the color after the layout. The table would count the escape sequences as part of the column width.
         let mut text = table.replace("\nFAILED ", &format!("\n{} ", output.paint(Tone::Bad, "FAILED")));
         text.push('\n');
         for (scenario, verdict) in &self.verdicts {
@@ -68,7 +68,8 @@ impl Report {
         )
     }
 
-    /// Returns the JSON document. Programs depend on its words, so they can differ from those of the text.
+    /// Returns the output of `-o json`. Programs depend on its keys and values, so don't change them to match the text
+    /// output. For example, a scenario that "passed" is "right" here.
     pub(super) fn to_json(&self) -> Value {
         let scenarios = self.verdicts.iter().map(|(scenario, verdict)| {
             let description = scenario.description();

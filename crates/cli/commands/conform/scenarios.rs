@@ -1,4 +1,7 @@
-//! The scenarios that `palisade conform` plays. Most of them also exist in `palisade_fence::conformance`, under the same names.
+//! The scenarios that `palisade conform` runs. Most of them also exist in `palisade_fence::conformance`, under the same names.
+//!
+//! `Scenario::description` says what each one tests. In the scenarios, `subject` is the service under test. Each call of
+//! `subject.next_holder()` acquires the lock anew, so it returns a holder with a higher token and makes the earlier ones stale.
 
 use super::rejection::Rejection;
 use super::subject::{Outcome, Subject};
@@ -23,7 +26,7 @@ pub(super) enum Scenario {
     MarksSurviveReopening,
 }
 
-/// The text about a scenario.
+/// The texts that the report shows for a scenario.
 pub(super) struct Description {
     pub(super) name: &'static str,
     /// What happens in the scenario.
@@ -179,13 +182,13 @@ const LATE: &str = "the late write of an earlier holder";
 const CURRENT: &str = "the later write of the current holder";
 
 async fn current_token(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     subject.expect_claim(&holder, None, "the claim of the holder").await?;
     subject.expect_accepted(&holder, "the write of the holder").await
 }
 
 async fn equal_token(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     subject.expect_accepted(&holder, "the first write").await?;
     subject.expect_accepted(&holder, "the second write").await?;
     subject.expect_claim(&holder, None, "a claim after them").await?;
@@ -193,17 +196,17 @@ async fn equal_token(subject: &mut Subject) -> Outcome {
 }
 
 async fn stale_after_newer(subject: &mut Subject) -> Outcome {
-    let old = subject.next().await?;
+    let old = subject.next_holder().await?;
     subject.expect_accepted(&old, "the write of the first holder").await?;
-    let new = subject.next().await?;
+    let new = subject.next_holder().await?;
     subject.expect_accepted(&new, "the write of its successor").await?;
     subject.expect_rejected(&old, Rejection::STALE, LATE).await
 }
 
 async fn claim_then_stale(subject: &mut Subject) -> Outcome {
-    let old = subject.next().await?;
+    let old = subject.next_holder().await?;
     subject.expect_accepted(&old, "the write of the first holder").await?;
-    let new = subject.next().await?;
+    let new = subject.next_holder().await?;
     subject.expect_claim(&new, None, "the claim of its successor").await?;
     subject.expect_rejected(&old, Rejection::STALE, "a write after the claim of a newer holder").await?;
     subject.expect_claim(&old, Some(Rejection::STALE), "a claim after that of a newer holder").await?;
@@ -211,15 +214,15 @@ async fn claim_then_stale(subject: &mut Subject) -> Outcome {
 }
 
 async fn identical_bytes(subject: &mut Subject) -> Outcome {
-    let old = subject.next().await?;
+    let old = subject.next_holder().await?;
     subject.write_same(&old, None, "the write of the first holder").await?;
-    let new = subject.next().await?;
+    let new = subject.next_holder().await?;
     subject.write_same(&new, None, "the same write of its successor").await?;
     subject.write_same(&old, Some(Rejection::STALE), LATE).await
 }
 
 async fn rejected_holder_stays_rejected(subject: &mut Subject) -> Outcome {
-    let (old, new) = (subject.next().await?, subject.next().await?);
+    let (old, new) = (subject.next_holder().await?, subject.next_holder().await?);
     subject.expect_accepted(&new, "the write of the newer holder").await?;
     for what in [LATE, "the second attempt of an earlier holder"] {
         subject.expect_rejected(&old, Rejection::STALE, what).await?;
@@ -228,13 +231,13 @@ async fn rejected_holder_stays_rejected(subject: &mut Subject) -> Outcome {
 }
 
 async fn missing_token(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     subject.expect_sequencers_rejected(&[], Rejection::MISSING, "a write without a sequencer").await?;
     subject.expect_accepted(&holder, CURRENT).await
 }
 
 async fn malformed(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     let token = holder.token.to_string();
     for text in [token.as_str(), "", "a.b.c"] {
         let what = format!("a write with the sequencer {text:?}");
@@ -246,7 +249,7 @@ async fn malformed(subject: &mut Subject) -> Outcome {
 }
 
 async fn forged_sequencer(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     let text = &holder.sequencer;
     let forgeries = [
         (subject.forger.with_changed_token(text)?, "a write with a changed token"),
@@ -260,7 +263,7 @@ async fn forged_sequencer(subject: &mut Subject) -> Outcome {
 }
 
 async fn unknown_key(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     let text = subject.forger.with_own_key(&holder.sequencer)?;
     subject
         .expect_sequencers_rejected(
@@ -273,7 +276,7 @@ async fn unknown_key(subject: &mut Subject) -> Outcome {
 }
 
 async fn other_cluster(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
+    let holder = subject.next_holder().await?;
     let text = subject.forger.of_another_cluster(&holder.sequencer)?;
     subject
         .expect_sequencers_rejected(
@@ -286,8 +289,8 @@ async fn other_cluster(subject: &mut Subject) -> Outcome {
 }
 
 async fn wrong_lock(subject: &mut Subject) -> Outcome {
-    let holder = subject.next().await?;
-    let other = subject.holders.of_another(subject.other_lock.clone()).await?;
+    let holder = subject.next_holder().await?;
+    let other = subject.holders.of_another_lock(subject.other_lock.clone()).await?;
     subject.expect_rejected(&other, Rejection::WRONG_LOCK, "a write of the holder of another lock").await?;
     subject
         .expect_claim(&other, Some(Rejection::WRONG_LOCK), "a claim of the holder of another lock")
@@ -296,31 +299,31 @@ async fn wrong_lock(subject: &mut Subject) -> Outcome {
 }
 
 async fn shared_claim_and_write(subject: &mut Subject) -> Outcome {
-    let old = subject.next().await?;
+    let old = subject.next_holder().await?;
     subject.expect_accepted(&old, "the write of the first holder").await?;
-    let reader = subject.next_shared().await?;
+    let reader = subject.next_shared_holder().await?;
     subject.expect_claim(&reader, None, "the claim of a shared holder").await?;
     subject.expect_rejected(&reader, Rejection::WRONG_MODE, "the write of a shared holder").await?;
     if subject.claim.is_some() {
         subject.expect_rejected(&old, Rejection::STALE, "a write after the claim of a shared holder").await?;
     }
-    let new = subject.next().await?;
+    let new = subject.next_holder().await?;
     subject.expect_accepted(&new, "the write of the next exclusive holder").await
 }
 
 async fn concurrent_writers(subject: &mut Subject) -> Outcome {
-    // Only the last one still holds the lock. The tokens of the others are stale.
+    // Only the last of these holders still has the lock. The tokens of the others are stale.
     let mut holders = Vec::new();
     for _ in 0..4 {
-        holders.push(subject.next().await?);
+        holders.push(subject.next_holder().await?);
     }
     subject.race(&holders).await
 }
 
 async fn marks_survive_reopening(subject: &mut Subject) -> Outcome {
-    let old = subject.next().await?;
+    let old = subject.next_holder().await?;
     subject.expect_accepted(&old, "the write of the first holder").await?;
-    let new = subject.next().await?;
+    let new = subject.next_holder().await?;
     if subject.claim.is_some() {
         subject.expect_claim(&new, None, "the claim of its successor").await?;
     } else {
@@ -338,7 +341,7 @@ mod tests {
     #[test]
     fn scenarios_have_the_same_names_as_in_the_library() {
         let library = include_str!("../../../fence/src/conformance/mod.rs");
-        // The library doesn't have these scenarios, because its types make such mistakes impossible.
+        // These scenarios exist only here, not in `palisade_fence::conformance`.
         let own = ["current_token", "malformed", "unknown_key"];
         for scenario in Scenario::ALL {
             let name = scenario.description().name;

@@ -1,7 +1,8 @@
 //! Sends writes and claims to the service under test, and checks the responses.
 //!
-//! `Subject` remembers all writes of a scenario. With `--read`, it compares them afterwards with the data that the
-//! service stored.
+//! The scenarios of `palisade conform` do this through `Subject`, which remembers the writes of the current scenario. With
+//! `--read`, it compares them afterwards with the data that the service stored. In all methods, `what` describes the request
+//! for the failure message, for example "the write of the first holder".
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -55,7 +56,8 @@ pub(super) struct Sent {
     responded: Instant,
 }
 
-/// The service under test, the requests that it accepts, and the holders that send them.
+/// The service under test, the requests that it accepts, and the holders that send them. Most fields are options of
+/// `palisade conform`, and `ConformArgs` explains them.
 pub(super) struct Subject {
     pub(super) service: Service,
     pub(super) write: Call,
@@ -78,12 +80,12 @@ pub(super) struct Subject {
 
 impl Subject {
     /// Lets the next holder acquire the lock.
-    pub(super) async fn next(&mut self) -> Result<Holder, ScenarioError> {
+    pub(super) async fn next_holder(&mut self) -> Result<Holder, ScenarioError> {
         Ok(self.holders.next().await?)
     }
 
     /// Lets the next holder acquire the lock in shared mode.
-    pub(super) async fn next_shared(&mut self) -> Result<Holder, ScenarioError> {
+    pub(super) async fn next_shared_holder(&mut self) -> Result<Holder, ScenarioError> {
         Ok(self.holders.next_shared().await?)
     }
 
@@ -148,7 +150,7 @@ impl Subject {
         rejection: Option<Rejection>,
         what: &str,
     ) -> Outcome {
-        let body = self.body.replace(ID, &format!("conform-{}-same", self.holders.run()));
+        let body = self.body.replace(ID, &format!("conform-{}-same", self.holders.run_id()));
         let response = self.service.send(&self.write, &[&holder.sequencer], body).await.map_err(failed)?;
         match rejection {
             Some(rejection) => rejection.check(what, &response),
@@ -168,17 +170,20 @@ impl Subject {
         Ok(response)
     }
 
+    /// Returns a new write ID, and the body that contains it.
     fn next_body(&mut self) -> (String, String) {
         self.writes += 1;
         // All IDs have the same length, so that none is a prefix of another.
-        let id = format!("conform-{}-{:06}", self.holders.run(), self.writes);
+        let id = format!("conform-{}-{:06}", self.holders.run_id(), self.writes);
         let body = self.body.replace(ID, &id);
         (id, body)
     }
 
-    /// Lets all racers write at the same time. Each racer sends two writes, one after the other.
+    /// Starts `self.racers` concurrent writers, which are assigned to the `holders` in turn. Each writer sends two writes, one
+    /// after the other.
     ///
-    /// Fails if the service accepted a write that was sent after the response to a write with a newer token.
+    /// Fails if the service accepted a write that was sent after it had acknowledged a write with a higher token. Also fails
+    /// if it rejected the newest holder as stale, or returned an unexpected status.
     pub(super) async fn race(&mut self, holders: &[Holder]) -> Outcome {
         let newest = holders.iter().map(|holder| holder.token).max().unwrap_or_default();
         let mut racers = JoinSet::new();
@@ -186,7 +191,7 @@ impl Subject {
             let Some(holder) = holders.get(at % holders.len()).cloned() else { continue };
             let (service, call) = (self.service.clone(), self.write.clone());
             let bodies = [self.next_body(), self.next_body()];
-            racers.spawn(async move { race(&service, &call, &holder, bodies).await });
+            racers.spawn(async move { send_two_writes(&service, &call, &holder, bodies).await });
         }
         while let Some(raced) = racers.join_next().await {
             let raced = raced.map_err(|error| Failure::from(anyhow::Error::from(error)))?;
@@ -227,12 +232,13 @@ impl Subject {
         if !response.status.is_success() {
             return Err(failed(format!("the request of --read failed: {}", response.status)));
         }
-        // The response has the writes in the order in which they were stored. So collect the token at each position.
-        let mut places = BTreeMap::new();
+        // The response lists the writes in the order in which they were stored. So the offsets of their IDs in the response
+        // give that order, whatever the format of the response is.
+        let mut tokens_by_offset = BTreeMap::new();
         for write in sent {
-            let (token, place) = (write.token, response.body.rfind(&write.id));
-            match (write.is_accepted, place) {
-                (true, Some(place)) => drop(places.insert(place, token)),
+            let (token, offset) = (write.token, response.body.rfind(&write.id));
+            match (write.is_accepted, offset) {
+                (true, Some(offset)) => drop(tokens_by_offset.insert(offset, token)),
                 (true, None) => {
                     return Err(failed(format!("a write with token {token} was accepted, but isn't stored")));
                 }
@@ -242,7 +248,7 @@ impl Subject {
                 (false, None) => {}
             }
         }
-        let tokens: Vec<u64> = places.into_values().collect();
+        let tokens: Vec<u64> = tokens_by_offset.into_values().collect();
         match tokens.windows(2).find(|pair| pair[0] > pair[1]) {
             Some(pair) => Err(failed(format!(
                 "a write with token {} is stored after one with token {}",
@@ -275,8 +281,8 @@ impl Subject {
     }
 }
 
-/// Sends the two writes of one racer, one after the other.
-async fn race(
+/// Sends the two writes of one concurrent writer, one after the other.
+async fn send_two_writes(
     service: &Service,
     call: &Call,
     holder: &Holder,

@@ -74,7 +74,7 @@ struct NewArgs {
     /// PEM file with your own certificate authority, for nodes with --tls [default: the one of the cluster key]
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// Replace an existing context even if it has other endpoints, and forget the saved members
+    /// Replace an existing context even if it has other endpoints, and forget the node addresses learned with it
     #[arg(long)]
     force: bool,
 }
@@ -119,7 +119,7 @@ fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
             std::fs::read_to_string(file).with_context(|| format!("could not read {}", file.display()))?;
         (context.authority, context.server_name) = (Some(pem), None);
     }
-    // This checks the endpoints and the authority. The program ends before the client connects.
+    // Create a client only to validate the endpoints and the authority. The program ends before the client connects.
     Client::new(ClientConfig::from_context(context.clone()))?;
     if arguments.name == Path::new("-") {
         return Ok(io::stdout().write_all(context.to_json().as_bytes())?);
@@ -134,9 +134,11 @@ fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
     );
     store::write(&path, &context)?;
     if arguments.force {
-        // The saved members and incarnation may belong to another cluster.
+        // Clients save the addresses of the members and the incarnation in a file next to the context. After `--force`, that
+        // file may describe another cluster.
         let _ = std::fs::remove_file(Context::nodes_file(&path));
     }
+    // `resolve` returns a file path unchanged, but turns a name into a path in the user's folder.
     let is_file = path == arguments.name;
     if is_file {
         report(globals, &format!("wrote the context {} (only you can read it)", path.display()));
@@ -161,7 +163,8 @@ fn remove(globals: &Globals, name: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the file of a context. It fails for other files, so that a typing error can't remove the cluster key.
+/// Returns the file of a context. Fails if that file isn't a context, so that `palisade context remove cluster.key` can't
+/// delete the cluster key.
 fn existing(name: &Path) -> anyhow::Result<PathBuf> {
     let path = ContextFolder::resolve(name)?;
     ensure!(path.exists(), "there is no context {name:?}; `palisade context` lists yours");

@@ -110,7 +110,7 @@ pub(super) fn token(globals: &Globals) -> anyhow::Result<()> {
     Ok(writeln!(io::stdout(), "{token}")?)
 }
 
-/// Prints a config file of curl. Other users can read the arguments of a process, so the access token must not be one of them.
+/// Prints a config file for `curl -K`. This keeps the access token out of curl's arguments, which other users can read.
 pub(super) fn curl(globals: &Globals) -> anyhow::Result<()> {
     let ContextInUse { context, path } = globals.context()?;
     let mut authority_file = None;

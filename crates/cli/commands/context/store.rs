@@ -1,4 +1,7 @@
-//! Changes the user's folder of contexts. The client library only reads it.
+//! Writes, selects, lists and removes the contexts in the user's folder, usually `~/.config/palisade`.
+//!
+//! Each context is a JSON file. A symbolic link in the folder points to the selected one. The client library reads the contexts
+//! and the link, but leaves changing them to this module.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -8,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use palisade_client::{Context, ContextFolder};
 
-/// Writes a context. A missing folder is created, so that only its owner can read it.
+/// Writes a context. If its folder is missing, it is created with access for its owner only.
 pub(crate) fn write(path: &Path, context: &Context) -> anyhow::Result<()> {
     let written = path.parent().map_or(Ok(()), create_folder).and_then(|()| context.write(path));
     written.with_context(|| format!("could not write {}", path.display()))
@@ -37,7 +40,7 @@ pub(crate) fn select(folder: &ContextFolder, path: &Path) -> anyhow::Result<()> 
     replace().with_context(|| format!("could not write {}", link.display()))
 }
 
-/// Removes a context, the files next to it, and the link if the context is selected.
+/// Removes a context, its authority file, its file of saved members, and the link if the context is selected.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     fs::remove_file(&path)?;

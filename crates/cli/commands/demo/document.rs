@@ -1,13 +1,14 @@
-//! The JSON document of the demo.
+//! Converts the recorded events of `palisade demo` to JSON, for `-o json`.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::story::{Event, Round, Story, What};
+use super::story::{Event, EventKind, Recording, Round};
 
-impl Story {
-    /// Returns the document of `-o json`. Programs depend on its words, so they can differ from those of the text.
+impl Recording {
+    /// Returns the output of `-o json`. Programs depend on its keys and values, so don't change them to match the text
+    /// output. For example, a rejected write is "refused" here.
     pub(super) fn json(&self) -> Value {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         json!({
@@ -50,7 +51,7 @@ impl Event {
     }
 }
 
-impl What {
+impl EventKind {
     fn json(&self) -> Value {
         match self {
             Self::Acquired { token } => json!({ "what": "acquired", "token": token }),

@@ -1,9 +1,13 @@
 //! `palisade demo`: shows how a frozen lock holder corrupts data, and how fencing tokens prevent it.
 //!
 //! A three-node cluster runs in this process, and workers A and B run in their own processes. A gets the lock and is frozen
-//! until its lease has expired. B gets the lock and writes. Then A continues with its next write. In the first round, the
-//! workers write to a plain file, which accepts the late write. In the second round, the file checks tokens and rejects it.
-//! The output shows only what really happened.
+//! until its lease has expired. B gets the lock and writes. Then A continues with its next write.
+//!
+//! This scenario runs twice, and each run is called a *round*. In the first round, the workers write to a plain file, which
+//! accepts the late write. In the second round, the file checks tokens and rejects it.
+//!
+//! `play.rs` runs a round and records the events that it observes. `story.rs` has the types of that recording. `render.rs`,
+//! `svg.rs` and `document.rs` turn it into text, a picture and JSON.
 
 mod document;
 mod play;
@@ -25,8 +29,8 @@ use palisade_core::ids::LockName;
 use palisade_server::Node;
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::play::Stage;
-use self::story::{Fencing, Story};
+use self::play::RoundSetup;
+use self::story::{Fencing, Recording};
 use super::dev::{LocalOptions, start_nodes};
 use super::{Failure, console};
 use crate::args::{Globals, duration};
@@ -42,7 +46,7 @@ const TTL_MAX: Duration = Duration::from_secs(60);
 /// Maximum of `--pause`.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Columns of the output if the width of the terminal is unknown.
-const WIDTH: usize = 100;
+const DEFAULT_WIDTH: usize = 100;
 
 /// `palisade demo`
 #[derive(Debug, Args)]
@@ -50,7 +54,7 @@ const WIDTH: usize = 100;
     after_help = "Exit codes: 0 the late write was accepted without tokens and rejected with them, 1 otherwise."
 )]
 pub(crate) struct DemoArgs {
-    /// Rounds to play
+    /// Rounds to run
     #[arg(long, value_enum, default_value_t = Rounds::Both)]
     pub(crate) round: Rounds,
     /// Lease of the workers (2s to 60s)
@@ -98,15 +102,18 @@ struct Demo<'a> {
     pause: Duration,
     folder: &'a Path,
     quiet: bool,
-    /// The browser then needs neither a certificate nor an access token. The cluster has only the data of the demo.
+    /// Whether the cluster runs without TLS and access tokens. `--console` sets this, so that the browser needs neither a
+    /// certificate nor an access token. That is harmless, because the cluster has only the data of the demo.
     is_insecure: bool,
 }
 
-/// The cluster after the demo. Its nodes are dropped together instead of being stopped, because they have no data on disk. If they
-/// stopped one after the other, they would report lost connections.
+/// Keeps the cluster running after the rounds, for `--console`.
+///
+/// In the end, the nodes are simply dropped together, which is safe because they have no data on disk. If they were stopped one
+/// after the other, the remaining nodes would report lost connections.
 struct Cluster {
     _nodes: Vec<Node>,
-    /// The address of each round in the console.
+    /// The URL of each round's timeline in the web console.
     timelines: Vec<(Fencing, String)>,
 }
 
@@ -123,24 +130,24 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
         is_insecure: arguments.console,
     };
     let mut interrupted = std::pin::pin!(interrupted());
-    let played = tokio::select! {
-        played = demo.play() => played,
+    let result = tokio::select! {
+        result = demo.run() => result,
         error = &mut interrupted => Err(error),
     };
     if arguments.keep {
         say!("palisade: kept the directory {}", folder.keep().display());
     }
-    let (story, cluster) = played.map_err(failed)?;
+    let (recording, cluster) = result.map_err(failed)?;
     if let Some(path) = &arguments.svg {
-        let drawn = std::fs::write(path, svg::draw(&story));
+        let drawn = std::fs::write(path, svg::draw(&recording));
         drawn.with_context(|| format!("could not write {}", path.display())).map_err(failed)?;
     }
     Output::new(globals).report(
         "palisade.demo/1",
-        |output| render::page(&story, width(), &|tone, word| output.paint(tone, word)),
-        || story.json(),
+        |output| render::page(&recording, width(), &|tone, word| output.paint(tone, word)),
+        || recording.json(),
     )?;
-    story.check().map_err(|reason| failed(anyhow!(reason)))?;
+    recording.check().map_err(|reason| failed(anyhow!(reason)))?;
     if arguments.console {
         for (fencing, address) in &cluster.timelines {
             say!("palisade: {}: {address}", fencing.title());
@@ -172,8 +179,8 @@ fn checked_pause(arguments: &DemoArgs) -> anyhow::Result<Duration> {
 }
 
 impl Demo<'_> {
-    /// Starts the cluster and plays the rounds. After an error, dropping the workers kills them.
-    async fn play(&self) -> anyhow::Result<(Story, Cluster)> {
+    /// Starts the cluster and runs the rounds. After an error, dropping the workers kills them.
+    async fn run(&self) -> anyhow::Result<(Recording, Cluster)> {
         self.log("starting three nodes");
         let addresses = addresses()?;
         let started =
@@ -189,7 +196,7 @@ impl Demo<'_> {
         ensure!(!leader.is_empty(), "the cluster has no leader");
         self.log(&format!("leader {leader} (term {term})"));
         let lock = LockName::new(LOCK).context("the name of the lock")?;
-        let mut story = Story {
+        let mut recording = Recording {
             lock: lock.to_string(),
             leader,
             term,
@@ -200,7 +207,7 @@ impl Demo<'_> {
         let mut timelines = Vec::new();
         for fencing in self.rounds {
             self.log(&format!("{}: A is frozen for {}", fencing.title(), span(self.pause)));
-            let stage = Stage {
+            let setup = RoundSetup {
                 client: &client,
                 context: &context_file,
                 folder: self.folder,
@@ -208,14 +215,15 @@ impl Demo<'_> {
                 ttl: self.ttl,
                 pause: self.pause,
             };
-            // Keep the previous round out of this round's timeline.
+            // A timeline in the console starts `MARGIN_MS` before its round. Wait that long, so that it doesn't show the end
+            // of the previous round.
             tokio::time::sleep(Duration::from_millis(console::MARGIN_MS)).await;
             let began = console::now();
-            story.rounds.push(stage.play(*fencing).await?);
+            recording.rounds.push(setup.run_round(*fencing).await?);
             timelines.push((*fencing, console::timeline(&overview, &lock, began..console::now())));
         }
         client.close().await;
-        Ok((story, Cluster { _nodes: nodes, timelines }))
+        Ok((recording, Cluster { _nodes: nodes, timelines }))
     }
 
     fn log(&self, text: &str) {
@@ -237,7 +245,7 @@ fn addresses() -> anyhow::Result<Vec<(String, String)>> {
     Ok(found.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
 }
 
-/// Waits for a signal to end, and returns it as an error.
+/// Waits for SIGINT or SIGTERM, and returns an error that says which one arrived.
 async fn interrupted() -> anyhow::Error {
     let signals = signal(SignalKind::interrupt()).and_then(|one| Ok((one, signal(SignalKind::terminate())?)));
     let (mut interrupt, mut terminate) = match signals {
@@ -259,7 +267,7 @@ fn width() -> usize {
     {
         return size.ws_col.into();
     }
-    columns().unwrap_or(WIDTH)
+    columns().unwrap_or(DEFAULT_WIDTH)
 }
 
 #[cfg(test)]

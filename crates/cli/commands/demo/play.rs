@@ -1,7 +1,9 @@
-//! Plays one round of the demo with two workers, one lock and one file.
+//! Runs one round of `palisade demo`: worker A takes the lock and is frozen, worker B takes over and writes to a file, and
+//! then A continues with a late write.
 //!
-//! It sends orders and signals to the workers and records what happens. It pauses between orders, so that the events are
-//! easy to distinguish. Each step waits until the previous one has been observed.
+//! The workers are separate processes (`worker.rs`). This module sends each an `Order`, such as "acquire", through its stdin,
+//! and reads a `Report` with the result from its stdout. It records each step as an `Event`, and starts the next step only after
+//! it has observed the previous one. Start reading at `RoundSetup::run_round`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,58 +20,61 @@ use tokio::process::{ChildStdin, ChildStdout};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::process::Process;
-use super::story::{Event, Fencing, Line, Round, What, Who};
+use super::story::{Actor, Event, EventKind, Fencing, Line, Round};
 use super::worker::{Order, Report};
 
-/// Pause between two orders.
-const PACE: Duration = Duration::from_millis(200);
+/// Pause between two steps, so that the events are easy to tell apart in the output.
+const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time for an order that doesn't wait for the lock.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two requests for the state of the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What both rounds have in common.
-pub(super) struct Stage<'a> {
+/// The cluster, the lock and the timing that every round uses.
+pub(super) struct RoundSetup<'a> {
     pub(super) client: &'a Client,
+    /// The context file with which the workers connect.
     pub(super) context: &'a Path,
+    /// The folder for the logs of the workers and the file that they write.
     pub(super) folder: &'a Path,
     pub(super) lock: LockName,
     pub(super) ttl: Duration,
+    /// Minimum time for which worker A stays frozen.
     pub(super) pause: Duration,
 }
 
 /// A worker process and its pipes.
 struct Worker {
-    who: Who,
+    who: Actor,
     process: Process,
     orders: ChildStdin,
     reports: Lines<BufReader<ChildStdout>>,
 }
 
 /// The state of a running round.
-struct Play<'a> {
-    stage: &'a Stage<'a>,
+struct RunningRound<'a> {
+    setup: &'a RoundSetup<'a>,
     fencing: Fencing,
     began: Moment,
     events: Vec<Event>,
 }
 
-impl Stage<'_> {
-    /// Plays one round.
-    pub(super) async fn play(&self, fencing: Fencing) -> anyhow::Result<Round> {
+impl RoundSetup<'_> {
+    /// Runs one round, and returns its events and the final content of the file.
+    pub(super) async fn run_round(&self, fencing: Fencing) -> anyhow::Result<Round> {
         let file = self.folder.join(format!("{}.txt", fencing.word()));
         if fencing == Fencing::Fenced {
             FileResource::create(&file)?;
         }
-        let mut a = self.worker(Who::A, fencing, &file).await?;
-        let mut b = self.worker(Who::B, fencing, &file).await?;
-        let mut play = Play { stage: self, fencing, began: SystemClock.now(), events: Vec::new() };
+        let mut a = self.start_worker(Actor::A, fencing, &file).await?;
+        let mut b = self.start_worker(Actor::B, fencing, &file).await?;
+        let mut round = RunningRound { setup: self, fencing, began: SystemClock.now(), events: Vec::new() };
 
-        let first = play.write_and_freeze_a(&mut a).await?;
+        let token_a = round.write_and_freeze_a(&mut a).await?;
         let stopped = Instant::now();
-        let second = play.run_b(&mut b, first).await?;
+        let token_b = round.run_b(&mut b, token_a).await?;
         tokio::time::sleep_until(stopped + self.pause).await;
-        play.resume_a(&mut a, second).await?;
+        round.resume_a(&mut a, token_b).await?;
 
         if b.ask(&Order::Release, ORDER_TIMEOUT).await? != Report::Released {
             bail!("worker B could not release the lock");
@@ -77,10 +82,10 @@ impl Stage<'_> {
         a.stop().await?;
         b.stop().await?;
         let lines = read(&file)?;
-        Ok(Round { fencing, events: play.events, lines })
+        Ok(Round { fencing, events: round.events, lines })
     }
 
-    async fn worker(&self, who: Who, fencing: Fencing, file: &Path) -> anyhow::Result<Worker> {
+    async fn start_worker(&self, who: Actor, fencing: Fencing, file: &Path) -> anyhow::Result<Worker> {
         let name = format!("worker-{}", who.word().to_lowercase());
         let mut arguments = vec![
             "demo-worker".to_owned(),
@@ -96,118 +101,118 @@ impl Stage<'_> {
         let mut process = Process::start(&name, &arguments, self.folder)?;
         let (orders, reports) = process.pipes()?;
         let mut worker = Worker { who, process, orders, reports: BufReader::new(reports).lines() };
-        match worker.report(ORDER_TIMEOUT).await? {
+        match worker.read_report(ORDER_TIMEOUT).await? {
             Report::Ready => Ok(worker),
             other => bail!("{name} started with an unexpected report: {other:?}"),
         }
     }
 }
 
-impl Play<'_> {
+impl RunningRound<'_> {
     /// A acquires the lock, writes and is frozen. Returns its token.
     ///
     /// The order for A's next write is already in its pipe, so A writes as soon as it continues.
     async fn write_and_freeze_a(&mut self, a: &mut Worker) -> anyhow::Result<u64> {
-        let token = self.acquires(a, ORDER_TIMEOUT).await?;
-        sleep(PACE).await;
-        self.writes(a, "A1", token).await?;
-        sleep(PACE).await;
+        let token = self.acquire(a, ORDER_TIMEOUT).await?;
+        sleep(STEP_PAUSE).await;
+        self.write(a, "A1", token).await?;
+        sleep(STEP_PAUSE).await;
         a.process.stop().await?;
-        self.note(Who::A, What::Stopped);
-        a.order(&Order::Write { text: "A2".to_owned() }).await?;
+        self.record(Actor::A, EventKind::Stopped);
+        a.send_order(&Order::Write { text: "A2".to_owned() }).await?;
         Ok(token)
     }
 
     /// B waits, gets the lock when A's lease expires, claims the file and writes. Returns its token.
-    ///
-    /// `first` is the token of A.
-    async fn run_b(&mut self, b: &mut Worker, first: u64) -> anyhow::Result<u64> {
-        sleep(PACE).await;
-        b.order(&Order::Acquire).await?;
-        if self.wait_for_queue(first).await? {
-            self.note(Who::B, What::Queued);
+    async fn run_b(&mut self, b: &mut Worker, token_a: u64) -> anyhow::Result<u64> {
+        sleep(STEP_PAUSE).await;
+        b.send_order(&Order::Acquire).await?;
+        if self.wait_for_queue(token_a).await? {
+            self.record(Actor::B, EventKind::Queued);
         }
-        // A's lease ends about one TTL after its last keepalive. The rest is for slow machines.
-        let patience = self.stage.ttl * 3 + ORDER_TIMEOUT;
-        let Report::Acquired { token } = b.report(patience).await? else {
+        // A's lease ends about one TTL after its last keepalive. The timeout is much longer, to allow for slow machines.
+        let limit = self.setup.ttl * 3 + ORDER_TIMEOUT;
+        let Report::Acquired { token } = b.read_report(limit).await? else {
             bail!("worker B didn't get the lock")
         };
         let granted = self.elapsed();
-        self.record_expiry(first, granted).await?;
-        self.events.push(Event { at: granted, who: Who::B, what: What::Acquired { token } });
+        self.record_expiry(token_a, granted).await?;
+        self.events.push(Event { at: granted, who: Actor::B, what: EventKind::Acquired { token } });
         match b.ask(&Order::Claim, ORDER_TIMEOUT).await? {
-            Report::Claimed { lowest_accepted } => self.note(Who::B, What::Claimed { lowest_accepted }),
-            Report::NothingToClaim => self.note(Who::B, What::NothingToClaim),
+            Report::Claimed { lowest_accepted } => {
+                self.record(Actor::B, EventKind::Claimed { lowest_accepted });
+            }
+            Report::NothingToClaim => self.record(Actor::B, EventKind::NothingToClaim),
             other => bail!("worker B could not claim: {other:?}"),
         }
-        sleep(PACE).await;
-        self.writes(b, "B1", token).await?;
+        sleep(STEP_PAUSE).await;
+        self.write(b, "B1", token).await?;
         Ok(token)
     }
 
     /// A continues with its late write and then tries to release the lock.
-    async fn resume_a(&mut self, a: &mut Worker, second: u64) -> anyhow::Result<()> {
+    async fn resume_a(&mut self, a: &mut Worker, token_b: u64) -> anyhow::Result<()> {
         a.process.resume()?;
-        self.note(Who::A, What::Continued);
+        self.record(Actor::A, EventKind::Continued);
         // The order for this write was sent while A was frozen.
-        let report = a.report(ORDER_TIMEOUT).await?;
-        self.wrote(Who::A, "A2", report, second)?;
+        let report = a.read_report(ORDER_TIMEOUT).await?;
+        self.record_write(Actor::A, "A2", report, token_b)?;
         match a.ask(&Order::Release, ORDER_TIMEOUT).await? {
             Report::ReleaseRefused { reason, superseded_by } => {
-                self.note(Who::A, What::ReleaseRefused { reason, superseded_by });
+                self.record(Actor::A, EventKind::ReleaseRefused { reason, superseded_by });
             }
             other => bail!("the late release of worker A didn't fail: {other:?}"),
         }
-        let view = self.stage.client.get_lock(&self.stage.lock).await?;
+        let view = self.setup.client.get_lock(&self.setup.lock).await?;
         match current_token(&view) {
-            Some(token) if token == second => {
-                self.note(Who::Server, What::StillHeld { by: Who::B, token });
+            Some(token) if token == token_b => {
+                self.record(Actor::Server, EventKind::StillHeld { by: Actor::B, token });
                 Ok(())
             }
-            other => bail!("after the late release the lock is held under token {other:?}, not {second}"),
+            other => bail!("after the late release the lock is held under token {other:?}, not {token_b}"),
         }
     }
 
-    async fn acquires(&mut self, worker: &mut Worker, patience: Duration) -> anyhow::Result<u64> {
-        match worker.ask(&Order::Acquire, patience).await? {
+    async fn acquire(&mut self, worker: &mut Worker, limit: Duration) -> anyhow::Result<u64> {
+        match worker.ask(&Order::Acquire, limit).await? {
             Report::Acquired { token } => {
-                self.note(worker.who, What::Acquired { token });
+                self.record(worker.who, EventKind::Acquired { token });
                 Ok(token)
             }
             other => bail!("worker {} could not acquire: {other:?}", worker.who.word()),
         }
     }
 
-    async fn writes(&mut self, worker: &mut Worker, text: &str, newest: u64) -> anyhow::Result<()> {
+    async fn write(&mut self, worker: &mut Worker, text: &str, newest: u64) -> anyhow::Result<()> {
         let report = worker.ask(&Order::Write { text: text.to_owned() }, ORDER_TIMEOUT).await?;
-        self.wrote(worker.who, text, report, newest)
+        self.record_write(worker.who, text, report, newest)
     }
 
     /// Records a write. It is stale if its token is below `newest`, which the cluster granted before the write.
-    fn wrote(&mut self, who: Who, text: &str, report: Report, newest: u64) -> anyhow::Result<()> {
+    fn record_write(&mut self, who: Actor, text: &str, report: Report, newest: u64) -> anyhow::Result<()> {
         let text = text.to_owned();
         let what = match report {
             Report::Wrote { token, lowest_accepted } => {
-                What::Wrote { text, token, lowest_accepted, stale: token < newest }
+                EventKind::Wrote { text, token, lowest_accepted, stale: token < newest }
             }
             Report::Refused { token, lowest_accepted } if self.fencing == Fencing::Fenced => {
-                What::Refused { text, token, lowest_accepted }
+                EventKind::Refused { text, token, lowest_accepted }
             }
             other => bail!("worker {} could not write {text}: {other:?}", who.word()),
         };
-        self.note(who, what);
+        self.record(who, what);
         Ok(())
     }
 
     /// Waits until B is in the queue. Returns false if B already has the lock, because the machine is slow.
-    async fn wait_for_queue(&self, first: u64) -> anyhow::Result<bool> {
+    async fn wait_for_queue(&self, token_a: u64) -> anyhow::Result<bool> {
         let deadline = Instant::now() + ORDER_TIMEOUT;
         loop {
-            let view = self.stage.client.get_lock(&self.stage.lock).await?;
+            let view = self.setup.client.get_lock(&self.setup.lock).await?;
             if !view.queue.is_empty() {
                 return Ok(true);
             }
-            if current_token(&view).is_some_and(|token| token != first) {
+            if current_token(&view).is_some_and(|token| token != token_a) {
                 return Ok(false);
             }
             if Instant::now() >= deadline {
@@ -219,10 +224,10 @@ impl Play<'_> {
 
     /// Records when A's hold expired, according to the cluster.
     ///
-    /// The cluster reports this time by the wall clock. If somebody sets that clock during the demo, the time is adjusted to
-    /// lie between the events before and after it.
+    /// The cluster reports a wall-clock time, while the other events use a monotonic clock. The wall clock can jump, so the
+    /// time is clamped between the previous event and `granted`, the time at which B got the lock.
     async fn record_expiry(&mut self, token: u64, granted: Duration) -> anyhow::Result<()> {
-        let view = self.stage.client.get_lock(&self.stage.lock).await?;
+        let view = self.setup.client.get_lock(&self.setup.lock).await?;
         let previous = view.previous.context("the cluster doesn't remember who held the lock before B")?;
         if previous.token != token || previous.ended() != v1::EndReason::Expired {
             bail!(
@@ -234,7 +239,7 @@ impl Play<'_> {
         let ago = Duration::from_micros(SystemClock.wall_micros().saturating_sub(previous.ended_at_us));
         let earliest = self.events.last().map_or(Duration::ZERO, |event| event.at);
         let at = self.elapsed().saturating_sub(ago).clamp(earliest, granted);
-        self.events.push(Event { at, who: Who::Server, what: What::Expired { token } });
+        self.events.push(Event { at, who: Actor::Server, what: EventKind::Expired { token } });
         Ok(())
     }
 
@@ -242,13 +247,13 @@ impl Play<'_> {
         SystemClock.now().since(self.began)
     }
 
-    fn note(&mut self, who: Who, what: What) {
+    fn record(&mut self, who: Actor, what: EventKind) {
         self.events.push(Event { at: self.elapsed(), who, what });
     }
 }
 
 impl Worker {
-    async fn order(&mut self, order: &Order) -> anyhow::Result<()> {
+    async fn send_order(&mut self, order: &Order) -> anyhow::Result<()> {
         let line = format!("{}\n", serde_json::to_string(order)?);
         let sent = timeout(ORDER_TIMEOUT, self.orders.write_all(line.as_bytes())).await;
         sent.map_err(anyhow::Error::from)
@@ -256,7 +261,7 @@ impl Worker {
             .context("could not send an order to a worker")
     }
 
-    async fn report(&mut self, limit: Duration) -> anyhow::Result<Report> {
+    async fn read_report(&mut self, limit: Duration) -> anyhow::Result<Report> {
         let name = self.process.name().to_owned();
         let line = match timeout(limit, self.reports.next_line()).await {
             Ok(line) => line?,
@@ -273,8 +278,8 @@ impl Worker {
     }
 
     async fn ask(&mut self, order: &Order, limit: Duration) -> anyhow::Result<Report> {
-        self.order(order).await?;
-        self.report(limit).await
+        self.send_order(order).await?;
+        self.read_report(limit).await
     }
 
     /// Closes stdin of the worker, which ends it.

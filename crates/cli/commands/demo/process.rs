@@ -1,4 +1,6 @@
-//! Worker processes, which run this program again and end together with it.
+//! Starts, freezes and ends the worker processes of `palisade demo`.
+//!
+//! A worker is another instance of the `palisade` program. On Linux, the kernel kills it when the demo's process dies.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -18,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Time that a process has to stop after SIGSTOP.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of bytes at the end of a log that an error message shows.
-const TAIL: u64 = 1_200;
+const LOG_TAIL_BYTES: u64 = 1_200;
 
 /// A worker process. Dropping it kills the process.
 pub(crate) struct Process {
@@ -70,7 +72,7 @@ impl Process {
         self.child.stdin.take().zip(self.child.stdout.take()).context("the worker has no pipes")
     }
 
-    /// Fails with the end of the log if the process has ended.
+    /// Fails if the process has exited. The error includes the last lines of its log.
     pub(crate) fn check(&mut self) -> anyhow::Result<()> {
         match self.child.try_wait()? {
             None => Ok(()),
@@ -119,12 +121,12 @@ impl Process {
         let read = || -> io::Result<String> {
             let mut file = File::open(&self.log)?;
             let length = file.metadata()?.len();
-            file.seek(SeekFrom::Start(length.saturating_sub(TAIL)))?;
+            file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
             let mut bytes = Vec::new();
-            file.take(TAIL).read_to_end(&mut bytes)?;
+            file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
             let text = String::from_utf8_lossy(&bytes).into_owned();
             // Leave out the first line if only a part of it was read.
-            let cut = if length > TAIL { text.find('\n').map_or(0, |at| at + 1) } else { 0 };
+            let cut = if length > LOG_TAIL_BYTES { text.find('\n').map_or(0, |at| at + 1) } else { 0 };
             Ok(text[cut..].trim_end().to_owned())
         };
         read().unwrap_or_else(|error| format!("({}: {error})", self.log.display()))

@@ -1,16 +1,19 @@
-//! The recorded events of the demo, from which the text, the picture and the JSON document are made.
+//! The recorded events of `palisade demo`, from which the text, the picture and the JSON output are made.
 //!
-//! The verdict of a round depends on the file that the workers wrote, not on what was expected.
+//! In the demo, worker A is frozen until it loses the lock to worker B, and then writes to a file once more. A `Round` is one run
+//! of this scenario, with or without a token check. A `Recording` has all rounds. Whether a round counts as corrupt depends only
+//! on the final content of the file.
 
 use std::time::Duration;
 
-/// The whole demo.
+/// The settings of the demo, and the events of all its rounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Story {
+pub(super) struct Recording {
     pub(super) lock: String,
     pub(super) leader: String,
     pub(super) term: u64,
     pub(super) ttl: Duration,
+    /// Minimum time for which worker A was frozen.
     pub(super) pause: Duration,
     pub(super) rounds: Vec<Round>,
 }
@@ -47,19 +50,20 @@ pub(super) struct Line {
 pub(super) struct Event {
     /// Time since worker A requested the lock.
     pub(super) at: Duration,
-    pub(super) who: Who,
-    pub(super) what: What,
+    pub(super) who: Actor,
+    pub(super) what: EventKind,
 }
 
+/// The participant that caused an event. `Server` is the Palisade cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Who {
+pub(super) enum Actor {
     A,
     B,
     Server,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum EventKind {
     Acquired {
         token: u64,
     },
@@ -78,7 +82,7 @@ pub(super) enum What {
         /// The new high-water mark.
         lowest_accepted: u64,
     },
-    /// The resource has no high-water mark.
+    /// The worker skipped the claim, because the file doesn't check tokens and so has no high-water mark.
     NothingToClaim,
     Wrote {
         text: String,
@@ -98,11 +102,12 @@ pub(super) enum What {
     /// The worker tried to release a lock that it had lost.
     ReleaseRefused {
         reason: String,
+        /// The token of the holder that has the lock now, if it is known.
         superseded_by: Option<u64>,
     },
     /// The holder of the lock at the end.
     StillHeld {
-        by: Who,
+        by: Actor,
         token: u64,
     },
 }
@@ -123,7 +128,7 @@ impl Fencing {
     }
 }
 
-impl Who {
+impl Actor {
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::A => "A",
@@ -147,45 +152,47 @@ impl Line {
 }
 
 impl Round {
-    /// Returns whether an older token follows a newer one in the file (docs/spec.md, section 15, number 9).
+    /// Returns whether an older token follows a newer one in the file. Fencing prevents that (docs/spec.md, section 15,
+    /// invariant 9).
     pub(super) fn is_corrupt(&self) -> bool {
         self.lines.windows(2).any(|pair| pair[1].token < pair[0].token)
     }
 
     pub(super) fn grants(&self) -> usize {
-        self.count(|what| matches!(what, What::Acquired { .. }))
+        self.count(|what| matches!(what, EventKind::Acquired { .. }))
     }
 
     /// Returns the number of leases that expired.
     pub(super) fn expiries(&self) -> usize {
-        self.count(|what| matches!(what, What::Expired { .. }))
+        self.count(|what| matches!(what, EventKind::Expired { .. }))
     }
 
     pub(super) fn stale_refused(&self) -> bool {
-        self.count(|what| matches!(what, What::Refused { .. })) > 0
+        self.count(|what| matches!(what, EventKind::Refused { .. })) > 0
     }
 
     /// Returns the time of the first event of this kind.
-    pub(super) fn when(&self, which: impl Fn(&What) -> bool) -> Option<Duration> {
+    pub(super) fn when(&self, which: impl Fn(&EventKind) -> bool) -> Option<Duration> {
         self.events.iter().find(|event| which(&event.what)).map(|event| event.at)
     }
 
     /// Returns when this worker got the lock, and its token.
-    pub(super) fn granted(&self, who: Who) -> Option<(Duration, u64)> {
+    pub(super) fn granted(&self, who: Actor) -> Option<(Duration, u64)> {
         let granted = self.events.iter().filter(|event| event.who == who);
         granted
             .filter_map(|event| match event.what {
-                What::Acquired { token } => Some((event.at, token)),
+                EventKind::Acquired { token } => Some((event.at, token)),
                 _ => None,
             })
             .next()
     }
 
-    fn count(&self, which: impl Fn(&What) -> bool) -> usize {
+    fn count(&self, which: impl Fn(&EventKind) -> bool) -> usize {
         self.events.iter().filter(|event| which(&event.what)).count()
     }
 
-    /// Returns an error if the round didn't show what it should.
+    /// Returns an error unless the round had the expected result. Without a token check, the late write must corrupt the
+    /// file. With the check, the write must be rejected.
     pub(super) fn check(&self) -> Result<(), String> {
         match (self.fencing, self.stale_refused(), self.is_corrupt()) {
             (Fencing::Fenced, true, false) | (Fencing::Unfenced, false, true) => Ok(()),
@@ -202,8 +209,8 @@ impl Round {
     }
 }
 
-impl Story {
-    /// Returns the error of the first round that didn't show what it should.
+impl Recording {
+    /// Returns the error of the first round that didn't have the expected result.
     pub(super) fn check(&self) -> Result<(), String> {
         self.rounds.iter().try_for_each(Round::check)
     }

@@ -1,4 +1,7 @@
-//! Draws the events as an SVG picture, with a panel for each round and a lane for each participant.
+//! Draws the recorded events of `palisade demo` as an SVG picture.
+//!
+//! Each round (the run without a token check, and the run with it) gets a panel. Time runs from left to right. A panel has
+//! four horizontal lanes: the lock server, worker A, the file and worker B. All sizes are in pixels.
 //!
 //! The same events always give the same bytes, so that a change of the README's picture is easy to review.
 
@@ -8,7 +11,7 @@ use std::time::Duration;
 
 use self::canvas::{Picture, STYLE, Scale};
 use super::render::plural;
-use super::story::{Event, Round, Story, What, Who, short};
+use super::story::{Actor, Event, EventKind, Recording, Round, short};
 use crate::output::span;
 use crate::svg::Svg;
 
@@ -16,35 +19,34 @@ const WIDTH: u32 = 880;
 /// Horizontal position of the first and the last moment.
 const LEFT: f64 = 118.0;
 const RIGHT: f64 = 856.0;
-/// Height of a panel.
-const HEIGHT: u32 = 240;
-const GAP: u32 = 14;
+const PANEL_HEIGHT: u32 = 240;
+const PANEL_GAP: u32 = 14;
 /// Height of the time axis below the panels.
-const AXIS: u32 = 34;
+const AXIS_HEIGHT: u32 = 34;
 /// Middle of each lane, from the top of the panel.
-const SERVER: u32 = 70;
-const A: u32 = 114;
-const FILE: u32 = 162;
-const B: u32 = 210;
+const SERVER_LANE: u32 = 70;
+const A_LANE: u32 = 114;
+const FILE_LANE: u32 = 162;
+const B_LANE: u32 = 210;
 /// Half the height of a bar.
-const BAR: u32 = 11;
+const BAR_HALF_HEIGHT: u32 = 11;
 /// Half the width of a box that stands for a written line.
-const PIECE: f64 = 13.0;
+const BOX_HALF_WIDTH: f64 = 13.0;
 
-/// Returns the picture.
-pub(super) fn draw(story: &Story) -> String {
-    let panels = u32::try_from(story.rounds.len()).unwrap_or(0);
-    let height = panels * (HEIGHT + GAP) + AXIS;
+/// Returns the text of the SVG file.
+pub(super) fn draw(recording: &Recording) -> String {
+    let panels = u32::try_from(recording.rounds.len()).unwrap_or(0);
+    let height = panels * (PANEL_HEIGHT + PANEL_GAP) + AXIS_HEIGHT;
     let title = "A lock holder is frozen until its lease has expired, and then continues to write";
-    let svg = Svg::begin(WIDTH, height, title, &description(story), &STYLE);
-    let mut out = Picture { svg, scale: Scale::of(story) };
+    let svg = Svg::begin(WIDTH, height, title, &description(recording), &STYLE);
+    let mut out = Picture { svg, scale: Scale::of(recording) };
     out.add(format_args!(
         r#"<defs><pattern id="hatch" width="8" height="8" patternUnits="userSpaceOnUse" patternTransform="rotate(45)"><path class="stripe" d="M0 0V8" stroke-width="7"/></pattern></defs>"#
     ));
-    for (at, round) in (0..).zip(&story.rounds) {
-        panel(&mut out, round, at * (HEIGHT + GAP));
+    for (at, round) in (0..).zip(&recording.rounds) {
+        panel(&mut out, round, at * (PANEL_HEIGHT + PANEL_GAP));
     }
-    axis(&mut out, story, panels * (HEIGHT + GAP));
+    axis(&mut out, recording, panels * (PANEL_HEIGHT + PANEL_GAP));
     out.svg.end()
 }
 
@@ -52,18 +54,19 @@ fn panel(out: &mut Picture, round: &Round, top: u32) {
     out.add(format_args!(r#"<g class="{}">"#, round.fencing.word()));
     let width = WIDTH - 1;
     out.add(format_args!(
-        r#"<rect class="panel" x="0.5" y="{top}.5" width="{width}" height="{HEIGHT}" rx="8"/>"#
+        r#"<rect class="panel" x="0.5" y="{top}.5" width="{width}" height="{PANEL_HEIGHT}" rx="8"/>"#
     ));
-    out.text("title", "start", 16.0, top + 26, &capital(round.fencing.title()));
+    out.text("title", "start", 16.0, top + 26, &capitalize(round.fencing.title()));
     let texts: Vec<&str> = round.lines.iter().map(|line| line.text.as_str()).collect();
     let (class, verdict) =
         if round.is_corrupt() { ("title bad", "✗ CORRUPT") } else { ("title good", "✓ CORRECT") };
     out.text(class, "end", RIGHT, top + 26, &format!("file: {}  {verdict}", texts.join(" ")));
-    let lanes = [("lock server", SERVER), ("worker A", A), ("the file", FILE), ("worker B", B)];
+    let lanes =
+        [("lock server", SERVER_LANE), ("worker A", A_LANE), ("the file", FILE_LANE), ("worker B", B_LANE)];
     for (name, middle) in lanes {
         out.text("lane", "start", 16.0, top + middle + 4, name);
     }
-    out.add(format_args!(r#"<path class="rail" d="M{LEFT} {y}H{RIGHT}"/>"#, y = top + FILE));
+    out.add(format_args!(r#"<path class="rail" d="M{LEFT} {y}H{RIGHT}"/>"#, y = top + FILE_LANE));
     server(out, round, top);
     worker_a(out, round, top);
     worker_b(out, round, top);
@@ -75,39 +78,39 @@ fn panel(out: &mut Picture, round: &Round, top: u32) {
 
 /// Draws who holds the lock according to the cluster.
 fn server(out: &mut Picture, round: &Round, top: u32) {
-    for (class, who) in [("a", Who::A), ("b", Who::B)] {
+    for (class, who) in [("a", Actor::A), ("b", Actor::B)] {
         let Some((from, token)) = round.granted(who) else { continue };
         let until = match who {
-            Who::A => round.when(|what| matches!(what, What::Expired { .. })),
+            Actor::A => round.when(|what| matches!(what, EventKind::Expired { .. })),
             // B still holds the lock at the end.
-            Who::B | Who::Server => None,
+            Actor::B | Actor::Server => None,
         };
         let (from, to) = (out.scale.x(from), until.map_or(RIGHT, |until| out.scale.x(until)));
-        out.bar(class, from, to, top + SERVER);
+        out.bar(class, from, to, top + SERVER_LANE);
         out.text(
             "mono",
             "middle",
             from.midpoint(to),
-            top + SERVER + 4,
+            top + SERVER_LANE + 4,
             &format!("{} holds, token {}", who.word(), short(token)),
         );
         if until.is_some() {
-            out.text("small", "end", to - 4.0, top + SERVER - 16, "A's lease expires");
-            out.vertical("rail", to, top + SERVER - 24, top + SERVER - BAR);
+            out.text("small", "end", to - 4.0, top + SERVER_LANE - 16, "A's lease expires");
+            out.vertical("rail", to, top + SERVER_LANE - 24, top + SERVER_LANE - BAR_HALF_HEIGHT);
         }
     }
 }
 
-/// Draws worker A, which thinks all the time that it holds the lock.
+/// Draws worker A, which believes throughout the round that it holds the lock.
 fn worker_a(out: &mut Picture, round: &Round, top: u32) {
-    let Some((from, _)) = round.granted(Who::A) else { return };
-    let stopped = round.when(|what| matches!(what, What::Stopped));
-    let continued = round.when(|what| matches!(what, What::Continued));
+    let Some((from, _)) = round.granted(Actor::A) else { return };
+    let stopped = round.when(|what| matches!(what, EventKind::Stopped));
+    let continued = round.when(|what| matches!(what, EventKind::Continued));
     let end = round.events.last().map_or(from, |event| event.at);
-    let (from, end) = (out.scale.x(from), (out.scale.x(end) + PIECE).min(RIGHT));
+    let (from, end) = (out.scale.x(from), (out.scale.x(end) + BOX_HALF_WIDTH).min(RIGHT));
     let stopped = stopped.map_or(end, |at| out.scale.x(at));
     let continued = continued.map_or(end, |at| out.scale.x(at));
-    let y = top + A;
+    let y = top + A_LANE;
     out.bar("a", from, stopped, y);
     out.bar("pause", stopped, continued, y);
     out.bar("a", continued, end, y);
@@ -123,10 +126,10 @@ fn worker_a(out: &mut Picture, round: &Round, top: u32) {
 }
 
 fn worker_b(out: &mut Picture, round: &Round, top: u32) {
-    let y = top + B;
-    let Some((granted, _)) = round.granted(Who::B) else { return };
+    let y = top + B_LANE;
+    let Some((granted, _)) = round.granted(Actor::B) else { return };
     let granted = out.scale.x(granted);
-    if let Some(queued) = round.when(|what| matches!(what, What::Queued)) {
+    if let Some(queued) = round.when(|what| matches!(what, EventKind::Queued)) {
         let queued = out.scale.x(queued);
         out.add(format_args!(r#"<path class="wait" d="M{queued:.1} {y}H{granted:.1}"/>"#));
         out.text("small", "start", queued, y - 8, "waits in the queue");
@@ -135,53 +138,59 @@ fn worker_b(out: &mut Picture, round: &Round, top: u32) {
     out.text("", "middle", granted.midpoint(RIGHT), y + 4, "holds the lock");
 }
 
-/// Draws accesses to the file.
+/// Draws a write or a claim as a vertical line from the worker's lane to the file's lane. Ignores all other events.
 fn file_access(out: &mut Picture, event: &Event, top: u32) {
     let x = out.scale.x(event.at);
-    let (file, a, b) = (top + FILE, top + A + BAR, top + B - BAR);
-    let piece_top = file - BAR;
+    let (file, a, b) = (top + FILE_LANE, top + A_LANE + BAR_HALF_HEIGHT, top + B_LANE - BAR_HALF_HEIGHT);
+    let box_top = file - BAR_HALF_HEIGHT;
     match &event.what {
-        What::Wrote { text, stale: true, .. } => {
-            out.vertical("bad-way", x, a, piece_top);
-            out.written("stale", x, file, text);
-            out.text("mono bad", "end", x - PIECE - 8.0, file - 6, &format!("late write {text} is accepted"));
+        EventKind::Wrote { text, stale: true, .. } => {
+            out.vertical("bad-way", x, a, box_top);
+            out.write_box("stale", x, file, text);
+            out.text(
+                "mono bad",
+                "end",
+                x - BOX_HALF_WIDTH - 8.0,
+                file - 6,
+                &format!("late write {text} is accepted"),
+            );
         }
-        What::Wrote { text, stale: false, lowest_accepted, .. } => {
-            let (class, way) = if event.who == Who::A { ("a", "a-way") } else { ("b", "b-way") };
-            let (from, to) = if event.who == Who::A { (a, piece_top) } else { (b, file + BAR) };
-            out.vertical(way, x, from, to);
-            out.written(class, x, file, text);
-            // The claim of B already shows its token.
-            if let Some(highest) = lowest_accepted.filter(|_| event.who == Who::A) {
+        EventKind::Wrote { text, stale: false, lowest_accepted, .. } => {
+            let (class, line_class) = if event.who == Actor::A { ("a", "a-way") } else { ("b", "b-way") };
+            let (from, to) = if event.who == Actor::A { (a, box_top) } else { (b, file + BAR_HALF_HEIGHT) };
+            out.vertical(line_class, x, from, to);
+            out.write_box(class, x, file, text);
+            // Label only the write of A with the high-water mark. For B, the label of its claim already shows the mark.
+            if let Some(highest) = lowest_accepted.filter(|_| event.who == Actor::A) {
                 let text = format!("highest token {}", short(highest));
-                out.text("small", "start", x + PIECE + 8.0, file - 6, &text);
+                out.text("small", "start", x + BOX_HALF_WIDTH + 8.0, file - 6, &text);
             }
         }
-        What::Claimed { lowest_accepted } => {
+        EventKind::Claimed { lowest_accepted } => {
             out.vertical("b-way", x, b, file + 1);
-            out.vertical("claim", x, file - BAR, file + BAR);
+            out.vertical("claim", x, file - BAR_HALF_HEIGHT, file + BAR_HALF_HEIGHT);
             let text = format!("B claims; highest token {}", short(*lowest_accepted));
             out.text("small", "end", x - 6.0, file - 6, &text);
         }
-        What::Refused { text, token, lowest_accepted } => {
-            out.vertical("bad-way", x, a, piece_top);
-            let (left, right) = (x - PIECE, x + PIECE);
-            out.add(format_args!(r#"<path class="tick" d="M{left:.1} {piece_top}H{right:.1}"/>"#));
+        EventKind::Refused { text, token, lowest_accepted } => {
+            out.vertical("bad-way", x, a, box_top);
+            let (left, right) = (x - BOX_HALF_WIDTH, x + BOX_HALF_WIDTH);
+            out.add(format_args!(r#"<path class="tick" d="M{left:.1} {box_top}H{right:.1}"/>"#));
             let words = format!("{text} is REJECTED: {} < {}", short(*token), short(*lowest_accepted));
-            out.text("mono bad", "end", x - PIECE - 8.0, file - 6, &words);
+            out.text("mono bad", "end", x - BOX_HALF_WIDTH - 8.0, file - 6, &words);
         }
-        What::Acquired { .. }
-        | What::Queued
-        | What::Stopped
-        | What::Continued
-        | What::Expired { .. }
-        | What::NothingToClaim
-        | What::ReleaseRefused { .. }
-        | What::StillHeld { .. } => {}
+        EventKind::Acquired { .. }
+        | EventKind::Queued
+        | EventKind::Stopped
+        | EventKind::Continued
+        | EventKind::Expired { .. }
+        | EventKind::NothingToClaim
+        | EventKind::ReleaseRefused { .. }
+        | EventKind::StillHeld { .. } => {}
     }
 }
 
-fn axis(out: &mut Picture, story: &Story, top: u32) {
+fn axis(out: &mut Picture, recording: &Recording, top: u32) {
     out.add(format_args!(r#"<g class="axis">"#));
     let seconds = out.scale.seconds as u32;
     let step = (seconds / 8).max(1);
@@ -191,14 +200,14 @@ fn axis(out: &mut Picture, story: &Story, top: u32) {
     }
     let words = format!(
         "Recorded by `palisade demo` with a three-node cluster and two worker processes. Lease: {}, no lock-delay.",
-        span(story.ttl)
+        span(recording.ttl)
     );
     out.text("small", "start", 16.0, top + 26, &words);
     out.add(format_args!("</g>"));
 }
 
-fn description(story: &Story) -> String {
-    let rounds = story.rounds.iter().map(|round| {
+fn description(recording: &Recording) -> String {
+    let rounds = recording.rounds.iter().map(|round| {
         let verdict = if round.is_corrupt() { "corrupt" } else { "correct" };
         let texts: Vec<&str> = round.lines.iter().map(|line| line.text.as_str()).collect();
         format!(
@@ -212,7 +221,7 @@ fn description(story: &Story) -> String {
     rounds.collect::<Vec<_>>().join(" ")
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }

@@ -1,8 +1,10 @@
-//! A worker process of the demo.
+//! The hidden command `palisade demo-worker`: one of the two lock holders that `palisade demo` starts.
 //!
-//! It reads orders from stdin and writes one report for each to stdout, as lines of JSON. It ends when stdin is closed.
-//! Like most programs, it doesn't check its lease before a write. In the fenced round, it also plays the part of the
-//! resource: it verifies the sequencer and compares the token with the high-water mark.
+//! The demo controls the worker with lines of JSON. The worker reads an `Order` from stdin, executes it, and writes a `Report`
+//! with the result to stdout. It ends when stdin is closed. Like most programs, it doesn't check its lease before a write.
+//!
+//! A file can't check tokens itself. So with `--fenced`, the worker also does the job of the resource: it verifies the sequencer
+//! and compares the token with the file's high-water mark.
 
 use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};
@@ -60,7 +62,9 @@ pub(super) enum Order {
     Release,
 }
 
-/// The result of an order. The first report is `Ready`, without an order.
+/// The result of an order. The worker sends `Ready` once at its start, before any order.
+///
+/// `lowest_accepted` is the file's high-water mark, or `None` if the file doesn't check tokens. `Refused` is a rejected write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "report", rename_all = "snake_case")]
 pub(super) enum Report {
@@ -80,7 +84,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoWorkerArgs) -> Result
     let mut settings = client_config(globals, Some(&arguments.name))?;
     settings.ttl = Duration::from_millis(arguments.ttl_ms);
     let client = Client::new(settings)?;
-    let mut worker = Worker::begin(client.clone(), arguments).await?;
+    let mut worker = Worker::new(client.clone(), arguments).await?;
     send(&Report::Ready)?;
     while let Some(order) = orders.recv().await {
         let report = match worker.execute(order).await {
@@ -137,7 +141,7 @@ enum Resource {
 }
 
 impl Worker {
-    async fn begin(client: Client, arguments: &DemoWorkerArgs) -> anyhow::Result<Self> {
+    async fn new(client: Client, arguments: &DemoWorkerArgs) -> anyhow::Result<Self> {
         let lock = LockName::new(&arguments.lock)?;
         let resource = if arguments.fenced {
             let cluster: ClusterId = client
@@ -215,7 +219,8 @@ impl Worker {
         }
     }
 
-    /// Tells the cluster what the file did with the last write, so that the console shows it.
+    /// Tells the cluster whether the file accepted or rejected the last write, so that the web console shows it. Despite its
+    /// name, `report_rejections` also reports accepted writes.
     async fn report_write(&self) -> anyhow::Result<()> {
         let (resource, writes) = match &self.resource {
             Resource::Fenced { fence, .. } => ("fenced file", fence.stats().take_rejections()),

@@ -1,4 +1,7 @@
 //! Makes the context of `palisade dev` available to other terminals while the cluster runs.
+//!
+//! It saves the context as "dev" in the user's folder and selects it, so that `palisade lock` works without options. If that
+//! would displace a context of another cluster, the user is told to set `PALISADE_CONTEXT` instead.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -11,7 +14,7 @@ use crate::commands::context::{overriding_variable, store};
 
 const NAME: &str = "dev";
 
-/// The written context. Dropping it removes the file, and its selection.
+/// The context file of the test cluster. Dropping this value removes the file and deselects it.
 pub(super) struct DevContext {
     context: Context,
     path: PathBuf,
@@ -72,7 +75,8 @@ fn write_named(context: &Context) -> anyhow::Result<ContextFolder> {
     Ok(folder)
 }
 
-/// Returns whether a killed `palisade dev` has left this file: its nodes are local, and none of them runs.
+/// Returns whether a killed `palisade dev` has left this file behind. That is assumed if each of its endpoints is a closed port
+/// on this machine, or now belongs to this cluster (`own`).
 fn is_abandoned(path: &Path, own: &Context) -> bool {
     let is_gone = |endpoint: &String| {
         let is_closed =
@@ -82,8 +86,10 @@ fn is_abandoned(path: &Path, own: &Context) -> bool {
     Context::read(path).is_ok_and(|old| old.endpoints.iter().all(is_gone))
 }
 
-/// Selects the context "dev", but fails if another one is selected.
-/// Otherwise the user's real jobs would silently take their locks in the test cluster.
+/// Selects the context "dev". Returns an error with the reason if commands won't use it by default.
+///
+/// If another context is selected, it stays selected. Otherwise the user's real jobs would silently take their locks in the
+/// test cluster.
 fn select(folder: &ContextFolder) -> anyhow::Result<()> {
     let path = folder.file(NAME);
     if let Some(selected) = folder.selected() {

@@ -105,7 +105,7 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
     let addresses = addresses.into_iter().collect::<Result<Vec<_>, _>>()?;
     let options = LocalOptions { data_dir: arguments.data_dir.as_deref(), is_insecure: arguments.insecure };
     let (mut nodes, context) = start_nodes("dev", &addresses, options).await?;
-    // Catch the signals first, so that they can't leave the context behind.
+    // Catch the signals before writing the context. Otherwise Ctrl-C could kill this process before it removes the file.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let context = DevContext::write(context).map_err(|error| Failure::new(Exit::USAGE, error))?;

@@ -1,4 +1,7 @@
-//! The two holders of a drill: the first one is frozen, and the second one gets the lock after it.
+//! The two lock holders of `palisade drill`, each with its own client and session.
+//!
+//! The drill freezes the first holder, so that its lease expires. The second holder then gets the lock. Both run inside the
+//! drill's process. They only hold the lock; `run.rs` runs the user's command with their tokens.
 
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -20,6 +23,7 @@ struct Holder {
     guard: LockGuard,
 }
 
+/// Acquires the lock with a new client, and waits at most `limit` for it. Also returns the environment for the command.
 async fn acquire(
     config: ClientConfig,
     lock: LockName,
@@ -38,8 +42,10 @@ async fn acquire(
 
 /// The first holder. Its client runs on its own thread, so that it can freeze like a stopped process: it sends no more
 /// keepalives and releases nothing.
-pub(super) struct First {
+pub(super) struct FirstHolder {
+    /// A message on this channel makes the thread leave its async runtime, so that the client's tasks no longer run.
     freeze: oneshot::Sender<()>,
+    /// Nothing is sent on this channel. Dropping the sender lets the thread end.
     end: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -50,8 +56,8 @@ pub(super) struct Frozen {
     _thread: JoinHandle<()>,
 }
 
-impl First {
-    /// Acquires the lock and keeps it until [`First::freeze`].
+impl FirstHolder {
+    /// Acquires the lock and keeps it until [`FirstHolder::freeze`].
     pub(super) async fn acquire(
         config: ClientConfig,
         lock: LockName,
@@ -76,7 +82,8 @@ impl First {
                     }
                 }
             });
-            // Blocks the thread, and with it the whole client, until `Frozen` is dropped.
+            // The client's tasks only run inside `block_on`, so the client is frozen from here on. Keep it alive, with its
+            // connection open, until `Frozen` is dropped.
             let _ = ended.recv();
             drop(holder);
         };
@@ -94,9 +101,9 @@ impl First {
 }
 
 /// The second holder.
-pub(super) struct Second(Holder);
+pub(super) struct SecondHolder(Holder);
 
-impl Second {
+impl SecondHolder {
     /// Waits for the lock, for at most `limit`.
     pub(super) async fn acquire(
         config: ClientConfig,

@@ -1,8 +1,11 @@
 //! `palisade drill`: checks with the user's own command and resource whether a late write of a stale holder is rejected.
 //!
-//! The first holder runs the command. The drill then freezes both, lets a second holder run the command to its end, and
-//! continues the first run. Unlike `palisade lock`, it doesn't stop the first run after the lock is lost, because that
-//! would hide whether the resource rejects its write.
+//! A *holder* is a client that holds the lock (`holder.rs`). A *run* is one execution of the user's command with that holder's
+//! token (`run.rs`). The drill starts the first run, and then freezes it together with its holder, so the lease expires. A second
+//! holder gets the lock, and the second run executes to its end. Then the first run continues and makes its late write.
+//!
+//! Unlike `palisade lock`, the drill doesn't kill the first run after the lock is lost, because that would hide whether the
+//! resource rejects its write.
 
 mod holder;
 mod run;
@@ -20,7 +23,7 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
-use self::holder::{First, Second};
+use self::holder::{FirstHolder, SecondHolder};
 use self::run::{Run, StopCondition, StopReason};
 use self::timeline::{FIRST_CLIENT, RunEnds, SECOND_CLIENT};
 use self::verdict::{RejectionRule, Report, Verdict};
@@ -49,10 +52,10 @@ pub(crate) struct DrillArgs {
     /// Lease of the first holder (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "2s")]
     ttl: Duration,
-    /// Stop the first run this time after its start
+    /// Freeze the first run this long after its start
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1s", conflicts_with = "when")]
     after: Duration,
-    /// Stop the first run when it has printed this text to stdout
+    /// Freeze the first run when it has printed this text to stdout
     #[arg(long, value_name = "TEXT")]
     when: Option<String>,
     /// Exit code of the command when the resource rejected its write [default: any but 0]
@@ -116,7 +119,7 @@ Exit codes:
 pub(crate) async fn run(globals: &Globals, arguments: &DrillArgs) -> Result<Exit, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    // A signal drops the drill, which kills both runs.
+    // On a signal, `select!` drops the `drill` future. That drops its `Run` values, which kills their processes.
     let report = tokio::select! {
         report = drill(globals, arguments) => report?,
         _ = terminate.recv() => return Ok(Exit::signalled(Signal::TERM.as_raw())),
@@ -139,7 +142,8 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
         config.ttl = ttl;
         Ok::<_, Failure>(config)
     };
-    let (first, env) = First::acquire(config(FIRST_CLIENT, arguments.ttl)?, lock.clone(), limit).await?;
+    let (first, env) =
+        FirstHolder::acquire(config(FIRST_CLIENT, arguments.ttl)?, lock.clone(), limit).await?;
     let began = console::now();
     let mut report = Report {
         lock: lock.to_string(),
@@ -148,7 +152,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
         stopped: None,
         verified: None,
         console: None,
-        // The real verdict follows after the runs.
+        // This is a placeholder until the runs have ended.
         verdict: Verdict::Inconclusive(String::new()),
     };
     log(format!("the first holder acquired {lock}, token {}", env.token));
@@ -172,7 +176,8 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
         StopReason::Time | StopReason::Output => "stopped the first run and froze its holder".to_owned(),
     });
 
-    let (second, env) = Second::acquire(config(SECOND_CLIENT, SECOND_TTL)?, lock.clone(), limit).await?;
+    let (second, env) =
+        SecondHolder::acquire(config(SECOND_CLIENT, SECOND_TTL)?, lock.clone(), limit).await?;
     report.second = Some(env.token);
     log(format!("the lease expired; the second holder acquired {lock}, token {}", env.token));
     let ended = Run::start("second", &arguments.command, env, globals.quiet)?.end(limit).await?;
@@ -204,7 +209,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
     Ok(report)
 }
 
-/// Waits for the end of the continued first run and judges it.
+/// Waits until the first run has ended, and decides from its exit status and output whether its late write was rejected.
 async fn judge_late_write(arguments: &DrillArgs, run: Run) -> Result<Verdict, Failure> {
     let rule =
         RejectionRule { code: arguments.rejected_exit_code, output: arguments.rejected_output.clone() };
@@ -217,7 +222,7 @@ async fn judge_late_write(arguments: &DrillArgs, run: Run) -> Result<Verdict, Fa
     })
 }
 
-/// Runs the command of `--verify`. Its result overrides what the user's command reported.
+/// Runs the command of `--verify`. If it fails, the late write counts as accepted, even if the first run reported a rejection.
 async fn verify(arguments: &DrillArgs, report: &mut Report) -> Result<(), Failure> {
     let (Some(command), Some(second)) = (&arguments.verify, report.second) else { return Ok(()) };
     if matches!(report.verdict, Verdict::Inconclusive(_)) {

@@ -1,7 +1,8 @@
-//! One run of the command, in its own process group, which is stopped and continued as a whole.
+//! One execution (*run*) of the user's command in `palisade drill`.
 //!
-//! A drill has two runs. The first one is frozen until its lock is lost, and then continues as a stale holder. The
-//! second one takes over the lock meanwhile.
+//! A drill has two runs. The first one is frozen until its lock is lost, and then continues as a stale holder. Meanwhile, the
+//! second one runs with the token of the next holder. Each run has its own process group, which is stopped (SIGSTOP) and
+//! continued (SIGCONT) as a whole.
 
 use std::ffi::OsString;
 use std::process::{ExitStatus, Stdio};
@@ -13,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::child::{ExposedLock, LockEnv, ProcessGroup, Program, all_stopped, prepared};
+use crate::child::{ExposedLock, LockEnv, ProcessGroup, Program, all_stopped, build_command};
 
 /// Interval between two checks of the state of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -25,7 +26,7 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// When to stop the first run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum StopCondition {
-    /// This time after its start.
+    /// When this much time has passed since its start.
     Time(Duration),
     /// When it has printed this text.
     Output(String),
@@ -57,10 +58,11 @@ pub(super) struct Run {
     lines: Lines<BufReader<ChildStdout>>,
     output: String,
     /// Whether stdout of the command can still have output.
-    is_open: bool,
+    is_stdout_open: bool,
     quiet: bool,
-    /// Keeps the files that the command was given. A frozen holder doesn't remove them either.
-    _shown: ExposedLock,
+    /// Keeps the sequencer file and the pipe that tell the command that it holds the lock. They stay even after the lock is
+    /// lost, as they would if a real `palisade lock` were frozen.
+    _exposed: ExposedLock,
 }
 
 impl Run {
@@ -74,21 +76,31 @@ impl Run {
         quiet: bool,
     ) -> anyhow::Result<Self> {
         let lock = env.lock.clone();
-        let shown = ExposedLock::new(env)?;
-        let place = ProcessGroup::OwnGroup;
-        let program = Program { lock: &lock, command, kill_after: Duration::ZERO, place };
-        let mut command = prepared(&program, &shown)?;
+        let exposed = ExposedLock::new(env)?;
+        let process_group = ProcessGroup::OwnGroup;
+        let program = Program { lock: &lock, command, kill_after: Duration::ZERO, process_group };
+        let mut command = build_command(&program, &exposed)?;
         command.env("PALISADE_DRILL", name).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = Command::from(command).spawn().context("could not start the command")?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         let group = group.context("the command has no process ID")?;
         let lines = BufReader::new(child.stdout.take().context("the command has no stdout")?).lines();
-        Ok(Self { name, child, group, lines, output: String::new(), is_open: true, quiet, _shown: shown })
+        Ok(Self {
+            name,
+            child,
+            group,
+            lines,
+            output: String::new(),
+            is_stdout_open: true,
+            quiet,
+            _exposed: exposed,
+        })
     }
 
     /// Waits for the condition, or until the command stops itself, and stops the process group.
     ///
-    /// Returns `None` if the command ends before that.
+    /// Returns `None` if the command ends before that. Fails if the text of `StopCondition::Output` doesn't appear within
+    /// `limit`.
     pub(super) async fn stop(
         &mut self,
         condition: &StopCondition,
@@ -118,7 +130,8 @@ impl Run {
             }
             self.read_output(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         };
-        // If the command stopped itself, other processes of its group may still run on systems without `/proc`.
+        // Send SIGSTOP even if the command stopped itself. On systems without `/proc`, `is_stopped` sees only the first
+        // process, so others in the group may still run.
         self.signal(Signal::STOP)?;
         if reason != StopReason::Itself {
             let deadline = Instant::now() + STOP_TIMEOUT;
@@ -138,7 +151,7 @@ impl Run {
 
     /// Reads what the stopped command has left in the pipe. Otherwise it would count as output of the late write.
     async fn read_pending_output(&mut self) {
-        // A process that has left the group can continue to print.
+        // The deadline is needed because a process that has left the group isn't stopped, and could print forever.
         let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline && self.read_output(Instant::now() + POLL_INTERVAL).await {}
     }
@@ -165,7 +178,7 @@ impl Run {
         loop {
             if let Some(status) = self.child.try_wait()? {
                 // The last output may still be in the pipe.
-                while self.is_open && self.read_output(Instant::now() + POLL_INTERVAL).await {}
+                while self.is_stdout_open && self.read_output(Instant::now() + POLL_INTERVAL).await {}
                 return Ok(Some(Ended { status, output: std::mem::take(&mut self.output) }));
             }
             if Instant::now() >= deadline {
@@ -177,13 +190,13 @@ impl Run {
 
     /// Reads one line of output, but waits at most until `deadline`. Returns whether there was one.
     async fn read_output(&mut self, deadline: Instant) -> bool {
-        if !self.is_open {
+        if !self.is_stdout_open {
             tokio::time::sleep_until(deadline).await;
             return false;
         }
         let Ok(line) = timeout_at(deadline, self.lines.next_line()).await else { return false };
         let Ok(Some(line)) = line else {
-            self.is_open = false;
+            self.is_stdout_open = false;
             return false;
         };
         if !self.quiet {

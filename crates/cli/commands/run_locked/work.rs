@@ -48,7 +48,11 @@ impl Work<'_> {
             lock: &self.plan.shown,
             command: self.plan.command,
             kill_after: self.options.kill_after,
-            place: if self.options.foreground { ProcessGroup::Foreground } else { ProcessGroup::OwnGroup },
+            process_group: if self.options.foreground {
+                ProcessGroup::Foreground
+            } else {
+                ProcessGroup::OwnGroup
+            },
         };
         let started = ExposedLock::new(environment)
             .and_then(|exposed| Ok((child::spawn(&program, &exposed)?, exposed)));

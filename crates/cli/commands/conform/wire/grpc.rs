@@ -24,7 +24,7 @@ pub(super) async fn exchange(
     client.ready().await?;
     let metadata = MetadataMap::from_headers(headers);
     let request = Request::from_parts(metadata, Extensions::new(), Bytes::from(message));
-    // On the network, a single response looks like a stream with one message.
+    // On the wire, a unary response is a stream with one message. So this call works for both kinds of methods.
     let collected = match client.server_streaming(request, path, Raw).await {
         Ok(response) => collect(response.into_inner()).await,
         Err(status) => Err(status),
@@ -34,7 +34,7 @@ pub(super) async fn exchange(
             status: ResponseStatus::Grpc(Code::Ok),
             body: String::from_utf8_lossy(&bytes).into_owned(),
         }),
-        // Only errors of the transport have a source. Those that the service sent don't.
+        // A status with a `source()` is a transport error, so there was no response. A status that the service sent has none.
         Err(status) if status.source().is_some() => Err(status.into()),
         Err(status) => {
             Ok(Response { status: ResponseStatus::Grpc(status.code()), body: status.message().to_owned() })
@@ -55,7 +55,7 @@ async fn collect(mut messages: Streaming<Bytes>) -> Result<Vec<u8>, Status> {
     Ok(collected)
 }
 
-/// Passes the bytes of messages through.
+/// A codec that passes the bytes of messages through unchanged, because the `.proto` file of the service is unknown.
 #[derive(Clone, Copy, Debug)]
 struct Raw;
 

@@ -39,7 +39,8 @@ pub(super) async fn exchange(address: &str, request: Request<Full<Bytes>>) -> an
     });
     tokio::select! {
         response = &mut response => response,
-        // Many services close the connection after the response, which may still have to be read then.
+        // hyper only does I/O while `connection` is polled. That future can finish first, because many services close the
+        // connection right after they respond. The response is then still buffered, so read it.
         closed = connection => match response.await {
             Err(error) => Err(closed.err().map_or(error, anyhow::Error::from)),
             response => response,

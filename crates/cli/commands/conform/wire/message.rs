@@ -1,7 +1,8 @@
 //! Converts JSON to a protobuf message: `{"1": "a line", "2": 7}`.
 //!
-//! The names are field numbers, so the `.proto` file of the service isn't needed. Strings, lists and nested messages look as
-//! usual. A whole number becomes an int, a uint or an enum, and a fraction becomes a double. Other types are named:
+//! `palisade conform` uses this for the `--body` of a gRPC request. The JSON keys are field numbers, so the `.proto` file of
+//! the service isn't needed. Strings and booleans keep their type, arrays become repeated fields, and objects become nested
+//! messages. A whole number becomes an int, a uint or an enum, and a fraction becomes a double. Other types must be named:
 //! `{"sint": -1}`, `{"fixed32": 7}`, `{"fixed64": 7}`, `{"float": 0.5}`, `{"double": 2}`, `{"hex": "00ff"}`.
 
 use serde_json::{Map, Number, Value};
@@ -46,38 +47,38 @@ fn field(number: u64, value: &Value, to: &mut Vec<u8>) -> Result<(), String> {
         Value::Null => return Ok(()),
         Value::Array(values) => return values.iter().try_for_each(|value| field(number, value, to)),
         Value::Bool(value) => Encoded::Varint(u64::from(*value)),
-        Value::Number(value) => plain(value)?,
+        Value::Number(value) => encode_number(value)?,
         Value::String(text) => Encoded::Bytes(text.as_bytes().to_vec()),
-        Value::Object(fields) => match typed(fields) {
+        Value::Object(fields) => match encode_named_type(fields) {
             Some(encoded) => encoded?,
             None => Encoded::Bytes(message(fields)?),
         },
     };
-    put(number, encoded, to);
+    write_field(number, encoded, to);
     Ok(())
 }
 
-fn plain(value: &Number) -> Result<Encoded, String> {
-    if let Some(whole) = whole(value) {
+fn encode_number(value: &Number) -> Result<Encoded, String> {
+    if let Some(whole) = to_64_bits(value) {
         return Ok(Encoded::Varint(whole));
     }
     let fraction = value.as_f64().ok_or_else(|| format!("{value} doesn't fit any protobuf type"))?;
     Ok(Encoded::Fixed64(fraction.to_le_bytes()))
 }
 
-/// Returns a whole number. Negative ones become the two's complement with 64 bits.
-fn whole(value: &Number) -> Option<u64> {
+/// Returns the 64 bits of a whole number, in two's complement if it is negative. Returns `None` for a fraction.
+fn to_64_bits(value: &Number) -> Option<u64> {
     value.as_u64().or_else(|| value.as_i64().map(i64::cast_unsigned))
 }
 
 /// Encodes a value with a named type, for example `{"sint": -1}`. Returns `None` if the object is a nested message.
-fn typed(fields: &Map<String, Value>) -> Option<Result<Encoded, String>> {
+fn encode_named_type(fields: &Map<String, Value>) -> Option<Result<Encoded, String>> {
     let (kind, value) = fields.iter().next().filter(|_| fields.len() == 1)?;
     let encoded = match kind.as_str() {
         // Protobuf stores this type with the sign in the lowest bit, so that small negative numbers stay short.
         "sint" => value.as_i64().map(|value| Encoded::Varint(((value << 1) ^ (value >> 63)).cast_unsigned())),
-        "fixed32" => value.as_number().and_then(half).map(|bits| Encoded::Fixed32(bits.to_le_bytes())),
-        "fixed64" => value.as_number().and_then(whole).map(|bits| Encoded::Fixed64(bits.to_le_bytes())),
+        "fixed32" => value.as_number().and_then(to_32_bits).map(|bits| Encoded::Fixed32(bits.to_le_bytes())),
+        "fixed64" => value.as_number().and_then(to_64_bits).map(|bits| Encoded::Fixed64(bits.to_le_bytes())),
         "float" => value.as_f64().map(|value| Encoded::Fixed32((value as f32).to_le_bytes())),
         "double" => value.as_f64().map(|value| Encoded::Fixed64(value.to_le_bytes())),
         "hex" => value.as_str().and_then(unhex).map(Encoded::Bytes),
@@ -86,8 +87,8 @@ fn typed(fields: &Map<String, Value>) -> Option<Result<Encoded, String>> {
     Some(encoded.ok_or_else(|| format!("{value} is not a valid {kind}")))
 }
 
-/// Returns a whole number that fits into 32 bits. Negative ones become the two's complement.
-fn half(value: &Number) -> Option<u32> {
+/// Returns the 32 bits of a whole number, in two's complement if it is negative. Returns `None` if it doesn't fit.
+fn to_32_bits(value: &Number) -> Option<u32> {
     let signed = value.as_i64().and_then(|value| i32::try_from(value).ok()).map(i32::cast_unsigned);
     value.as_u64().and_then(|value| u32::try_from(value).ok()).or(signed)
 }
@@ -98,8 +99,9 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
     digits.chunks(2).map(|pair| u8::try_from(pair[0] << 4 | pair[1]).ok()).collect()
 }
 
-fn put(number: u64, encoded: Encoded, to: &mut Vec<u8>) {
-    let mut tag = |wire| varint(number << 3 | wire, to);
+/// Appends a field: first its tag, which combines the field number and the wire type, and then its value.
+fn write_field(number: u64, encoded: Encoded, to: &mut Vec<u8>) {
+    let mut tag = |wire_type| varint(number << 3 | wire_type, to);
     match encoded {
         Encoded::Varint(value) => {
             tag(0);

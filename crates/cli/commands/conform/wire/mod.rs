@@ -1,4 +1,6 @@
-//! Sends requests to the service under test, over HTTP/1.1 or gRPC.
+//! Sends the requests of `palisade conform` to the service under test, over HTTP/1.1 or gRPC.
+//!
+//! `Service::send` takes a `Call` and returns a `Response`. These types cover both protocols, so each scenario works with either.
 
 mod grpc;
 mod http;
@@ -52,12 +54,14 @@ impl Call {
     }
 
     fn grpc(text: &str) -> Result<Self, String> {
-        let word = |word: &str| {
+        let is_identifier = |word: &str| {
             let fits = |c: char| c.is_ascii_alphanumeric() || "._".contains(c);
             !word.is_empty() && word.chars().all(fits)
         };
-        let named = text.split_once('/').is_some_and(|(service, method)| word(service) && word(method));
-        named.then(|| format!("/{text}").parse().ok()).flatten().map(Self::Grpc).ok_or_else(|| {
+        let is_valid = text
+            .split_once('/')
+            .is_some_and(|(service, method)| is_identifier(service) && is_identifier(method));
+        is_valid.then(|| format!("/{text}").parse().ok()).flatten().map(Self::Grpc).ok_or_else(|| {
             format!("expected METHOD PATH, such as POST /orders, or package.Service/Method, but got {text:?}")
         })
     }
@@ -183,16 +187,16 @@ pub(super) struct Service {
     pub(super) url: Url,
     pub(super) headers: Vec<(HeaderName, HeaderValue)>,
     /// Maximum time for a request.
-    pub(super) limit: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Service {
     /// Fails if the service accepts no connection.
     pub(super) async fn check_listening(&self) -> Result<(), String> {
-        match timeout(self.limit, TcpStream::connect(&self.url.address)).await {
+        match timeout(self.timeout, TcpStream::connect(&self.url.address)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(format!("nothing listens at {}: {error}", self.url.address)),
-            Err(_) => Err(format!("{} accepted no connection within {:?}", self.url.address, self.limit)),
+            Err(_) => Err(format!("{} accepted no connection within {:?}", self.url.address, self.timeout)),
         }
     }
 
@@ -204,7 +208,8 @@ impl Service {
         }
     }
 
-    /// Sends a request on a new connection. Fails if there is no response.
+    /// Sends a request on a new connection, with one header for each sequencer. An error status from the service is returned
+    /// as `Ok`. Fails if the request can't be built or gets no response.
     pub(super) async fn send(
         &self,
         call: &Call,
@@ -224,10 +229,10 @@ impl Service {
                 }
             }
         };
-        match timeout(self.limit, exchange).await {
+        match timeout(self.timeout, exchange).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(format!("no response: {error:#}")),
-            Err(_) => Err(format!("no response within {:?}", self.limit)),
+            Err(_) => Err(format!("no response within {:?}", self.timeout)),
         }
     }
 
@@ -286,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_has_the_name_of_its_protocol() {
+    fn status_is_shown_with_its_official_name() {
         assert_eq!(Status::Grpc(Code::FailedPrecondition).to_string(), "FAILED_PRECONDITION");
         assert_eq!(Status::Http(StatusCode::OK).to_string(), "200 OK");
     }

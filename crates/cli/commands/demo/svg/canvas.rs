@@ -1,13 +1,17 @@
-//! The shapes of the picture, and the conversion of time to positions.
+//! The shapes and colors of the picture that `palisade demo --svg` draws, and the conversion of times to positions.
 
 use std::fmt::Arguments;
 use std::time::Duration;
 
-use super::super::story::Story;
-use super::{BAR, LEFT, PIECE, RIGHT};
+use super::super::story::Recording;
+use super::{BAR_HALF_HEIGHT, BOX_HALF_WIDTH, LEFT, RIGHT};
 use crate::svg::{Style, Svg};
 
-/// Colors by class.
+/// The CSS for light and dark mode.
+///
+/// `a` and `b` are the colors of the two workers. `pause` and `stripe` hatch the time in which A is frozen, and `wait` is B's
+/// time in the queue. The `-way` classes are the lines from a worker to the file. `stale` is the box of an accepted late write,
+/// and `tick` is the stroke at which a rejected write ends. `halo` outlines text, so that it is readable on the hatching.
 pub(super) const STYLE: Style = Style {
     light: "\
 .a { fill: #b6d7fb; stroke: #0969da } .b { fill: #f8dda7; stroke: #9a6700 }
@@ -27,13 +31,14 @@ pub(super) const STYLE: Style = Style {
 
 /// Converts times to horizontal positions.
 pub(super) struct Scale {
+    /// The time at the right end of the axis.
     pub(super) seconds: f64,
 }
 
 impl Scale {
     /// Returns the common scale of all panels, with some space after the last event.
-    pub(super) fn of(story: &Story) -> Self {
-        let ends = story.rounds.iter().filter_map(|round| round.events.last());
+    pub(super) fn of(recording: &Recording) -> Self {
+        let ends = recording.rounds.iter().filter_map(|round| round.events.last());
         let end = ends.map(|event| event.at).max().unwrap_or_default();
         Self { seconds: end.as_secs_f64().max(0.001) * 1.06 }
     }
@@ -57,8 +62,9 @@ impl Picture {
         self.svg.text(class, anchor, x, y, text);
     }
 
+    /// Draws a horizontal bar between the x positions `from` and `to`, centered on the y position `middle`.
     pub(super) fn bar(&mut self, class: &str, from: f64, to: f64, middle: u32) {
-        let (y, width, height) = (middle - BAR, (to - from).max(1.0), 2 * BAR);
+        let (y, width, height) = (middle - BAR_HALF_HEIGHT, (to - from).max(1.0), 2 * BAR_HALF_HEIGHT);
         self.add(format_args!(
             r#"<rect class="{class}" x="{from:.1}" y="{y}" width="{width:.1}" height="{height}" rx="3"/>"#
         ));
@@ -69,13 +75,13 @@ impl Picture {
         self.add(format_args!(r#"<path class="{class}" d="M{x:.1} {from}V{to}"/>"#));
     }
 
-    /// Draws a box that stands for a written line.
-    pub(super) fn written(&mut self, class: &str, x: f64, middle: u32, text: &str) {
-        let (left, size) = (x - PIECE, 2.0 * PIECE);
-        let y = middle - BAR;
+    /// Draws a labeled box that stands for a line that was written to the file.
+    pub(super) fn write_box(&mut self, class: &str, x: f64, middle: u32, text: &str) {
+        let (left, size) = (x - BOX_HALF_WIDTH, 2.0 * BOX_HALF_WIDTH);
+        let y = middle - BAR_HALF_HEIGHT;
         self.add(format_args!(
             r#"<rect class="{class}" x="{left:.1}" y="{y}" width="{size:.1}" height="{}" rx="3"/>"#,
-            2 * BAR
+            2 * BAR_HALF_HEIGHT
         ));
         self.text("mono", "middle", x, middle + 4, text);
     }

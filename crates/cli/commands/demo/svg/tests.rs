@@ -1,7 +1,7 @@
-//! Tests of the structure of the picture.
+//! Tests the structure of the picture that `palisade demo --svg` draws.
 
 use super::super::story::Fencing;
-use super::super::story::tests::{round, story};
+use super::super::story::tests::{recording, round};
 use super::*;
 
 /// Returns the elements with their classes, except those of the axis, which depends on the duration.
@@ -23,14 +23,14 @@ fn the_picture_in_the_docs_is_up_to_date() {
     let picture = include_str!("../../../../../docs/paused-holder.svg");
     assert_eq!(
         structure(picture),
-        structure(&draw(&story())),
+        structure(&draw(&recording())),
         "update the picture: palisade demo --svg docs/paused-holder.svg"
     );
 }
 
 #[test]
 fn panels_show_an_accepted_and_a_rejected_stale_write() {
-    let picture = draw(&story());
+    let picture = draw(&recording());
     let (unfenced, fenced) = picture.split_once(r#"<g class="fenced">"#).unwrap();
     assert!(unfenced.contains(r#"class="stale""#) && unfenced.contains("✗ CORRUPT"));
     assert!(fenced.contains(r#"class="tick""#) && fenced.contains("REJECTED: …35 &lt; …36"));
@@ -40,20 +40,20 @@ fn panels_show_an_accepted_and_a_rejected_stale_write() {
 
 #[test]
 fn a_picture_is_reproducible_and_has_a_dark_mode() {
-    assert_eq!(draw(&story()), draw(&story()));
-    assert!(draw(&story()).contains("@media (prefers-color-scheme: dark)"));
+    assert_eq!(draw(&recording()), draw(&recording()));
+    assert!(draw(&recording()).contains("@media (prefers-color-scheme: dark)"));
 }
 
 #[test]
 fn each_round_has_a_panel() {
-    let mut story = story();
-    story.rounds = vec![round(Fencing::Unfenced)];
-    assert_eq!(draw(&story).matches(r#"class="panel""#).count(), 1);
+    let mut recording = recording();
+    recording.rounds = vec![round(Fencing::Unfenced)];
+    assert_eq!(draw(&recording).matches(r#"class="panel""#).count(), 1);
 }
 
 #[test]
 fn all_elements_are_inside_the_picture() {
-    for x in draw(&story()).split(r#" x=""#).skip(1) {
+    for x in draw(&recording()).split(r#" x=""#).skip(1) {
         let x: f64 = x.split('"').next().unwrap().parse().unwrap();
         assert!((0.0..=f64::from(WIDTH)).contains(&x), "{x}");
     }
@@ -61,7 +61,7 @@ fn all_elements_are_inside_the_picture() {
 
 #[test]
 fn markup_characters_are_escaped() {
-    let mut story = story();
-    story.rounds[0].lines[0].text = "<&>".to_owned();
-    assert!(draw(&story).contains("&lt;&amp;&gt;"));
+    let mut recording = recording();
+    recording.rounds[0].lines[0].text = "<&>".to_owned();
+    assert!(draw(&recording).contains("&lt;&amp;&gt;"));
 }

@@ -122,11 +122,11 @@ async fn drills_without_a_late_write_are_inconclusive() {
             .await
             .contains("isn't the exit code of a rejection")
     );
-    // The first run waits until the second one has run.
+    // The first run waits until the second one has run. The drill must find `ready` after a line that isn't UTF-8.
     let folder = tempfile::tempdir().unwrap();
     let ran = folder.path().join("ran");
     let script = format!(
-        "echo ready; [ $PALISADE_DRILL = first ] || {{ : > {ran}; exit; }}; until [ -e {ran} ]; do sleep 0.05; done; exit 4",
+        "printf '\\377\\nready\\n'; [ $PALISADE_DRILL = first ] || {{ : > {ran}; exit; }}; until [ -e {ran} ]; do sleep 0.05; done; exit 4",
         ran = ran.display()
     );
     let page = shown(&["--when", "ready", "--rejected-output", "STALE"], &script).await;

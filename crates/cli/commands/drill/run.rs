@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, BufReader, Split};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -55,7 +55,7 @@ pub(super) struct Run {
     name: &'static str,
     child: Child,
     group: Pid,
-    lines: Lines<BufReader<ChildStdout>>,
+    lines: Split<BufReader<ChildStdout>>,
     output: String,
     /// Whether stdout of the command can still have output.
     is_stdout_open: bool,
@@ -84,7 +84,7 @@ impl Run {
         let mut child = Command::from(command).spawn().context("could not start the command")?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         let group = group.context("the command has no process ID")?;
-        let lines = BufReader::new(child.stdout.take().context("the command has no stdout")?).lines();
+        let lines = BufReader::new(child.stdout.take().context("the command has no stdout")?).split(b'\n');
         Ok(Self {
             name,
             child,
@@ -194,11 +194,13 @@ impl Run {
             tokio::time::sleep_until(deadline).await;
             return false;
         }
-        let Ok(line) = timeout_at(deadline, self.lines.next_line()).await else { return false };
+        let Ok(line) = timeout_at(deadline, self.lines.next_segment()).await else { return false };
         let Ok(Some(line)) = line else {
             self.is_stdout_open = false;
             return false;
         };
+        // The command may print bytes that aren't UTF-8.
+        let line = String::from_utf8_lossy(&line);
         if !self.quiet {
             say!("{:<8} | {line}", self.name);
         }

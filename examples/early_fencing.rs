@@ -1,5 +1,8 @@
-//! A resource that confirms to the cluster that it rejects old tokens. So the lock of a crashed holder is granted before its
-//! lock-delay has passed.
+//! Early fencing: a resource confirms to the cluster that it rejects the token of a crashed holder. The next holder then gets the
+//! lock without waiting for the whole lock-delay.
+//!
+//! When a holder's lease expires, the cluster sends the resource a new token floor: the lowest token that can still be valid.
+//! The resource stores this floor as its high-water mark, and the client library confirms that to the cluster.
 //!
 //! Start `palisade dev` first. Then:
 //!
@@ -13,7 +16,7 @@
 //! palisade lock orders/7 --fenced-by orders-db -- sleep 60
 //! ```
 //!
-//! Kill this command with `kill -9`, and acquire the lock again.
+//! Kill that `palisade lock` process with `kill -9`, and acquire the lock again. You get it shortly after the lease has expired.
 
 use std::error::Error;
 use std::sync::Arc;

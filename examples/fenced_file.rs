@@ -4,7 +4,7 @@
 //! Start `palisade dev` first. Then:
 //!
 //! ```text
-//! cargo run --example fenced_file -- orders.txt new      # the first time: also creates the high-water marks
+//! cargo run --example fenced_file -- orders.txt new      # the first time: also creates the file for the high-water marks
 //! cargo run --example fenced_file -- orders.txt
 //! ```
 

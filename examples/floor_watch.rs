@@ -1,5 +1,5 @@
 //! A resource that watches the token floors of the cluster. It rejects a holder as soon as its lease has expired, even if no
-//! other holder has written yet.
+//! other holder has written yet. A token floor is the lowest token that can still be valid for a lock.
 //!
 //! Start `palisade dev` first. Then:
 //!
@@ -59,6 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// Reads tokens from stdin, and tries a write with each.
 fn write_lines(orders: &Orders, lock: &LockName) -> Result<(), std::io::Error> {
     for line in std::io::stdin().lock().lines() {
         let Some(token) = line?.trim().parse().ok().and_then(Token::new) else { continue };

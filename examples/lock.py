@@ -1,6 +1,10 @@
 #!/usr/bin/env python3
 """Runs a command of any length under a lock, and kills it if the lock is lost: lock.py COMMAND...
 
+It acquires the lock "nightly" over HTTP (docs/http.md), and passes the fencing token to the command as $TOKEN. The response to
+each `lock` and `renew` call has two times, which count from when the request was sent: renew the lease after `renew_ms`, and
+stop working after `safe_ms` unless a renewal has succeeded.
+
 It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
 """
 
@@ -12,15 +16,15 @@ with open(os.environ.get("PALISADE_CONTEXT") or f"{CONFIG}/palisade/current.json
 URL = f"https://{CONTEXT['endpoints'][0]}"
 TLS = ssl.create_default_context(cadata=CONTEXT["authority"])
 HEADERS = {"Authorization": f"Bearer {CONTEXT['token']}", "Content-Type": "application/json"}
-KEY = str(uuid.uuid4())  # a new one for each attempt to get the lock
+KEY = str(uuid.uuid4())  # the secret session key; each attempt to get the lock needs a new one
 TTL_MS = 30_000
 
 
-def call(operation, patience, **fields):
-    """Calls until there is a final response. Returns it with the time at which the call was sent."""
+def call(operation, retry_seconds, **fields):
+    """Calls the API, and retries after network errors, 429 and 5xx. Returns the response and when its request was sent."""
     body = json.dumps({"key": KEY, **fields}).encode()
     request = urllib.request.Request(f"{URL}/v1/{operation}", body, HEADERS)
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + retry_seconds
     while True:
         sent = time.monotonic()
         try:
@@ -29,7 +33,7 @@ def call(operation, patience, **fields):
         except OSError as error:
             if isinstance(getattr(error, "reason", None), ssl.SSLCertVerificationError):
                 sys.exit(f"the context doesn't belong to this cluster: {error.reason}")
-            status = getattr(error, "code", 503)  # none: there was no response
+            status = getattr(error, "code", 503)  # treat a missing response like status 503
             if time.monotonic() > deadline or (status < 500 and status != 429):
                 raise
             time.sleep(0.2)
@@ -44,7 +48,7 @@ def kill():
 
 
 def kill_after(lease, sent):
-    """Kills the command when the lock is no longer certain, also if no node responds until then."""
+    """Starts a timer that kills the command after `safe_ms`. It also fires while a renewal is waiting for a node."""
     timer = threading.Timer(sent + lease["safe_ms"] / 1000 - time.monotonic(), kill)
     timer.daemon = True
     timer.start()
@@ -66,7 +70,7 @@ try:
             lease, sent = call("renew", lease["safe_ms"] / 1000)
             timer.cancel()
             timer = kill_after(lease, sent)
-    kill()
+    kill()  # stop processes that the command left behind, before the lock is released
     call("unlock", 10)
 except OSError as error:
     sys.exit(f"the lock was lost, or no node responded: {error}")

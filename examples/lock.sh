@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# Runs a command under a lock: lock.sh COMMAND... It can't run for longer than the lock is certain, so nothing has to be renewed.
-# If this script is killed, the lock stays locked for ttl_ms and its lock-delay. Needs curl 7.82, jq, openssl and timeout.
+# Runs a command under the lock "nightly", and passes it the fencing token as $TOKEN. Usage: lock.sh COMMAND...
+# The script never renews its lease of 10 minutes. Instead, it kills the command after safe_ms, the time for which the response
+# guarantees the lock (docs/http.md). If the script itself is killed, the lock stays locked for ttl_ms and its lock-delay.
+# Needs curl 7.82, jq, openssl and timeout.
 # It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
 context() { jq -r "$1" "${PALISADE_CONTEXT:-${XDG_CONFIG_HOME:-$HOME/.config}/palisade/current.json}"; }
 URL=https://$(context '.endpoints[0]') || exit 1
 AUTHORITY=$(mktemp) KEY=$(openssl rand -hex 16) SECONDS=0
 context .authority >"$AUTHORITY"
-# The access token and the key reach curl through pipes, because other users can read the arguments of a process.
+# The access token and the secret session key reach curl through pipes, because other users can read the arguments of a process.
 call() {
     curl -sS --fail-with-body --retry 5 --retry-connrefused --cacert "$AUTHORITY" \
         -H @<(context '"Authorization: Bearer " + .token') --json @- "$URL/v1/$1" <<<"$2"
 }
 trap 'call unlock "{\"key\":\"$KEY\"}" >/dev/null; rm "$AUTHORITY"' EXIT
 grant=$(call lock "{\"key\":\"$KEY\",\"lock\":\"nightly\",\"wait_ms\":60000,\"ttl_ms\":600000}") || { echo "$grant" >&2; exit 1; }
-# SECONDS counts whole seconds, so subtract one more.
+# safe_ms counts from when the request was sent, so subtract the time since then. Bash's SECONDS is rounded, so subtract 1 s more.
 TOKEN=$(jq .token <<<"$grant") timeout -s KILL "$(jq ".safe_ms / 1000 - $SECONDS - 1 | floor" <<<"$grant")" "$@"

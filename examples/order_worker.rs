@@ -5,8 +5,9 @@
 //! order_worker 127.0.0.1:8080 --lock orders/shard-7 < orders                    # the example holds the lock itself
 //! ```
 //!
-//! The worker claims first, so that the service rejects earlier holders. Then it sends each order. Like most programs, it doesn't
-//! check whether it still holds the lock. Instead, the service checks each request.
+//! The worker first sends `POST /claim`. This raises the service's high-water mark, so that it rejects earlier holders.
+//! Then the worker sends each order. Like most programs, it doesn't check whether it still holds the lock. Instead, the service
+//! checks each request.
 //!
 //! Exit codes: 0 if all orders were accepted, 4 if the service rejected one as stale, 1 after any other error.
 
@@ -40,7 +41,7 @@ struct Arguments {
     /// Only claim, don't send orders
     #[arg(long, conflicts_with = "claimed")]
     claim: bool,
-    /// Don't claim, only send orders
+    /// Skip the claim, because an earlier call with --claim has made it
     #[arg(long)]
     claimed: bool,
     /// Sequencer of the lock; `palisade lock` sets the variable
@@ -102,12 +103,13 @@ async fn exchange(address: &str, mut request: Request<String>) -> anyhow::Result
     Ok((status, String::from_utf8(body.map_err(anyhow::Error::from_boxed)?.to_bytes().to_vec())?))
 }
 
+/// Claims and sends the orders. Returns false as soon as the service rejects a request as stale.
 async fn work(arguments: Arguments) -> anyhow::Result<bool> {
-    let own = match arguments.lock {
+    let own_lock = match arguments.lock {
         Some(lock) => Some(acquire(lock).await?),
         None => None,
     };
-    let sequencer = match (&own, arguments.sequencer) {
+    let sequencer = match (&own_lock, arguments.sequencer) {
         (Some((_, held)), _) => held.sequencer().await?,
         (None, sequencer) => {
             sequencer.context("no sequencer: start the worker with `palisade lock`, or use --lock")?
@@ -132,7 +134,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<bool> {
             }
         }
     }
-    if let Some((session, held)) = own {
+    if let Some((session, held)) = own_lock {
         held.release().await?;
         session.close().await?;
     }

@@ -13,7 +13,8 @@
 //! - Pause the leader with `kill -STOP`, and continue it with `kill -CONT` after its lease has expired. It notices that it is no
 //!   longer the leader, and becomes a candidate again.
 //! - Start the leader with `--stop`. It pauses itself at the worst moment: after it has checked its lease, and right before it writes
-//!   a run. The file rejects this run. With `--unfenced`, the run is written.
+//!   a run. Wait until the other process has taken over, and continue the first one with `kill -CONT`. The file rejects its late
+//!   write. With `--unfenced`, the run is written.
 
 #[path = "../crates/fence/examples/held/after_check.rs"]
 mod after_check;
@@ -44,7 +45,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Parser)]
 struct Arguments {
     /// File for the runs; each line has the scheduled time, the token and the name of the process
-    book: PathBuf,
+    file: PathBuf,
     /// Create the file
     #[arg(long)]
     new: bool,
@@ -72,36 +73,37 @@ struct Arguments {
 }
 
 /// The file that contains all runs.
-enum Book {
+enum RunsFile {
     Fenced(Fence<FileResource>),
     /// Nothing rejects a stale leader.
     Unfenced(PathBuf),
 }
 
-impl Book {
+impl RunsFile {
     fn claim_and_read(&self, held: &dyn HeldLock) -> Result<Vec<u8>, FenceError> {
         match self {
-            Self::Fenced(fence) => fence.claim_and_read(held, |book| book.read()),
+            Self::Fenced(fence) => fence.claim_and_read(held, |file| file.read()),
             Self::Unfenced(path) => Ok(std::fs::read(path).unwrap_or_default()),
         }
     }
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
         match self {
-            // Fails if a newer leader has been here.
-            Self::Fenced(fence) => fence.write(held, |book| book.append(line.as_bytes())),
+            // Fails if a newer leader has claimed the file.
+            Self::Fenced(fence) => fence.write(held, |file| file.append(line.as_bytes())),
             Self::Unfenced(path) => {
                 held.check()?;
-                let book = OpenOptions::new().create(true).append(true).open(path);
-                book.and_then(|mut book| book.write_all(line.as_bytes())).map_err(FenceError::effect)
+                let file = OpenOptions::new().create(true).append(true).open(path);
+                file.and_then(|mut file| file.write_all(line.as_bytes())).map_err(FenceError::effect)
             }
         }
     }
 }
 
 struct Scheduler {
-    book: Book,
+    file: RunsFile,
     name: String,
+    /// Interval between two runs in seconds.
     every: u64,
     pause: Pause,
 }
@@ -109,8 +111,8 @@ struct Scheduler {
 impl Scheduler {
     /// Runs the scheduled jobs until the leadership is lost.
     async fn lead(&self, leadership: &Leadership) -> Result<(), FenceError> {
-        // Claim first. Afterwards, no earlier leader can write, so the last run is final.
-        let runs = self.book.claim_and_read(leadership.guard())?;
+        // Claim before reading. After the claim, no earlier leader can append a run, so `last` below really is the last one.
+        let runs = self.file.claim_and_read(leadership.guard())?;
         let mut last = last_run(&String::from_utf8_lossy(&runs));
         println!("{} is the leader, token {}", self.name, leadership.token());
         // Ends when the leader must stop, because its local lease has expired or the lock is lost.
@@ -126,7 +128,8 @@ impl Scheduler {
         }
     }
 
-    /// Waits for the next scheduled time and returns it. If several runs were missed, only the latest one is returned.
+    /// Waits for the first scheduled time after `last` and returns it, in seconds since 1970. If several runs were missed, only
+    /// the latest one is returned.
     async fn due_after(&self, last: u64) -> u64 {
         loop {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -140,17 +143,18 @@ impl Scheduler {
 
     /// Writes a run. In this example, writing the line is the whole job.
     fn run(&self, leadership: &Leadership, due: u64) -> Result<(), FenceError> {
+        // With `--stop`, this wrapper freezes the process after it has checked its lease, and before the file checks the token.
         let held = PausedAfterCheck { held: leadership.guard(), pause: &self.pause };
         let line = format!("{due} {} {}\n", leadership.token(), self.name);
-        self.book.append(&held, &line)?;
+        self.file.append(&held, &line)?;
         println!("ran the job of {due}");
         Ok(())
     }
 }
 
 /// Returns the scheduled time of the last run in seconds since 1970, or 0 if there was none.
-fn last_run(book: &str) -> u64 {
-    book.lines().last().and_then(|line| line.split(' ').next()?.parse().ok()).unwrap_or(0)
+fn last_run(runs: &str) -> u64 {
+    runs.lines().last().and_then(|line| line.split(' ').next()?.parse().ok()).unwrap_or(0)
 }
 
 /// The signals that stop this process.
@@ -202,7 +206,8 @@ async fn campaign(
     Ok(false)
 }
 
-// Use only the main thread. Otherwise, SIGSTOP could take effect a little later than intended.
+// Use only the main thread. With several threads, another one could receive the SIGSTOP of `--stop`, and the writing thread
+// could run on for a moment.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
@@ -211,14 +216,14 @@ async fn main() -> anyhow::Result<()> {
     config.ttl = Duration::from_secs(arguments.ttl);
     let client = Client::new(config)?;
     let cluster = client.status(false).await?.cluster_id.parse().map_err(anyhow::Error::msg)?;
-    let fenced = |book| Book::Fenced(Fence::new(book, Scope::new(cluster, arguments.lock.clone())));
-    let book = match arguments {
-        Arguments { unfenced: true, .. } => Book::Unfenced(arguments.book),
-        Arguments { new: true, .. } => fenced(FileResource::create(arguments.book)?),
-        Arguments { .. } => fenced(FileResource::open(arguments.book)?),
+    let fenced = |file| RunsFile::Fenced(Fence::new(file, Scope::new(cluster, arguments.lock.clone())));
+    let file = match arguments {
+        Arguments { unfenced: true, .. } => RunsFile::Unfenced(arguments.file),
+        Arguments { new: true, .. } => fenced(FileResource::create(arguments.file)?),
+        Arguments { .. } => fenced(FileResource::open(arguments.file)?),
     };
     let scheduler =
-        Scheduler { book, name: arguments.name, every: arguments.every, pause: Pause::new(arguments.stop) };
+        Scheduler { file, name: arguments.name, every: arguments.every, pause: Pause::new(arguments.stop) };
     let election = client.election(arguments.lock);
     let mut stop = Stop {
         terminate: signal(SignalKind::terminate()).context("SIGTERM")?,

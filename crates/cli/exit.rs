@@ -14,8 +14,9 @@ pub(crate) struct Exit(u8);
 impl Exit {
     /// Success, or the answer is yes.
     pub(crate) const OK: Self = Self(0);
-    /// The answer is no: outdated, not held, not healthy.
+    /// The answer is no: a sequencer isn't current, a lock isn't held, or the cluster has no quorum. A failed node also uses it.
     pub(crate) const NO: Self = Self(1);
+    /// Invalid arguments or settings.
     pub(crate) const USAGE: Self = Self(2);
     /// No node responded in time. Another try may succeed.
     pub(crate) const UNAVAILABLE: Self = Self(3);
@@ -37,7 +38,7 @@ impl Exit {
     /// `lock`, `elect`: Ctrl-C ended the command or the wait.
     pub(crate) const INTERRUPTED: Self = Self(130);
 
-    /// Returns a code that the user or an error table specifies.
+    /// Wraps a code that is given as a number, for example by `--conflict-exit-code` or by the table of error names.
     pub(crate) const fn named(code: u8) -> Self {
         Self(code)
     }

@@ -26,7 +26,7 @@ pub(crate) fn with_groups(program: Command) -> Command {
         for name in names {
             let about = match program.find_subcommand(name).and_then(Command::get_about) {
                 Some(about) => about.to_string(),
-                // Clap adds the `help` command later.
+                // This is the `help` command, which doesn't exist yet. Clap adds it only when it parses the arguments.
                 None => "Print the help of a command or topic".to_owned(),
             };
             let _ = writeln!(template, "  {literal}{name:11}{literal:#}  {about}");

@@ -1,4 +1,8 @@
-//! Limits how often a node repeats a warning or an error, so that nobody can fill its disk by causing them.
+//! Limits how often a node repeats a warning or an error in its log. Otherwise a client that provokes the same warning again and
+//! again could fill the node's disk.
+//!
+//! `LogLimit` is a `tracing` filter that counts the lines of each log statement separately. Less severe messages
+//! than warnings always pass.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,23 +14,26 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Filter};
 
-/// Maximum number of lines that one place in the code writes in each `PERIOD`.
+/// Maximum number of lines that one log statement writes in each `PERIOD`.
 const LINES_MAX: u64 = 50;
 const PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct LogLimit {
-    /// The start of the current period and the number of events in it, for each place in the code.
+    /// The start of the current period and the number of events in it, for each log statement.
     periods: Mutex<HashMap<Identifier, (Instant, u64)>>,
 }
 
 impl<S> Filter<S> for LogLimit {
-    // With `Interest::always`, an event would inherit the result of an earlier `enabled!` on its thread, and could be lost.
+    // Make `tracing` call `enabled` for every event. `tracing_subscriber` keeps a filter's last answer for each thread, and
+    // `tracing::enabled!` leaves its answer there. With `Interest::always`, the next event would skip `enabled`, find an old
+    // "no", and be dropped.
     fn callsite_enabled(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::sometimes()
     }
 
-    // Without a hint, the level of the other filter would be lost, and disabled events would cost more.
+    // `main.rs` combines this filter with the one for log levels. The combination has a maximum level only if both filters give
+    // a hint, and `tracing` needs that level to skip disabled events cheaply. TRACE leaves the decision to the other filter.
     fn max_level_hint(&self) -> Option<LevelFilter> {
         Some(LevelFilter::TRACE)
     }
@@ -61,7 +68,7 @@ mod tests {
         let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap());
         let subscriber = tracing_subscriber::registry().with(lines.with_filter(LogLimit::default()));
         tracing::subscriber::with_default(subscriber, || {
-            // The filter refuses the last of these checks.
+            // These checks count as lines, so the filter answers "no" to the last one. That must not affect the next event.
             for _ in 0..=LINES_MAX {
                 let _ = tracing::enabled!(Level::WARN);
             }

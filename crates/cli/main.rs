@@ -1,6 +1,10 @@
 //! The `palisade` program: parses the arguments, runs the command, and returns its exit code.
+//!
+//! `Command` lists the commands, and the module `commands` implements them. `child` manages the process that `palisade lock`
+//! starts.
 
-// `println!` and `eprintln!` panic if the output is closed, and the lock would be lost. Use `say!` instead.
+// `println!` and `eprintln!` panic if the output is closed. In `palisade lock`, such a panic would release the lock while the
+// command is still running. Use `say!` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 #[macro_use]
@@ -123,7 +127,7 @@ enum Command {
     /// Show the current settings and their sources
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Create, select and show contexts, with which clients connect
+    /// Create, select and show contexts (files with connection settings)
     Context(ContextArgs),
     /// Generate man pages
     Man(ManArgs),
@@ -161,7 +165,7 @@ enum Command {
     /// Run a worker of the demo
     #[command(hide = true)]
     DemoWorker(DemoWorkerArgs),
-    /// Become a command that dies with its parent
+    /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)
     #[command(hide = true)]
     ExecChild(ExecChildArgs),
 }
@@ -207,16 +211,17 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     }
     let matches = program.try_get_matches_from_mut(words)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
-    // `--context` and PALISADE_CONTEXT override PALISADE_ENDPOINTS. Only `--endpoints` replaces that context's endpoints.
-    let is_unused = cli.globals.named_context().is_some() || cli.globals.endpoints == [""];
-    if is_unused && matches.value_source("endpoints") == Some(ValueSource::EnvVariable) {
+    // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
+    // context can be replaced only by the flag `--endpoints`.
+    let ignore_variable = cli.globals.named_context().is_some() || cli.globals.endpoints == [""];
+    if ignore_variable && matches.value_source("endpoints") == Some(ValueSource::EnvVariable) {
         cli.globals.endpoints.clear();
     }
     Ok(cli)
 }
 
-/// Runs the command on the main thread. The kernel kills the child process of `palisade lock` when the thread that started it
-/// ends.
+/// Runs the command on the main thread. `palisade lock` needs this thread: the kernel kills its child process when the thread
+/// that started the child ends, and only the main thread is sure to live as long as this process.
 fn run(cli: &Cli) -> Result<Exit, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -261,7 +266,8 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
     })
 }
 
-/// Prints a usage error or the help. `lock` and `elect` have their own exit code for errors.
+/// Prints a usage error or the help, and returns the exit code. `lock` and `elect` exit with 125 instead of 2, which could be
+/// mistaken for the exit code of their command.
 fn usage(error: &clap::Error) -> Exit {
     // There is nobody to report to if the output is closed.
     let _ = error.print();

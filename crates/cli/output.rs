@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use crate::args::{Color, Format, Globals};
 
-/// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed, and the lock would be lost.
+/// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed. In `palisade lock`, that would
+/// release the lock while the command is still running.
 macro_rules! say {
     ($($text:tt)*) => { $crate::output::say(format_args!($($text)*)) };
 }
@@ -60,7 +61,7 @@ impl Output {
         Self { repeated: true, ..Self::new(globals) }
     }
 
-    /// Prints a message of the API as JSON, or the text that `to_text` returns.
+    /// Prints the text that `to_text` returns or, with `-o json`, prints `document`, which is usually a response of the API.
     pub(crate) fn print(
         self,
         to_text: impl FnOnce(Self) -> String,
@@ -79,7 +80,8 @@ impl Output {
         stdout.flush()
     }
 
-    /// Prints a result that isn't a message of the API. The `schema` in its JSON is `palisade.<command>/<version>`.
+    /// Like `print`, for a result whose JSON format this program defines instead of the API. It adds the field `schema` to the
+    /// JSON, which has the form `palisade.<command>/<version>`.
     pub(crate) fn report(
         self,
         schema: &str,
@@ -135,7 +137,7 @@ where
     table.trim_fmt()
 }
 
-/// Returns a duration in its two largest units, for example `1m 07s`.
+/// Formats a duration: `12.4s` below a minute, and otherwise in its two largest units, such as `1m 07s`.
 pub(crate) fn span(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {

@@ -15,7 +15,8 @@
 //! message Nothing {}
 //! ```
 //!
-//! The messages and methods are written by hand, so that the example needs no protobuf compiler.
+//! The messages and methods are written by hand, so that the example needs no protobuf compiler. `Done` and `Nothing` are both
+//! empty, so the struct `Nothing` stands for both.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -110,7 +111,7 @@ fn status(error: &FenceError) -> Status {
 
 type ResponseFuture<M> = Pin<Box<dyn Future<Output = Result<tonic::Response<M>, Status>> + Send>>;
 
-/// A unary method of the service. It is `None` after its only call.
+/// Adapts a closure to tonic's `UnaryService`. Each request gets its own `Method`, and the call takes the closure out of it.
 struct Method<F>(Option<F>);
 
 impl<F, M, A, R> UnaryService<M> for Method<F>

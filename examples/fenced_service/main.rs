@@ -22,7 +22,7 @@
 //! The service checks each request without a call to the cluster. It uses the client library only to fetch the cluster ID and the
 //! public keys, and for its reports. These reports need the right `fence`.
 //!
-//! With `--wrong`, the service has a certain fault. Use it to see how `palisade conform` and `palisade drill` detect the fault.
+//! `--wrong FAULT` gives the service a deliberate bug. Use it to see how `palisade conform` and `palisade drill` detect the bug.
 
 mod grpc;
 mod wrong;
@@ -125,8 +125,8 @@ async fn all(State(orders): State<Orders>) -> Response {
     }
 }
 
-/// Returns the line to store: the token, then the order. So you can see which holder sent it. Only the service with a
-/// fault stores orders without a token.
+/// Returns the line to store: the token, then the order. So you can see which holder sent it. Returns `None` if the
+/// order isn't one line of text. `token` is `None` only with `--wrong`.
 fn line(order: &str, token: Option<Token>) -> Option<String> {
     let order = order.trim_end();
     let is_valid = !order.is_empty() && !order.contains(|c: char| c.is_control());
@@ -155,9 +155,10 @@ async fn blocking<R: Send + 'static>(
     }
 }
 
-/// Opens the file, or creates it if neither the file nor its high-water marks exist. If only the marks are missing, they are lost, and
-/// this fails.
-fn book(data: &Path) -> Result<FileResource, Box<dyn Error>> {
+/// Opens the file of the orders, or creates it if neither the file nor its high-water marks exist.
+///
+/// Fails if the file exists but its marks are missing. Starting with empty marks would accept the tokens of stale holders again.
+fn open_or_create(data: &Path) -> Result<FileResource, Box<dyn Error>> {
     let mut marks = data.as_os_str().to_owned();
     marks.push(".marks");
     let new = !data.try_exists()? && !Path::new(&marks).try_exists()?;
@@ -197,7 +198,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         wrong::forget_marks(&arguments.data)?;
     }
     let scope = Scope::new(cluster, arguments.lock.clone());
-    let fence = Fence::new(book(&arguments.data)?, scope).with_stats(stats);
+    let fence = Fence::new(open_or_create(&arguments.data)?, scope).with_stats(stats);
     let orders = Arc::new(fence.on_stale(|rejection| {
         let client = rejection.client.map_or("an unknown client", ClientName::as_str);
         eprintln!(

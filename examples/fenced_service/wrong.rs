@@ -51,9 +51,9 @@ pub(crate) enum Fault {
     IgnoresLock,
     /// Accepts writes of shared holders
     IgnoresMode,
-    /// Ignores claims
+    /// Doesn't raise the high-water mark when a holder claims
     ClaimsNothing,
-    /// Compares the token, and writes a little later
+    /// Compares the token, and writes a little later, so that a newer holder can write in between
     ComparesFirst,
     /// Writes first, and compares the token afterwards
     WritesFirst,
@@ -74,8 +74,9 @@ pub(crate) fn forget_marks(data: &Path) -> io::Result<()> {
     FileResource::create(data).map(drop).map_err(io::Error::other)
 }
 
+/// The state that the request handlers share.
 #[derive(Clone)]
-struct Wrong {
+struct FaultyService {
     fault: Fault,
     orders: Orders,
     verifier: Arc<Verifier>,
@@ -93,7 +94,8 @@ pub(crate) fn service(
     data: &Path,
     lock: LockName,
 ) -> axum::Router {
-    let wrong = Wrong { fault, orders: Arc::clone(&orders), verifier, keys, data: data.to_owned(), lock };
+    let wrong =
+        FaultyService { fault, orders: Arc::clone(&orders), verifier, keys, data: data.to_owned(), lock };
     let writes = axum::Router::new()
         .route("/orders", post(append))
         .route("/claim", post(claim))
@@ -104,19 +106,19 @@ pub(crate) fn service(
     axum::Router::new().route("/orders", get(all)).with_state(orders).merge(list).merge(writes)
 }
 
-async fn append(State(wrong): State<Wrong>, headers: HeaderMap, order: String) -> Response {
+async fn append(State(wrong): State<FaultyService>, headers: HeaderMap, order: String) -> Response {
     match wrong.append(&headers, &order).await {
         Some(written) => wrong.respond(written),
         None => not_a_line(),
     }
 }
 
-async fn claim(State(wrong): State<Wrong>, headers: HeaderMap) -> Response {
+async fn claim(State(wrong): State<FaultyService>, headers: HeaderMap) -> Response {
     let claimed = wrong.claim(&headers).await;
     wrong.respond(claimed)
 }
 
-async fn append_in_grpc(State(wrong): State<Wrong>, request: Request) -> Response {
+async fn append_in_grpc(State(wrong): State<FaultyService>, request: Request) -> Response {
     unary(request, async move |request: tonic::Request<Order>| {
         let (metadata, _, Order { line }) = request.into_parts();
         let written = wrong.append(&metadata.into_headers(), &line).await;
@@ -125,7 +127,7 @@ async fn append_in_grpc(State(wrong): State<Wrong>, request: Request) -> Respons
     .await
 }
 
-async fn claim_in_grpc(State(wrong): State<Wrong>, request: Request) -> Response {
+async fn claim_in_grpc(State(wrong): State<FaultyService>, request: Request) -> Response {
     unary(request, async move |request: tonic::Request<Nothing>| {
         let claimed = wrong.claim(&request.into_parts().0.into_headers()).await;
         wrong.respond_in_grpc(claimed)
@@ -136,10 +138,13 @@ async fn claim_in_grpc(State(wrong): State<Wrong>, request: Request) -> Response
 /// Returns the JWT claims of the sequencer without verifying its signature.
 fn claims(headers: &HeaderMap) -> Result<SequencerClaims, FenceError> {
     let malformed = |error: TextError| FenceError::Malformed(error.to_string());
-    sequencer_text::parse(text(headers)?).and_then(|text| text.sequencer_claims()).map_err(malformed)
+    sequencer_text::parse(sequencer_header(headers)?)
+        .and_then(|text| text.sequencer_claims())
+        .map_err(malformed)
 }
 
-fn text(headers: &HeaderMap) -> Result<&str, FenceError> {
+/// Returns the sequencer from its header. Fails unless there is exactly one.
+fn sequencer_header(headers: &HeaderMap) -> Result<&str, FenceError> {
     let mut texts = headers.get_all(SEQUENCER_HEADER).iter();
     let text = texts.next().ok_or(FenceError::NoSequencer)?;
     if texts.next().is_some() {
@@ -148,14 +153,14 @@ fn text(headers: &HeaderMap) -> Result<&str, FenceError> {
     text.to_str().map_err(|error| FenceError::Malformed(error.to_string()))
 }
 
-impl Wrong {
+impl FaultyService {
     /// Returns `None` if the order isn't a line of text.
     async fn append(&self, headers: &HeaderMap, order: &str) -> Option<Result<(), FenceError>> {
         let token = claims(headers).ok().and_then(|claims| Token::new(claims.token));
         let line = line(order, token)?;
         Some(match self.held(headers) {
             Ok(Some(held)) => self.write(held, line).await,
-            Ok(None) => self.without_fence(&line),
+            Ok(None) => self.write_without_fence(&line),
             Err(error) => Err(error),
         })
     }
@@ -178,7 +183,7 @@ impl Wrong {
                 .try_into()
                 .map_err(|error: ClaimError| FenceError::Malformed(error.to_string()))?
         } else {
-            self.verified(text(headers)?)?
+            self.verified(sequencer_header(headers)?)?
         };
         let lock = if self.fault == Fault::IgnoresLock { self.lock.clone() } else { sequencer.lock };
         if lock != self.lock {
@@ -209,17 +214,17 @@ impl Wrong {
             return Err(FenceError::WrongMode { lock: held.lock().clone(), mode: held.mode() });
         }
         match self.fault {
-            Fault::AcceptsStale => self.without_fence(&line),
+            Fault::AcceptsStale => self.write_without_fence(&line),
             Fault::ComparesFirst => {
                 self.compare(&held)?;
                 tokio::time::sleep(WRITE_DELAY).await;
-                self.without_fence(&line)?;
+                self.write_without_fence(&line)?;
                 // If a newer holder has raised the mark in the meantime, this fails. Ignore that, as such a service would.
                 let _ = self.raise_mark(held).await;
                 Ok(())
             }
             Fault::WritesFirst => {
-                self.without_fence(&line)?;
+                self.write_without_fence(&line)?;
                 self.raise_mark(held).await
             }
             _ => {
@@ -239,7 +244,7 @@ impl Wrong {
         }
     }
 
-    fn without_fence(&self, line: &str) -> Result<(), FenceError> {
+    fn write_without_fence(&self, line: &str) -> Result<(), FenceError> {
         let file = OpenOptions::new().create(true).append(true).open(&self.data);
         file.and_then(|mut file| file.write_all(line.as_bytes())).map_err(FenceError::effect)
     }

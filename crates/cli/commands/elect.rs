@@ -31,7 +31,7 @@ pub(crate) struct ElectArgs {
     /// Show each new leader until interrupted, instead of running a command
     #[arg(long, conflicts_with_all = ["value", "command"])]
     pub(crate) observe: bool,
-    /// Exit after this number of leaders
+    /// With --observe, exit after showing this number of leaders
     #[arg(long, value_name = "LEADERS", requires = "observe")]
     pub(crate) count: Option<u64>,
     /// Campaign again and restart the command after losing the leadership [default: exit with 123]
@@ -61,27 +61,31 @@ Send PALISADE_TOKEN to every resource with each write. A leader that was paused 
 
 --observe shows the leaders in order. It can miss one that led only for a moment.";
 
-/// Call this on the main thread (see [`crate::child::spawn`]).
+/// Runs `palisade elect`.
+///
+/// Call this on the main thread, because the kernel kills the command when the thread that started it ends (see
+/// [`crate::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit, Failure> {
     let name = LockName::new(&arguments.name).map_err(|error| Failure::new(Exit::USAGE, error))?;
     if arguments.observe {
         return observe(globals, name, arguments.count).await;
     }
     let plan = LockPlan {
-        shown: arguments.name.clone(),
+        display_names: arguments.name.clone(),
         parts: vec![(name.clone(), Part::new(name))],
         shared: false,
         semaphore: false,
         metadata: &arguments.value,
         checkpoint: false,
         command: &arguments.command,
-        acquired: "leads",
+        grant_verb: "leads",
         restart: arguments.restart,
     };
     run_locked::run(globals, &plan, &arguments.run).await
 }
 
-/// Prints a line for each new leader until a signal ends it. If no node responds, it says so and continues.
+/// Prints a line whenever the leader changes, until a signal arrives or `count` leaders were shown. If no node responds, prints
+/// a message and keeps trying.
 async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Result<Exit, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -103,7 +107,7 @@ async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Resul
                     Format::Json => crate::output::escape_json(&document(&name, leader).to_string()),
                 };
                 match writeln!(io::stdout().lock(), "{text}") {
-                    Err(gone) if gone.kind() == io::ErrorKind::BrokenPipe => break,
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
                     written => written?,
                 }
             }

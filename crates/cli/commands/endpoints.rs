@@ -25,8 +25,8 @@ pub(super) async fn connect(globals: &Globals) -> Result<Client, Failure> {
 
 /// Fails with the reason for each node if none accepts a connection within `--timeout`.
 ///
-/// The client library would repeat its requests until the timeout, because a restarting node refuses connections for a
-/// moment. For a person who mistyped an address, that is a long time.
+/// Without this check, a user who mistyped an address would wait for the whole timeout. The client library retries a refused
+/// connection until then, because a node that is restarting also refuses connections for a moment.
 pub(super) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     let endpoints = globals.context()?.known_endpoints();
     let mut attempts = JoinSet::new();
@@ -52,7 +52,7 @@ pub(super) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     Err(Failure::new(Exit::UNAVAILABLE, anyhow!(describe(problems, &span(globals.timeout)))))
 }
 
-/// Describes why no endpoint could be reached. An endpoint without an error didn't answer in time.
+/// Describes why no endpoint could be reached. An error of `None` means that the endpoint didn't answer within `limit`.
 fn describe(problems: Vec<(&String, Option<io::Error>)>, limit: &str) -> String {
     let is_refused = |error: &Option<io::Error>| {
         error.as_ref().is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused)

@@ -33,17 +33,18 @@ pub(crate) fn run(globals: &Globals, arguments: &ExplainArgs) -> Result<Exit, Fa
         return Ok(Exit::OK);
     };
     if let Ok(number) = code.parse::<u8>() {
-        return exit_code(globals, number);
+        return explain_exit_code(globals, number);
     }
     let Some(row) = ErrorName::parse(&code.to_ascii_uppercase()).map(ErrorName::row) else {
         let unknown = anyhow::anyhow!("there is no error {code:?}. List all names with: palisade explain");
         return Err(Failure::new(Exit::NOT_FOUND, unknown));
     };
-    Output::new(globals).report(SCHEMA, |_| one(&row), || document(&[row], None))?;
+    Output::new(globals).report(SCHEMA, |_| details(&row), || document(&[row], None))?;
     Ok(Exit::OK)
 }
 
-fn exit_code(globals: &Globals, number: u8) -> Result<Exit, Failure> {
+/// Prints the meaning of an exit code, and all errors that lead to it.
+fn explain_exit_code(globals: &Globals, number: u8) -> Result<Exit, Failure> {
     let Some(meaning) = exit::meaning(number) else {
         let unknown = anyhow::anyhow!(
             "palisade has no exit code {number}. If `palisade lock` returned it, it is the exit code of your command"
@@ -67,7 +68,8 @@ fn list(rows: &[Row]) -> String {
     )
 }
 
-fn one(row: &Row) -> String {
+/// Returns the explanation of one error: its status codes, its meaning and what to do.
+fn details(row: &Row) -> String {
     format!(
         "{}   gRPC {:?}, HTTP {}, exit code {}\n\n{}\n{}",
         row.name,
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn an_explanation_keeps_backticks_and_drops_bold() {
         let row = Row { meaning: "Run `palisade status`.", advice: "**Stop.**", ..ErrorName::NotHeld.row() };
-        let text = one(&row);
+        let text = details(&row);
         assert!(text.starts_with("NOT_HELD   gRPC FailedPrecondition, HTTP 409, exit code 1"), "{text}");
         assert!(text.ends_with("\nRun `palisade status`.\nWhat to do: Stop."), "{text}");
         assert_eq!(document(&[row], None)["errors"][0]["exit"], 1);
@@ -123,7 +125,7 @@ mod tests {
         let mut seen = 0;
         for (cell, rest) in cells {
             for number in cell.split([',', '–']).filter_map(|word| word.trim().parse::<u8>().ok()) {
-                // A range contains the codes of the user's command.
+                // Skip rows with a range of codes. Those are the exit codes of the user's command, which have no fixed meaning.
                 if cell.contains('–') {
                     continue;
                 }

@@ -25,10 +25,10 @@ pub(crate) struct HistoryArgs {
     /// Maximum number of holds to show, the latest first
     #[arg(long, default_value_t = 100)]
     pub(crate) limit: u32,
-    /// Show the holds before this one, the last one of the previous page
+    /// Show only holds before this ID, which the previous page printed
     #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub(crate) before: u64,
-    /// Read this backup [default: ask the running cluster]
+    /// Read the history from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
 }
@@ -51,9 +51,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &HistoryArgs) -> Result<Ex
     let to_text = |_: Output| {
         let mut text = COLUMNS.table(page.holds.iter().map(row));
         text.push_str(&next_page(page.more, page.holds.last()));
-        // The cluster has separate limits for lost and for other holds, so it deletes them at different times.
-        text.push_str(&deleted("lost holds", page.lost_known_after));
-        text.push_str(&deleted("other holds", page.others_known_after));
+        // The cluster keeps only a limited number of ended holds. Holds that were lost (incidents) have a limit of their own, so
+        // the two kinds are deleted at different times.
+        text.push_str(&deleted_note("lost holds", page.lost_known_after));
+        text.push_str(&deleted_note("other holds", page.others_known_after));
         text
     };
     Output::new(globals).print(to_text, &page)?;
@@ -72,13 +73,14 @@ fn row(hold: &v1::EndedHold) -> [String; 6] {
     ]
 }
 
-/// Returns how to get the next page, if there is one.
+/// Returns a line with the option that shows the next page, or an empty text if this is the last page.
 pub(super) fn next_page(more: bool, last: Option<&v1::EndedHold>) -> String {
     last.filter(|_| more).map_or_else(String::new, |last| format!("\nnext page: --before {}", last.id))
 }
 
-/// Returns a note about deleted entries, if there are any. `known_after` is the log index of the last one, or 0.
-pub(super) fn deleted(what: &str, known_after: u64) -> String {
+/// Returns a line that says that the cluster has deleted old holds. `known_after` is the log index at which the newest deleted
+/// hold ended. If it is 0, nothing was deleted, and the result is empty.
+pub(super) fn deleted_note(what: &str, known_after: u64) -> String {
     match known_after {
         0 => String::new(),
         index => format!("\nalready deleted: {what} that ended up to log index {index}"),
@@ -94,7 +96,10 @@ mod tests {
         let last = v1::EndedHold { id: 3, ..v1::EndedHold::default() };
         assert_eq!(next_page(true, Some(&last)), "\nnext page: --before 3");
         assert_eq!((next_page(false, Some(&last)), next_page(true, None)), (String::new(), String::new()));
-        assert_eq!(deleted("lost holds", 0), "");
-        assert_eq!(deleted("lost holds", 9), "\nalready deleted: lost holds that ended up to log index 9");
+        assert_eq!(deleted_note("lost holds", 0), "");
+        assert_eq!(
+            deleted_note("lost holds", 9),
+            "\nalready deleted: lost holds that ended up to log index 9"
+        );
     }
 }

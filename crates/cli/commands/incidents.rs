@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::backup_file::BackupFile;
 use super::columns::Columns;
 use super::endpoints::connect;
-use super::history::{deleted, next_page};
+use super::history::{deleted_note, next_page};
 use super::{Failure, view};
 use crate::args::Globals;
 use crate::exit::Exit;
@@ -42,7 +42,7 @@ pub(crate) struct IncidentsArgs {
     /// Show only incidents before this ID, which the previous page printed
     #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
     pub(crate) before: u64,
-    /// Read this backup [default: ask the running cluster]
+    /// Read the incidents from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
 }
@@ -58,11 +58,12 @@ const REJECTIONS: Columns = Columns {
     optional: &["LOWEST ACCEPTED", "TOKEN", "REJECTED BY", "TIMES"],
 };
 
-/// The response of `list_incidents`. The first page also contains the response of `list_rejections`.
+/// Everything that the command prints. This is also its JSON output.
 #[derive(Serialize)]
 struct Document {
     #[serde(flatten)]
     page: v1::ListIncidentsResponse,
+    /// Only the first page lists rejected writes. `None` on later pages and with `--backup`.
     rejections: Option<v1::ListRejectionsResponse>,
 }
 
@@ -92,7 +93,7 @@ fn lines(document: &Document) -> String {
     let page = &document.page;
     let mut text = INCIDENTS.table(page.incidents.iter().filter_map(row));
     text.push_str(&next_page(page.more, page.incidents.last().and_then(|incident| incident.lost.as_ref())));
-    text.push_str(&deleted("lost holds", page.known_after));
+    text.push_str(&deleted_note("lost holds", page.known_after));
     text.push_str(&document.rejections.as_ref().map(rejections).unwrap_or_default());
     text
 }
@@ -157,6 +158,7 @@ pub(crate) enum Since {
 }
 
 impl Since {
+    /// Returns the time in microseconds since 1970. `now` has the same unit.
     fn micros(self, now: u64) -> u64 {
         match self {
             Self::Ago(time) => now.saturating_sub(u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
@@ -178,13 +180,15 @@ impl std::str::FromStr for Since {
     }
 }
 
-/// Parses the format of `wall_time`. Texts in this format sort like times, so a binary search over all seconds until the year 9999
-/// finds the right one.
+/// Parses a time such as `2026-11-29T22:00:00Z`. This is the inverse of `wall_time`, which formats a time.
+///
+/// It needs no calendar code: formatted times sort in chronological order, so a binary search finds the second that `wall_time`
+/// formats as `text`. The search covers 1970 to the end of the year 9999.
 fn wall_time_from(text: &str) -> Option<WallTime> {
-    let shape =
+    let is_well_formed =
         text.len() == 20 && text.ends_with('Z') && text.bytes().filter(u8::is_ascii_digit).count() == 14;
     let (mut low, mut high) = (0_u64, 253_402_300_799_u64);
-    while shape && low < high {
+    while is_well_formed && low < high {
         let middle = low + (high - low) / 2;
         if wall_time(WallTime(middle * 1_000_000)).as_str() < text {
             low = middle + 1;
@@ -192,7 +196,7 @@ fn wall_time_from(text: &str) -> Option<WallTime> {
             high = middle;
         }
     }
-    (shape && wall_time(WallTime(low * 1_000_000)) == text).then_some(WallTime(low * 1_000_000))
+    (is_well_formed && wall_time(WallTime(low * 1_000_000)) == text).then_some(WallTime(low * 1_000_000))
 }
 
 #[cfg(test)]
@@ -233,7 +237,7 @@ mod tests {
         let expected =
             ["orders/7", "34", "billing-3", "expired", "2025-01-01T00:00:12Z", "52", "billing-4 after 15.0s"];
         assert_eq!(row(&incident).expect("a row"), expected);
-        let open = v1::Incident { lost: Some(lost), ..v1::Incident::default() };
-        assert_eq!(row(&open).expect("a row")[5..], ["–", "–"]);
+        let without_next = v1::Incident { lost: Some(lost), ..v1::Incident::default() };
+        assert_eq!(row(&without_next).expect("a row")[5..], ["–", "–"]);
     }
 }

@@ -18,16 +18,16 @@ pub(crate) enum KeyCommand {
     New {
         /// File to create, for example cluster.key
         file: PathBuf,
-        /// ID of an existing cluster that has no key or has lost it [default: a new ID]
+        /// Create the key for this existing cluster, which has no key or has lost it [default: a new ID]
         #[arg(long)]
         cluster_id: Option<ClusterId>,
-        /// Keep an existing key instead of failing
+        /// If the file exists, keep it instead of failing
         #[arg(long, conflicts_with = "cluster_id")]
         if_missing: bool,
     },
-    /// Take the next of three steps that replace the key of a running cluster
+    /// Replace the key of a running cluster; run this three times, once for each step
     Rotate {
-        /// Key to change; copy it to each node afterwards
+        /// Key file to change; copy it to each node after each step
         file: PathBuf,
         /// Take the step without asking the cluster, even if it locks out nodes or clients
         #[arg(long)]
@@ -35,7 +35,7 @@ pub(crate) enum KeyCommand {
     },
     /// Show which nodes and access tokens still depend on an old key; exit with 1 if there are any
     Status {
-        /// Key to compare with the cluster
+        /// Key file to compare with the keys that the cluster uses
         file: PathBuf,
     },
 }
@@ -43,6 +43,7 @@ pub(crate) enum KeyCommand {
 pub(crate) async fn run(globals: &Globals, command: &KeyCommand) -> Result<Exit, Failure> {
     match command {
         KeyCommand::New { file, if_missing: true, .. } if file.exists() => {
+            // Fail if the existing file isn't a valid key.
             ClusterKey::read(file)?;
             Ok(Exit::OK)
         }

@@ -1,7 +1,11 @@
 //! `palisade key rotate` and `palisade key status`: replace the cluster key in three steps while the cluster runs.
 //!
+//! 1. Add a new key, which the nodes accept but don't use yet.
+//! 2. Switch to the new key. The nodes still accept the old one.
+//! 3. Drop the old key.
+//!
 //! Each call of `rotate` changes the local file by one step, and the admin copies the file to the nodes. Before a step, the
-//! command asks the cluster whether the step would lock out a node or a client.
+//! command asks the cluster whether the step would lock out a node or a client. Each reason why it would is an *obstacle*.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -19,25 +23,25 @@ use super::endpoints::check_reachable;
 use crate::args::{Format, Globals};
 use crate::exit::Exit;
 
-/// Everything that can depend on a key.
-struct Users {
+/// The nodes and clients that a step of the rotation could lock out.
+struct KeyUsers {
     nodes: Vec<v1::Node>,
     principals: Vec<v1::Principal>,
-    /// The ID of the key that issued the access token of this command's context, if that is root's. The cluster doesn't know
-    /// about root's access tokens, because they are created offline.
+    /// If the user's context has an access token of `root`, this is the ID of the key that issued it. The cluster doesn't know
+    /// about root's access tokens, because they are created offline from the key file. So only this one can be checked.
     root_key_id: Option<String>,
 }
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
     let key = ClusterKey::read(file)?;
-    let obstacles = Users::ask(globals, &key).await?.obstacles(&key);
+    let obstacles = KeyUsers::fetch(globals, &key).await?.obstacles(&key);
     print(globals, file, &key, &obstacles)?;
     Ok(if obstacles.is_empty() { Exit::OK } else { Exit::NO })
 }
 
 pub(super) async fn rotate(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
     let mut key = ClusterKey::read(file)?;
-    let users = Users::ask(globals, &key).await?;
+    let users = KeyUsers::fetch(globals, &key).await?;
     let obstacles = users.obstacles(&key);
     if !obstacles.is_empty() {
         let (file, list) = (file.display(), obstacles.join("\n  "));
@@ -61,11 +65,13 @@ pub(super) fn force(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
     Ok(Exit::OK)
 }
 
-impl Users {
-    async fn ask(globals: &Globals, key: &ClusterKey) -> Result<Self, Failure> {
+impl KeyUsers {
+    /// Asks the cluster for its nodes and principals. Fails if the key belongs to another cluster.
+    async fn fetch(globals: &Globals, key: &ClusterKey) -> Result<Self, Failure> {
         let context = globals.context()?.context;
-        let own = context.access_token()?.and_then(|token| key.verify_token(&token));
-        let root_key_id = own.filter(|claims| claims.generation == 0).map(|claims| claims.key_id);
+        let own_claims = context.access_token()?.and_then(|token| key.verify_token(&token));
+        // Root's access tokens have generation 0.
+        let root_key_id = own_claims.filter(|claims| claims.generation == 0).map(|claims| claims.key_id);
         let mut config = ClientConfig::from_context(as_root(context, &key.oldest()));
         config.endpoints = globals.context()?.known_endpoints();
         config.request_timeout = globals.timeout;
@@ -89,6 +95,7 @@ impl Users {
             _ => format!("{} still uses {}; copy the file to it", node.name, node.key_ids.join(" and ")),
         });
         let mut obstacles: Vec<_> = behind.collect();
+        // Access tokens of the old key stay valid until the last step, so only that step can lock out clients.
         let (RotationStep::Drop, [new, old]) = (key.next_step(), ids.as_slice()) else { return obstacles };
         for v1::Principal { name, key_ids, .. } in
             self.principals.iter().filter(|each| each.key_ids.contains(old))
@@ -109,18 +116,23 @@ impl Users {
     }
 }
 
-/// Replaces the credential of a context by root's, so that the command works with old and new contexts at every step.
+/// Replaces the access token and the authority of a context by root's, derived from `key`.
+///
+/// The user's context may come from a key that some nodes don't accept yet, or no longer accept. The caller passes the oldest key
+/// of the file, which also works with nodes that are one step behind.
 fn as_root(mut context: Context, key: &ClusterKey) -> Context {
-    // Without an authority, the cluster runs with --insecure. With another server name, it has its own PKI.
+    // A context without an authority belongs to a cluster that runs with --insecure and needs no access token.
     if context.authority.is_some() {
         (context.token, context.token_file) = (Some(key.root_token()), None);
     }
+    // Any other server name means that the nodes use the admin's own certificates, which don't depend on the cluster key.
     if context.server_name.as_deref() == Some(NODE_NAME) {
         context.authority = Some(key.authority());
     }
     context
 }
 
+/// Prints how far the rotation is, and what the admin must do next.
 fn print(globals: &Globals, file: &Path, key: &ClusterKey, obstacles: &[String]) -> io::Result<()> {
     let (mut out, file, ids) = (io::stdout().lock(), file.display(), key.key_ids());
     let (issuing, other) = (&ids[0], ids.get(1).map_or("", String::as_str));

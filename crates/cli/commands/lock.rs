@@ -22,7 +22,7 @@ use crate::exit::Exit;
     after_long_help = LOCK_HELP
 )]
 pub(crate) struct LockArgs {
-    /// Name of the lock; write -- after several names
+    /// Name of the lock; if you name several locks, write -- between them and the command
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     /// Acquire the lock in shared mode
@@ -36,7 +36,7 @@ pub(crate) struct LockArgs {
     /// Number of slots to acquire [default: 1]
     #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true)]
     pub(crate) slots: Option<u32>,
-    /// Give the command the checkpoint of the previous holder, and save its own for the next one (up to 4 KiB)
+    /// Give the command the previous holder's checkpoint, and save its new checkpoint for the next holder (up to 4 KiB)
     #[arg(
         long,
         conflicts_with = "slots",
@@ -71,7 +71,7 @@ Without a command, palisade holds the lock until you press Ctrl-C.
 If -- appears anywhere, everything before it belongs to palisade. So write -- before a command that has a -- itself:
 palisade lock nightly -- git log -- README.md
 
-Several locks are acquired together or not at all. While the command waits for them, it holds none. With --capacity, the
+Several locks are acquired together or not at all. While palisade waits for them, it holds none. With --capacity, the
 lock is a semaphore with this number of slots. Each slot has its own tokens.
 
 The command runs without a shell in its own process group. It gets the terminal and all signals. When the lock is lost, the
@@ -79,8 +79,8 @@ group gets SIGTERM and, after --kill-after, SIGKILL. Processes that the command 
 released. Stopping the command can't stop writes that were already on their way. Send PALISADE_TOKEN or the sequencer to
 the resource with each write, so that it can reject them.
 
-If this process loses the cluster, it stops the command when its lease ends, and the next holder can start after the
-lock-delay. So --lock-delay should be at least --kill-after.
+If palisade can't reach the cluster, it sends SIGTERM when its lease ends. The command can then run on for --kill-after,
+while the next holder only waits for the lock-delay. So --lock-delay should be at least --kill-after.
 
 Environment of the command:
   PALISADE_LOCK                    name of the lock
@@ -114,7 +114,10 @@ pub(crate) fn without_separator(lock: clap::Command) -> clap::Command {
         .mut_arg("command", |command| command.last(false).trailing_var_arg(true))
 }
 
-/// Call this on the main thread (see [`crate::child::spawn`]).
+/// Runs `palisade lock`.
+///
+/// Call this on the main thread, because the kernel kills the command when the thread that started it ends (see
+/// [`crate::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
     let count = arguments.names.len();
@@ -133,14 +136,14 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         Ok((name, part))
     });
     let plan = LockPlan {
-        shown: arguments.names.join(", "),
+        display_names: arguments.names.join(", "),
         parts: parts.collect::<Result<_, Failure>>()?,
         shared: arguments.shared,
         semaphore: arguments.capacity.is_some_and(|slots| slots > 1),
         metadata: &arguments.metadata,
         checkpoint: arguments.checkpoint,
         command: &arguments.command,
-        acquired: "acquired",
+        grant_verb: "acquired",
         restart: false,
     };
     run_locked::run(globals, &plan, &arguments.run).await

@@ -18,7 +18,7 @@ pub(crate) struct LocksArgs {
     /// Maximum number of locks to list
     #[arg(long, default_value_t = 1_000)]
     pub(crate) limit: u32,
-    /// Continue after this name
+    /// Show only locks after this name, which the previous page printed
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub(crate) after: String,
     #[command(flatten)]

@@ -1,4 +1,7 @@
-//! The commands, one module each, and what they share: the client, and the exit codes of failures.
+//! The commands of `palisade`, one module each, and the code that they share.
+//!
+//! A command's `run` function returns an `Exit` code or a `Failure`. The `From` implementations in this file choose the exit code
+//! for each kind of error. `client` creates a client from the global options.
 
 pub(crate) mod access;
 pub(crate) mod admin;
@@ -140,7 +143,7 @@ impl From<OpenError> for Failure {
     }
 }
 
-/// Returns the exit code of a command that needs a lock for its own work, and didn't get it.
+/// Returns the exit code for a failed acquire request of `bench`, `conform` or `drill`. `lock` and `elect` have their own codes.
 fn exit_of_acquire(error: &AcquireError) -> Exit {
     match error {
         AcquireError::BadArgument { .. } => Exit::USAGE,
@@ -150,7 +153,7 @@ fn exit_of_acquire(error: &AcquireError) -> Exit {
     }
 }
 
-/// The node could not start. The exit code tells a supervisor whether another attempt can succeed without an admin.
+/// The node could not start. `USAGE` tells a supervisor such as systemd that restarting is useless until an admin has acted.
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
         let exit = match &error {
@@ -169,7 +172,7 @@ impl From<NodeError> for Failure {
     }
 }
 
-/// The node was running and stopped itself.
+/// The node was running and stopped itself. `USAGE` again means that an admin must act before a restart can succeed.
 impl From<NodeFailure> for Failure {
     fn from(failure: NodeFailure) -> Self {
         let needs_admin = matches!(
@@ -181,7 +184,8 @@ impl From<NodeFailure> for Failure {
     }
 }
 
-/// Returns the exit code of an error name. It is `NO` for names that only newer versions have.
+/// Returns the exit code for the name of an API error, such as `LOCK_HELD`. A newer node can send a name that this program
+/// doesn't know; the result is then `NO`.
 fn exit_of(name: &str) -> Exit {
     if name == TLS_FAILED {
         return Exit::USAGE;
@@ -189,16 +193,17 @@ fn exit_of(name: &str) -> Exit {
     ErrorName::parse(name).map_or(Exit::NO, |known| Exit::named(known.row().exit))
 }
 
-/// Returns the settings of a client. Others see `name` as the holder of its locks.
+/// Returns the settings of a client. Others see `name` as the holder of its locks. The default is the host name and process ID.
 fn client_config(globals: &Globals, name: Option<&str>) -> Result<ClientConfig, Failure> {
     let name = name.map_or_else(palisade_host::process_name, str::to_owned);
     let name =
         ClientName::new(&name).context("client name").map_err(|error| Failure::new(Exit::USAGE, error))?;
     let mut config = ClientConfig::from(globals.context()?);
     config.name = name;
+    // Without `--endpoints`, the client also uses the other members that it learns of, and saves them next to the context.
     config.discovery = match globals.endpoints.len() {
         0 => Discovery::Saved,
-        // The user asks one certain node.
+        // The user has named a single node, so don't fall back to other members.
         1 => Discovery::Off,
         _ => Discovery::InMemory,
     };

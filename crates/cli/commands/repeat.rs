@@ -1,4 +1,4 @@
-//! `--watch`: repeats a command until it is interrupted or its reader is gone.
+//! `--watch`: repeats a command until it is interrupted or nobody reads its output any longer.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) struct RepeatArgs {
 
 /// Calls `query` once. With `--watch`, calls it repeatedly until a signal arrives or nobody reads stdout any longer.
 ///
-/// If no node responds, a single call fails, and a repeated one reports it and continues.
+/// If no node responds, the command fails. With `--watch`, it prints the error instead and tries again after the interval.
 pub(super) async fn repeat(
     globals: &Globals,
     arguments: &RepeatArgs,
@@ -38,7 +38,7 @@ pub(super) async fn repeat(
     let mut stdout_closed = pin!(stdout_closed());
     let output = Output::repeated(globals);
     loop {
-        let round = async {
+        let query_and_sleep = async {
             let result = match check_reachable(globals).await {
                 Ok(()) => query(output).await,
                 Err(failure) => Err(failure),
@@ -53,9 +53,9 @@ pub(super) async fn repeat(
             Ok(())
         };
         tokio::select! {
-            round = round => match round {
+            result = query_and_sleep => match result {
                 Err(failure) if failure.is_closed_pipe() => return Ok(Exit::OK),
-                round => round?,
+                other => other?,
             },
             () = &mut stdout_closed => return Ok(Exit::OK),
             _ = terminate.recv() => return Ok(Exit::OK),

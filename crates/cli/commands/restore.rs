@@ -1,4 +1,7 @@
 //! `palisade restore`: sends the items of backup files to a running cluster.
+//!
+//! An item is the cluster's settings, a lock-delay rule, a checkpoint or a principal. The command merges the files, sends the
+//! items in batches, and prints how many of each kind were restored.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,10 +26,11 @@ use crate::output::{Output, table};
 /// `palisade restore`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-For each item, the newest version wins. Everything that was changed or removed in the running cluster stays so. You can \
-always repeat a restore. It never changes fencing tokens, and restores no sessions and no locks.
+A backup consists of items: settings, lock-delay rules, checkpoints and principals. For each item, the newest version \
+wins. So a restore doesn't undo later changes or removals in the running cluster, and you can always repeat it. It never \
+changes fencing tokens, and restores no sessions and no locks.
 
-Access tokens that were valid at the time of the backup work again, even if the lost cluster revoked them later.
+Access tokens that were valid at the time of the backup work again, even if the lost cluster revoked them after the backup.
 
 Exit codes: 0 restored, 1 a file or an item was refused, 2 not confirmed, 3 no response in time, 4 not an admin.")]
 pub(crate) struct RestoreArgs {
@@ -38,11 +42,12 @@ pub(crate) struct RestoreArgs {
     yes: bool,
 }
 
-/// The results for one kind of item.
+/// For one kind of item, the number of items with each result.
 #[derive(Default, Serialize)]
 struct Counts {
     restored: u64,
     unchanged: u64,
+    /// The cluster already had a newer version, and kept it.
     newer_kept: u64,
     refused: u64,
 }
@@ -51,6 +56,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
     let files: Vec<_> =
         arguments.files.iter().map(|path| BackupFile::read(path)).collect::<Result<_, _>>()?;
     let client = connect(globals).await?;
+    // Start a backup only for its header, which has the ID, the incarnation and the token base of the running cluster.
     let cluster = client.backup("").await?.header.unwrap_or_default();
     for (path, file) in arguments.files.iter().zip(&files) {
         arguments.check_origin(path, &file.header, &cluster)?;
@@ -72,6 +78,11 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
 }
 
 impl RestoreArgs {
+    /// Checks that a backup file fits the running cluster.
+    ///
+    /// If the file comes from a cluster with another ID, the user must confirm. If it comes from another incarnation of this
+    /// cluster, the running one must start its tokens above those in the file. Otherwise resources that have seen the old tokens
+    /// would reject new holders, and two holders could get the same token.
     fn check_origin(
         &self,
         path: &Path,
@@ -100,8 +111,11 @@ impl RestoreArgs {
     }
 }
 
-/// Returns the newest version of each item, and its line. If the files were sent one after another, an older one could
-/// briefly restore an access token that a newer one revokes. The items are sorted in the order of the restore, principals last.
+/// Merges the files. Returns the newest version of each item and, at the same index, its line of JSON for the cluster. The items
+/// are in the order in which they are sent, principals last.
+///
+/// If the files were sent one after another instead, an older file could briefly restore an access token that a newer
+/// file revokes.
 fn newest_items(files: &[BackupFile]) -> (Vec<BackupItem>, Vec<String>) {
     let mut newest = BTreeMap::<_, (BackupItem, &Line)>::new();
     for line in files.iter().flat_map(|file| &file.lines) {
@@ -125,13 +139,14 @@ fn kind_of(item: &BackupItem) -> &'static str {
 }
 
 impl Counts {
+    /// Counts the result for an item, and prints a message if the admin should check it.
     fn add(&mut self, item: &BackupItem, result: &v1::RestoreResult) {
         match result.kind() {
             Kind::Restored => self.restored += 1,
             Kind::Unchanged => self.unchanged += 1,
             Kind::NewerKept => {
                 self.newer_kept += 1;
-                // The cluster's version may lack a revocation that the backup has.
+                // The backup may revoke this principal's access, while the cluster's newer version still allows it.
                 if let ItemValue::Principal(name, account) = &item.value {
                     let is_revoked = account.as_ref().is_none_or(|account| account.credential.is_none());
                     let warning = if is_revoked { ", although the backup revokes it" } else { "" };

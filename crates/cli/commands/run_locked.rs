@@ -27,13 +27,14 @@ use crate::output::span;
 
 pub(super) use self::options::{EXIT_CODES, RunLockedArgs};
 
-/// Time for releasing the locks after somebody asked this process to end. Without it, an unreachable cluster would delay the
-/// end by two request timeouts.
+/// Maximum time for releasing the locks and closing the session after a signal or a lost lock. Without this limit, an unreachable
+/// cluster would delay the exit by two request timeouts.
 const STOP_MAX: Duration = Duration::from_secs(4);
-/// Time for closing the session after the lock wasn't granted in time. The caller has already waited long enough.
+/// Maximum time for closing the session after the lock wasn't granted. It is short, so that the process doesn't run much longer
+/// than `--wait`.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
-/// Minimum time for opening the session, even if `--wait` is shorter. Users choose `--wait` for the lock, and a busy cluster may
-/// need more time for the session.
+/// Opening the session may take this long even if `--wait` is shorter. Users choose `--wait` with the lock's holder in mind. A
+/// short value shouldn't make the command fail on a busy cluster although the lock is free.
 const OPEN_MIN: Duration = Duration::from_secs(2);
 /// Time between two campaigns of `palisade elect --restart` while no node responds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,12 +42,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The locks to hold, and the command to run meanwhile.
 pub(super) struct LockPlan<'a> {
     /// Names of the locks, for messages.
-    pub(super) shown: String,
+    pub(super) display_names: String,
     /// The requested locks with their names.
     pub(super) parts: Vec<(LockName, Part)>,
     /// The locks are requested in shared mode.
     pub(super) shared: bool,
-    /// The locks are semaphores, so a parent process can hold another slot.
+    /// The locks are semaphores. Then it is no error if a parent process holds one of them, because it has other slots.
     pub(super) semaphore: bool,
     /// Text that others can read about this holder.
     pub(super) metadata: &'a str,
@@ -55,12 +56,15 @@ pub(super) struct LockPlan<'a> {
     /// The command and its arguments. If empty, the locks are held until a signal.
     pub(super) command: &'a [OsString],
     /// The verb for the message after the grant, for example "acquired".
-    pub(super) acquired: &'static str,
+    pub(super) grant_verb: &'static str,
     /// If set, a lost lock is acquired again, and the command starts again.
     pub(super) restart: bool,
 }
 
-/// Call this on the main thread (see [`crate::child::spawn`]).
+/// Carries out the plan and returns the exit code. With `plan.restart`, starts over whenever the lock was lost.
+///
+/// Call this on the main thread, because the kernel kills the command when the thread that started it ends (see
+/// [`crate::child::spawn`]).
 pub(super) async fn run(
     globals: &Globals,
     plan: &LockPlan<'_>,
@@ -70,9 +74,10 @@ pub(super) async fn run(
     let mut signals = Signals::catch()?;
     let mut result = run_once(globals, plan, options, &mut signals).await;
     while plan.restart && matches!(result, Ok(Exit::LOST)) {
-        say!("palisade: trying to acquire {} again", plan.shown);
+        say!("palisade: trying to acquire {} again", plan.display_names);
         result = run_once(globals, plan, options, &mut signals).await;
-        // Only the first campaign fails if no node responds, so that a wrong address is noticed. Later ones try again.
+        // The cluster has answered before, so the address is right. If no node responds now, keep trying. The very first attempt
+        // fails instead, so that the user notices a wrong address.
         while result.as_ref().is_err_and(|failure| failure.exit == Exit::UNAVAILABLE) {
             tokio::select! {
                 ending = signals.next_ending() => return Ok(Exit::signalled(ending.as_raw())),
@@ -84,6 +89,7 @@ pub(super) async fn run(
     result
 }
 
+/// Opens a session, acquires the locks, runs the command, and releases the locks.
 async fn run_once(
     globals: &Globals,
     plan: &LockPlan<'_>,
@@ -101,7 +107,7 @@ async fn run_once(
         // Closing the client ends the session. This also releases locks that were granted in this moment.
         ending = signals.next_ending() => {
             if timeout(STOP_MAX, client.close()).await.is_err() {
-                let (names, lease) = (&plan.shown, span(options.ttl));
+                let (names, lease) = (&plan.display_names, span(options.ttl));
                 say!("palisade: no node responded, so the request for {names} stays in the queue for up to {lease}");
             }
             return Ok(Exit::signalled(ending.as_raw()));
@@ -110,7 +116,7 @@ async fn run_once(
     let (session, guards) = match acquired? {
         Ok(acquired) => acquired,
         Err(error) => {
-            // The caller has waited long enough. If no node responds, the session ends when its lease expires.
+            // If no node responds in this time, the cluster ends the session when its lease expires.
             let _ = timeout(CLOSE_MAX, client.close()).await;
             return not_acquired(options, error);
         }
@@ -118,7 +124,7 @@ async fn run_once(
     if !globals.quiet {
         let waited = span(SystemClock.now().since(started));
         let (token, lease) = (first_token(&guards), span(options.ttl));
-        let (verb, names) = (plan.acquired, &plan.shown);
+        let (verb, names) = (plan.grant_verb, &plan.display_names);
         say!("palisade: {verb} {names}, token {token}, lease {lease}, waited {waited}");
         warn_about_overlap(plan, options, &guards);
     }
@@ -126,12 +132,12 @@ async fn run_once(
     let work = Work { globals, context: &context, plan, options, session: &session, guards: &guards };
     let ended = match work.run(signals).await {
         Ok(ended) if ended.survivors == 0 => ended,
-        // The command may still work. Dropping the guards would release the lock, so forget them. Then nobody else gets the
-        // lock before the lease and the lock-delay have passed.
+        // Processes of the command may still be running. Dropping the guards would release the lock, so leak them instead. Then
+        // nobody else gets the lock before the lease and the lock-delay have passed.
         other => {
             std::mem::forget((guards, session));
             let ended = other?;
-            let (alive, names) = (ended.survivors, &plan.shown);
+            let (alive, names) = (ended.survivors, &plan.display_names);
             say!(
                 "palisade: could not stop {alive} processes of the command, so {names} stays locked until its lease and lock-delay have passed"
             );
@@ -141,9 +147,10 @@ async fn run_once(
     Ok(finish(globals, plan, options, signals, client, guards, ended).await)
 }
 
-/// The locks, or why the cluster didn't grant them. All errors before the acquire request are a `Failure` instead.
+/// The result of the acquire request: the session and its locks, or why the cluster didn't grant them.
 type Acquired = Result<(Session, GuardSet), AcquireError>;
 
+/// Opens a session and requests the locks. The outer error is for everything that fails before the acquire request is sent.
 async fn acquire(
     globals: &Globals,
     client: &Client,
@@ -205,8 +212,8 @@ fn first_token(guards: &GuardSet) -> u64 {
 
 /// Warns if the cluster can grant the lock to the next holder before this command must have ended.
 ///
-/// When the lease ends, the command can continue for `--kill-after`. Only the lock-delay keeps the next holder waiting. Fenced
-/// resources reject the writes of the old command, so they need no warning.
+/// When the lease ends, the command gets SIGTERM and can run on for `--kill-after`. During that time, only the lock-delay
+/// keeps the next holder waiting. With `--fenced-by`, there is no warning, because the resources reject the old command's writes.
 fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &GuardSet) {
     let shortest = guards.guards().map(|guard| guard.lock_delay()).min().unwrap_or_default();
     if shortest < options.kill_after && options.fenced_by.is_empty() && !plan.command.is_empty() {
@@ -218,7 +225,7 @@ fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &Gua
     }
 }
 
-/// A lock that wasn't free in time has its own exit code. All other errors are failures.
+/// Returns the exit code of `--conflict-exit-code` if the lock wasn't free in time, and a `Failure` for all other errors.
 fn not_acquired(options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Failure> {
     match error {
         AcquireError::Held { .. }
@@ -257,12 +264,13 @@ async fn finish(
     let lock_delay = guards.guards().map(|guard| guard.lock_delay()).max().unwrap_or_default();
     let released = Cell::new(false);
     let release = async {
-        let exit = release(globals, &plan.shown, guards, ended.exit).await;
+        let exit = release(globals, &plan.display_names, guards, ended.exit).await;
         released.set(true);
         client.close().await;
         exit
     };
-    let hurry = async {
+    // After a normal end of the command, the time limit starts only when a signal arrives.
+    let give_up = async {
         if !ended.interrupted && ended.exit != Exit::LOST {
             signals.next_ending().await;
         }
@@ -270,9 +278,9 @@ async fn finish(
     };
     tokio::select! {
         exit = release => exit,
-        () = hurry => {
+        () = give_up => {
             if !released.get() && ended.exit != Exit::LOST {
-                let (names, lease, delay) = (&plan.shown, span(options.ttl), span(lock_delay));
+                let (names, lease, delay) = (&plan.display_names, span(options.ttl), span(lock_delay));
                 say!("palisade: no node responded, so {names} stays locked until its lease (up to {lease}) and lock-delay ({delay}) have passed");
             }
             ended.exit
@@ -283,13 +291,13 @@ async fn finish(
 /// Releases the locks. Returns [`Exit::LOST`] if one of them was lost while the command ran.
 async fn release(globals: &Globals, names: &str, guards: GuardSet, exit: Exit) -> Exit {
     let Err(error) = guards.release().await else { return exit };
-    // A loss that was noticed while the command ran has already been reported, so `--quiet` hides this message.
+    // If `exit` is `LOST`, the user has already seen a message about the loss. Only then may `--quiet` hide this one.
     if !globals.quiet || exit != Exit::LOST {
         say!("palisade: {names}: {error}");
     }
     match error {
         ReleaseError::NotHeld { .. } | ReleaseError::SessionLost(_) => Exit::LOST,
-        // The lease was valid until the command ended. The cluster only learns of the release later.
+        // The release failed, but the lease was valid for as long as the command ran. So the command's exit code stands.
         ReleaseError::Unavailable | ReleaseError::Refused { .. } | ReleaseError::ClientClosed => exit,
     }
 }

@@ -29,7 +29,7 @@ To add a node to a running cluster, use --join 10.0.0.1:7171 instead of --member
 Exit codes: 0 stopped by a signal, 1 failed (data or disk), 2 invalid settings or refused by the cluster, 3 an address is in use"
 )]
 pub(crate) struct ServeArgs {
-    /// Name of this node; an empty node replaces a dead one with the same name
+    /// Name of this node; to replace a dead node, use its name and an empty --data-dir
     #[arg(long, env = "PALISADE_NAME", value_parser = NodeName::new)]
     pub(crate) name: NodeName,
     /// Name of the cluster; must be the same on all nodes
@@ -53,10 +53,11 @@ pub(crate) struct ServeArgs {
     /// Address at which other nodes reach this one [default: its address in --members, or else --peer-listen]
     #[arg(long, env = "PALISADE_PEER_ADVERTISE")]
     pub(crate) peer_advertise: Option<String>,
-    /// Give the vote of an unreachable node to a learner after this time (at least 3s)
+    /// Promote a learner in place of a voter that has been unreachable for this time (at least 3s)
     #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
     pub(crate) replace_after: Duration,
-    /// Start the tokens of a new cluster above this one; needed only if an earlier cluster had a clock that was ahead
+    /// Start the tokens of a new cluster above this token; tokens start at the current time, so this is needed only if an
+    /// earlier cluster had a clock that was ahead
     #[arg(long, value_name = "TOKEN", value_parser = clap::value_parser!(u64).range(..TOKEN_BASE_MAX), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
@@ -136,7 +137,7 @@ pub(crate) struct ServeArgs {
     pub(crate) limits: LimitArgs,
 }
 
-/// Limits for clients. Each limit has its own error. A client that reaches a limit can't harm the lease of another one.
+/// Limits for clients. A client that reaches a limit gets an error, and can't harm the leases of other clients.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
@@ -146,13 +147,14 @@ pub(crate) struct LimitArgs {
     /// Maximum number of session streams; further ones fail with RESOURCE_EXHAUSTED
     #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, hide_short_help = true)]
     streams_max: usize,
-    /// Maximum number of unary calls in progress, including waits; further ones fail with OVERLOADED
+    /// Maximum number of unary calls in progress, including those that wait for a lock; further ones fail with OVERLOADED
     #[arg(long, env = "PALISADE_CALLS_MAX", default_value_t = ApiLimits::default().calls_max, hide_short_help = true)]
     calls_max: usize,
-    /// Maximum number of pending requests on one stream, without waits; beyond it, the node ends the stream
+    /// Maximum number of unanswered requests on one stream, not counting those that wait for a lock; beyond it, the node
+    /// ends the stream
     #[arg(long, env = "PALISADE_STREAM_REQUESTS_MAX", default_value_t = ApiLimits::default().stream_requests_max, hide_short_help = true)]
     stream_requests_max: u32,
-    /// Maximum number of requests in one frame; beyond it, the node ends the stream
+    /// Maximum number of requests in one frame (one message of a session stream); beyond it, the node ends the stream
     #[arg(long, env = "PALISADE_FRAME_REQUESTS_MAX", default_value_t = ApiLimits::default().frame_requests_max, hide_short_help = true)]
     frame_requests_max: usize,
     /// Maximum size of a gRPC message from a client in bytes; larger ones fail with OUT_OF_RANGE
@@ -167,7 +169,8 @@ pub(crate) struct LimitArgs {
     /// Maximum number of checks whose signatures are verified at the same time; further ones fail with OVERLOADED
     #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, hide_short_help = true)]
     verifications_max: usize,
-    /// Maximum number of requests per second from one client address, without keepalives of streams; further ones fail with RATE_LIMITED; 0 means no limit
+    /// Maximum number of requests per second from one client address, not counting keepalives on session streams; further ones
+    /// fail with RATE_LIMITED; 0 means no limit
     #[arg(long, env = "PALISADE_CLIENT_REQUESTS_PER_SECOND", default_value_t = ApiLimits::default().client_requests_per_second, hide_short_help = true)]
     client_requests_per_second: u32,
     /// Maximum number of rejection reports per second from one client address; further ones fail with RATE_LIMITED; 0 means no limit
@@ -234,7 +237,7 @@ impl ServeArgs {
     }
 }
 
-/// Prepares this process for a node, before it reads its key.
+/// Disables core dumps and raises the limit of open files. Call this before the node reads the cluster key.
 pub(crate) fn prepare_process() {
     if let Err(error) = palisade_host::disable_core_dumps() {
         tracing::warn!(%error, "could not disable core dumps, so they can contain the cluster key");
@@ -244,7 +247,8 @@ pub(crate) fn prepare_process() {
     }
 }
 
-/// Disables huge pages of 2 MB. They would make up a third of the memory of a node, because its allocations are small.
+/// Disables transparent huge pages (2 MB). The allocations of a node are small, so with huge pages a third of its memory would be
+/// wasted.
 fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
@@ -288,7 +292,7 @@ async fn run_until_signal(node: Node) -> Result<Exit, Failure> {
     // `keep_running` restarts the node within this process if the replicated log panics. Any other failure ends the
     // process without flushing the log, which can be in any state then. The next start recovers it.
     let (node, signal) = keep_running(node, stop).await?;
-    // `stop` is polled first, so the node is no longer ready when this line appears.
+    // `join!` polls `node.stop()` first. So the node already reports that it isn't ready when the log line appears.
     tokio::join!(node.stop(), async { tracing::info!(signal, "stopping the node") });
     Ok(Exit::OK)
 }

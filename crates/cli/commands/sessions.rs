@@ -18,18 +18,18 @@ const COLUMNS: Columns = Columns {
 /// `palisade sessions`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-PAUSE is the longest pause of the client's process. LEFT is the shortest remaining time of its local lease \
-at any keepalive.
+PAUSE is the longest pause of the client's process. LEFT is the least time that was left of its local lease \
+when it sent a keepalive. A small value means that the client almost had to stop working.
 
 Exit codes: 0 listed, 3 no response in time.")]
 pub(crate) struct SessionsArgs {
-    /// Show only clients with this prefix
+    /// Show only sessions whose client name has this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) client: String,
     /// Maximum number of sessions to list
     #[arg(long, default_value_t = 1_000)]
     pub(crate) limit: u32,
-    /// Continue after this session
+    /// Show only sessions after this ID, which the previous page printed
     #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true)]
     pub(crate) after: u64,
     #[command(flatten)]

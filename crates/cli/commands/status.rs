@@ -51,9 +51,9 @@ const COLUMNS: Columns = Columns {
     names: &["NODE", "PEERS", "CLIENTS"],
     optional: &["PEERS", "VERSION", "UPTIME", "FLUSH p99", "CLIENTS", "APPLIED"],
 };
-/// Interval between two requests of `--wait-ready`.
+/// Interval between two status requests while waiting for a healthy cluster or for an election.
 const READY_INTERVAL: Duration = Duration::from_millis(200);
-/// A cluster whose majority is reachable gets this time to elect a leader, before it counts as having no quorum.
+/// If a majority of the voters is reachable but has no leader, wait this long for an election before reporting "no quorum".
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exit, Failure> {
@@ -66,7 +66,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exi
         healthy = wait_until_healthy(&ask, globals.timeout).await?;
     }
     repeat(globals, &arguments.repeat, async |output| {
-        // A second request could arrive during a change of leader, and fail although the wait has succeeded.
+        // Print the healthy status that `--wait-ready` has just received. A new request could hit a change of leader, and the
+        // command would fail although the wait has succeeded.
         let status = match healthy.take() {
             Some(status) => status,
             None => ask().await?,
@@ -81,7 +82,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exi
     .await
 }
 
-/// Returns the first healthy status, or `None` when the time is up. Nodes that are still starting may refuse connections.
+/// Returns the first healthy status, or `None` when the time is up. It retries if no node responds, because nodes that are still
+/// starting refuse connections.
 async fn wait_until_healthy(
     ask: &impl AsyncFn() -> Result<v1::GetStatusResponse, Failure>,
     limit: Duration,
@@ -97,7 +99,10 @@ async fn wait_until_healthy(
     Ok(None)
 }
 
-/// Returns the status from a node that reaches a leader, if there is one. The first endpoint may be cut off, or still be joining.
+/// Returns the status of the cluster, preferably from a node that reaches a leader.
+///
+/// The node that answers first may be cut off from the others, or still be joining. It would report "no quorum" for a working
+/// cluster. In that case, this function asks all endpoints.
 pub(super) async fn of_cluster(globals: &Globals, client: &Client) -> Result<v1::GetStatusResponse, Failure> {
     let deadline = Instant::now() + ELECTION_WAIT.min(globals.timeout);
     let mut status = client.status(false).await?;
@@ -106,10 +111,13 @@ pub(super) async fn of_cluster(globals: &Globals, client: &Client) -> Result<v1:
             .await?
             .into_iter()
             .filter_map(|(_, response)| response.ok());
+        // Prefer the newest incarnation of the cluster, which has the highest token base. Within it, prefer a node that reaches
+        // a leader, and then the highest term.
         status = responses
             .filter(|other| other.token_base >= status.token_base)
             .max_by_key(|other| (other.token_base, other.serving, other.term))
             .unwrap_or(status);
+        // Ask again only while an election can still succeed: the problem `no_leader` means that a majority is reachable.
         if Instant::now() >= deadline || status.problems.iter().all(|problem| problem.code != "no_leader") {
             break;
         }
@@ -118,7 +126,7 @@ pub(super) async fn of_cluster(globals: &Globals, client: &Client) -> Result<v1:
     Ok(status)
 }
 
-/// Returns each endpoint with its response.
+/// Asks all endpoints for their status at the same time, without following the leader. Returns each endpoint with its response.
 pub(super) async fn ask_each_endpoint(
     globals: &Globals,
     endpoints: Vec<String>,
@@ -165,12 +173,12 @@ pub(super) fn sentence(output: Output, status: &v1::GetStatusResponse) -> String
         "" => "no leader known".to_owned(),
         leader => format!("leader {leader}"),
     };
-    let asked = status.nodes.iter().filter(|node| node.votes);
-    // With --local, the other voters weren't asked.
-    let voters = if asked.clone().count() < status.voters as usize {
+    let listed_voters = status.nodes.iter().filter(|node| node.votes);
+    // With --local, the other voters weren't asked. Show only the number of voters then, instead of "2 of 3" ready.
+    let voters = if listed_voters.clone().count() < status.voters as usize {
         status.voters.to_string()
     } else {
-        format!("{} of {}", asked.filter(|node| node.ready).count(), status.voters)
+        format!("{} of {}", listed_voters.filter(|node| node.ready).count(), status.voters)
     };
     format!(
         "{}: {leader} (term {}), {voters} voters, commit {}, {} locks held, {} waiters, {} sessions, token base {}",

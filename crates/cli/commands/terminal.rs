@@ -38,8 +38,8 @@ pub(super) fn width() -> Option<usize> {
 
 /// Waits until nobody reads stdout any longer, for example because `head` has ended.
 ///
-/// Without this, a command that repeats would notice it only when it prints again. If stdout is a file, this never
-/// returns.
+/// Without this function, a command such as `palisade watch` would notice the closed pipe only when it has something to print.
+/// If stdout is a file, the function never returns.
 pub(super) async fn stdout_closed() {
     // `from_owned_fd_unchecked` neither checks that stdout is a pipe nor makes it non-blocking. Both are unnecessary, because
     // this function only waits for an error and never writes.
@@ -94,7 +94,8 @@ fn parse(mut text: &str) -> Vec<Key> {
             text = &text[sequence.len()..];
             continue;
         }
-        // The terminal sends a sequence in one piece, so the rest belongs to an unknown one.
+        // An escape character with more text behind it starts a sequence that isn't in `SEQUENCES`. Its length is unknown, so
+        // drop the remaining text. The Escape key itself arrives alone.
         if first == '\x1b' && text.len() > 1 {
             break;
         }
@@ -112,6 +113,7 @@ fn parse(mut text: &str) -> Vec<Key> {
 
 /// The whole screen of the terminal, in a mode that reports each key immediately. Dropping it restores the terminal.
 pub(super) struct FullScreen {
+    /// The settings of the terminal to restore.
     before: Termios,
 }
 

@@ -1,4 +1,5 @@
-//! Locks as text: one lock in lines, and many in a table.
+//! Formats locks as text: `lines` describes one lock for `palisade who`, and `rows` returns its rows in the table of
+//! `palisade locks`. Other commands share the small helpers for times and names.
 
 use std::time::Duration;
 
@@ -8,11 +9,11 @@ use palisade_proto::v1;
 
 use crate::output::span;
 
-/// Minimum pause to show, in milliseconds.
+/// A holder's pauses, throttling and stolen CPU time are shown only if they reach this number of milliseconds.
 const PAUSE_MIN_MS: u64 = 100;
 
-/// Returns how long ago a time was. A node's wall clock set that time, so the result is wrong if the clock of this machine
-/// differs from it.
+/// Returns the time since `at_us`, which is in microseconds since 1970. That timestamp comes from a node's wall clock, so the
+/// result is off by the difference between that clock and this machine's.
 pub(super) fn ago(at_us: u64) -> String {
     span(Duration::from_micros(SystemClock.wall_micros().saturating_sub(at_us)))
 }
@@ -41,19 +42,21 @@ pub(super) fn lines(lock: &v1::Lock) -> String {
     if lines.is_empty() {
         lines.push(format!("{}   free", lock.name));
     }
-    let mut after = Vec::new();
+    let mut previous_and_queue = Vec::new();
     if let Some(previous) = &lock.previous {
         let how = ended(previous.ended).unwrap_or("ended");
         let (name, token) = (client(&previous.client), previous.token);
-        after.push(format!("previous: {name}, token {token}, {how} {} ago", ago(previous.ended_at_us)));
+        previous_and_queue
+            .push(format!("previous: {name}, token {token}, {how} {} ago", ago(previous.ended_at_us)));
     }
     if !lock.queue.is_empty() {
         let waiter =
             |waiter: &v1::Waiter| format!("{} ({})", client(&waiter.client), ago(waiter.enqueued_at_us));
-        after.push(format!("queue: {}", lock.queue.iter().map(waiter).collect::<Vec<_>>().join(", ")));
+        previous_and_queue
+            .push(format!("queue: {}", lock.queue.iter().map(waiter).collect::<Vec<_>>().join(", ")));
     }
-    if !after.is_empty() {
-        lines.push(after.join("      "));
+    if !previous_and_queue.is_empty() {
+        lines.push(previous_and_queue.join("      "));
     }
     lines.extend(lock.rejections.iter().map(rejection_line));
     lines.join("\n")
@@ -75,7 +78,7 @@ pub(super) fn rejection_line(rejection: &v1::Rejection) -> String {
     )
 }
 
-/// Returns the pauses that a holder reported about its process, if there were any.
+/// Returns what a holder reported about its process, such as ` (paused for 1.5s)`, or an empty text if nothing is worth showing.
 fn health(health: &v1::ProcessHealth) -> String {
     let reported = [
         (health.pause_longest_ms, "paused for"),

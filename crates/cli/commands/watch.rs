@@ -25,9 +25,11 @@ Examples:
   palisade watch --prefix orders/ --snapshot
   palisade watch --prefix orders/ --from 52 -o json
 
-Each line is an event. With -o json, each line is a message of the API's `watch`. --from takes the log index, \
-which follows the time on each line. With INCARNATION:INDEX, the watch also notices if the cluster was \
-bootstrapped again. -o json shows the incarnation.
+Each line is an event. With -o json, each line is a message of the API's `watch`.
+
+To resume a watch, pass the last log index that you saw to --from. The index is the second column of each line. If you \
+pass INCARNATION:INDEX, the watch also notices if the cluster was bootstrapped again, which starts a new log. The \
+output of -o json contains the incarnation.
 
 If a node fails, the watch continues at another one and misses no events. If the other node doesn't have all events \
 any longer, the watch reports this and prints the current state.
@@ -92,7 +94,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &WatchArgs) -> Result<Exit
         if let WatchUpdate::Entry(entry) = &update {
             seen += u64::try_from(entry.events.len()).unwrap_or(u64::MAX);
         }
-        // After an update, there is always a position.
+        // `position` is `None` only before the first update, so this never skips one.
         let Some(position) = watch.position() else { continue };
         let lines = match globals.output {
             Format::Table => text_lines(&update, globals.verbose > 0, position),
@@ -127,7 +129,8 @@ fn text_lines(update: &WatchUpdate, verbose: bool, position: Position) -> Vec<St
     }
 }
 
-/// Returns the messages of the API for an update. Missing events are reported before the snapshot.
+/// Converts an update of the client library back to messages of the API, for `-o json`. If a snapshot replaces events that
+/// were missed, a `Resync` message with the reason comes before it.
 fn messages(update: WatchUpdate, position: Position) -> impl Iterator<Item = Event> {
     let incarnation = position.incarnation.map(|id| id.to_string()).unwrap_or_default();
     let at = v1::LogPosition { incarnation: incarnation.clone(), index: position.index };
@@ -208,13 +211,13 @@ mod tests {
         let ended =
             v1::LockEvent { kind: Kind::HoldEnded.into(), ended: v1::EndReason::Expired.into(), ..granted() };
         assert_eq!(line(&ended), "expired        orders/7  token 34  billing-3 (session 7)");
-        let closed = v1::LockEvent {
+        let delay_started = v1::LockEvent {
             kind: Kind::DelayStarted.into(),
             lock: "orders/7".into(),
             delay_ms: 15_000,
             ..v1::LockEvent::default()
         };
-        assert_eq!(line(&closed), "delay started  orders/7  for 15.0s");
+        assert_eq!(line(&delay_started), "delay started  orders/7  for 15.0s");
     }
 
     #[test]

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_delay_is_explained_with_the_next_holder() {
+    fn a_lock_delay_is_explained_with_the_queue() {
         let delay = v1::ActiveDelay {
             ended_token: 33,
             delay_ms: 15_000,

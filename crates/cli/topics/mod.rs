@@ -10,7 +10,7 @@ pub(crate) const EXIT_CODES: &str = include_str!("exit-codes.txt");
 pub(crate) const ENVIRONMENT: &str = include_str!("environment.txt");
 pub(crate) const LOST_QUORUM: &str = include_str!("lost-quorum.txt");
 
-/// Prints a page when its name was typed without `help`.
+/// Prints a page for a command such as `palisade fencing`. Clap itself prints it for `palisade help fencing`.
 pub(crate) fn show(page: &str) -> Result<Exit, Failure> {
     std::io::stdout().lock().write_all(page.as_bytes())?;
     Ok(Exit::OK)

@@ -1,4 +1,8 @@
-//! Completes the timeline of a drill in the console. If the resource doesn't report its writes, the drill reports what it saw.
+//! Adds the writes of a drill to the lock's timeline in the web console.
+//!
+//! A drill runs the user's command twice. The first run is frozen until it has lost the lock, a second run writes, and then the
+//! first run continues and makes its late write. The cluster knows about writes only if a resource reports them, and the user's
+//! resource may not do that. So the drill sends such a report itself, based on its verdict.
 
 use std::time::Duration;
 
@@ -13,20 +17,22 @@ use super::verdict::{Report, Verdict};
 
 pub(super) const FIRST_CLIENT: &str = "drill-worker-1";
 pub(super) const SECOND_CLIENT: &str = "drill-worker-2";
-/// The drill doesn't know the real name of the resource.
+/// The name of the resource in the report. The drill doesn't know the real one.
 const RESOURCE: &str = "drill-resource";
-/// Time for the resource's own report of the rejection. Resources report once a second.
+/// How long to wait for the resource to report the rejection itself. Resources that report do so once a second.
 const REPORT_WAIT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The ends of both runs. They stand for the times of their writes, which the drill can't see.
+/// The times at which the two runs ended. The report uses them as the times of the writes, which the drill can't observe.
 #[derive(Clone, Copy)]
 pub(super) struct RunEnds {
     pub(super) second: WallTime,
     pub(super) first: WallTime,
 }
 
-/// Reports the write of the second run, and the late write of the first one.
+/// Reports the write of the second run and the late write of the first run to the cluster.
+///
+/// Reports nothing if the drill was inconclusive, or if the resource has reported the rejection itself.
 pub(super) async fn report_writes(
     config: ClientConfig,
     lock: &LockName,
@@ -60,6 +66,7 @@ pub(super) async fn report_writes(
     Ok(client.report_rejections(&ResourceName::new(RESOURCE)?, writes, ago).await?)
 }
 
+/// Polls the cluster until it knows of a rejected write with this token.
 async fn wait_for_rejection(client: &Client, lock: &LockName, token: Token) {
     loop {
         let rejections = client.get_lock(lock).await.unwrap_or_default().rejections;

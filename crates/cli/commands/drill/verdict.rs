@@ -1,4 +1,8 @@
 //! The result of a drill: whether the resource rejected the late write.
+//!
+//! A drill runs the user's command twice. The *first run* is frozen until it has lost the lock. The *second run* gets the lock
+//! and writes. Then the first run continues and makes its *late write*. The drill can't see the resource, so `RejectionRule`
+//! derives a `Verdict` from the exit code and the output of the first run. `Report` prints the verdict.
 
 use std::process::ExitStatus;
 
@@ -24,12 +28,12 @@ pub(super) enum Verdict {
     Rejected(String),
     /// The resource accepted the late write.
     Accepted(String),
-    /// The drill showed neither.
+    /// The drill couldn't determine whether the resource rejects a late write.
     Inconclusive(String),
 }
 
 impl RejectionRule {
-    /// Judges the end of the first run, which continued after the second one.
+    /// Returns the verdict for the exit status and the output of the first run, which continued after the second run had ended.
     pub(super) fn judge(&self, status: ExitStatus, output: &str) -> Verdict {
         let Some(code) = status.code() else {
             return Verdict::Inconclusive(format!("a signal ended the first run ({status})"));
@@ -64,12 +68,13 @@ pub(super) struct Report {
     pub(super) first: u64,
     /// Token of the second holder. `None` if the drill ended before there was one.
     pub(super) second: Option<u64>,
-    /// `None` if the first run ended before it was stopped.
+    /// What triggered the freeze of the first run. `None` if this run ended before it could be frozen.
     pub(super) stopped: Option<StopReason>,
     /// Whether `--verify` succeeded. `None` if it didn't run.
     pub(super) verified: Option<bool>,
     pub(super) verdict: Verdict,
-    /// The address of the timeline. `None` if the drill ended before there was a second holder.
+    /// The URL of the lock's timeline in the web console. `None` if the drill found no console, or ended before there was a
+    /// second holder.
     pub(super) console: Option<String>,
 }
 
@@ -78,7 +83,7 @@ impl Report {
         match &self.verdict {
             Verdict::Rejected(_) => Exit::OK,
             Verdict::Accepted(_) => Exit::NO,
-            // For this command, exit code 2 also means that the drill showed nothing.
+            // `palisade drill` uses exit code 2 for an inconclusive result as well as for invalid arguments.
             Verdict::Inconclusive(_) => Exit::USAGE,
         }
     }
@@ -109,7 +114,8 @@ impl Report {
         }
     }
 
-    /// Returns the JSON document. Programs depend on its words, so they can differ from those of the text.
+    /// Returns the JSON document. Programs depend on values such as `refused` and `not_shown`, so these stay as they are,
+    /// although the text output says REJECTED and INCONCLUSIVE.
     pub(super) fn to_json(&self) -> Value {
         let (verdict, reason) = match &self.verdict {
             Verdict::Rejected(reason) => ("refused", reason),

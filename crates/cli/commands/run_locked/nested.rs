@@ -13,8 +13,8 @@ use crate::exit::Exit;
 
 /// Fails if a parent process holds one of the requested locks, unless both holds are shared.
 ///
-/// The environment names the locks of the parent processes. The cluster then confirms that the hold is current, because a
-/// process can outlive its lock.
+/// `palisade lock` lists its locks in the environment of its command. That list can be outdated, because a background process can
+/// keep running after the lock was released. So this function also asks the cluster whether the hold is still current.
 pub(super) async fn check(client: &Client, plan: &LockPlan<'_>) -> Result<(), Failure> {
     let requested = |lock: &str| plan.parts.iter().find(|(name, _)| name.as_str() == lock);
     for inherited in inherited_locks() {
@@ -35,7 +35,7 @@ pub(super) async fn check(client: &Client, plan: &LockPlan<'_>) -> Result<(), Fa
 /// Returns the mode of a hold if it is current. Errors are ignored, because the acquire request that follows reports them.
 async fn current_mode(client: &Client, name: &LockName, inherited: &InheritedLock) -> Option<Mode> {
     if inherited.sequencer.is_empty() {
-        // The cluster has no key, so only the token identifies the hold.
+        // A cluster without a cluster key can't sign sequencers, so look for the hold by its token.
         let mut holds = client.get_lock(name).await.ok()?.slots.into_iter().filter_map(|slot| slot.held);
         return mode_from(holds.find(|held| Some(held.token) == inherited.token())?.mode).ok();
     }

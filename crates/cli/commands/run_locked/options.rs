@@ -12,7 +12,7 @@ pub(in crate::commands) const EXIT_CODES: &str = "\
 Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 palisade failed,
 126 command not executable, 127 command not found, 128+n command ended by signal n";
 
-/// Options of the commands that run another one under a lock.
+/// Options of `palisade lock` and `palisade elect`.
 #[derive(Debug, Args)]
 pub(crate) struct RunLockedArgs {
     /// Give up after this time, for example 30s or 1m30s; 0s means don't wait [default: wait forever]
@@ -32,7 +32,7 @@ pub(crate) struct RunLockedArgs {
     /// Choose at least --kill-after. Otherwise the next holder can start while the old command is still ending.
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true)]
     pub(crate) lock_delay: Option<Duration>,
-    /// Resources that check tokens; once all have confirmed, the lock-delay ends early
+    /// Resources that check tokens; the lock-delay ends early once all have confirmed that they reject this holder's token
     ///
     /// Name all resources that the lock protects, separated by commas.
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',', hide_short_help = true)]

@@ -32,11 +32,11 @@ pub(super) async fn show(
         return pending().await;
     }
     sleep(FIRST_AFTER).await;
-    let line = Line;
+    let line = StatusLine;
     loop {
-        // Of several locks, the line shows the first one that isn't free.
+        // If several locks are requested, the line shows the first one that isn't free.
         for (name, _) in &plan.parts {
-            // If no node responds, the last line stays.
+            // If no node responds, the previous text stays on the screen.
             if let Ok(lock) = client.get_lock(name).await
                 && let Some(text) = describe(&lock, session.0)
             {
@@ -65,10 +65,10 @@ fn describe(lock: &v1::Lock, session: u64) -> Option<String> {
     Some(format!("palisade: waiting for {name}, {position}{reason}"))
 }
 
-/// The last line of the terminal.
-struct Line;
+/// The line of the terminal that shows the wait. Dropping this value clears it.
+struct StatusLine;
 
-impl Line {
+impl StatusLine {
     fn replace(&self, text: &str) {
         // A longer text would wrap, and only its last line could be cleared.
         let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
@@ -79,7 +79,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for StatusLine {
     fn drop(&mut self) {
         self.replace("");
     }

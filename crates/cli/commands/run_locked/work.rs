@@ -17,7 +17,8 @@ use crate::exit::Exit;
 
 /// Longest time between two checks of the lease or of the progress file.
 ///
-/// Timers stop while the machine is suspended, but the lease doesn't. So a single timer for the whole lease could be late.
+/// Timers stand still while the machine is suspended, but the lease keeps running out. So a single timer for the whole lease
+/// could fire long after the lease has ended.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// A command and the locks that it needs.
@@ -45,7 +46,7 @@ impl Work<'_> {
             Err(error) => return not_started(&error),
         };
         let program = Program {
-            lock: &self.plan.shown,
+            lock: &self.plan.display_names,
             command: self.plan.command,
             kill_after: self.options.kill_after,
             process_group: if self.options.foreground {
@@ -61,7 +62,7 @@ impl Work<'_> {
             Err(error) => return not_started(&error),
         };
         let held = || self.guards.check().is_ok();
-        let lost = lost(self.session, self.guards);
+        let lost = wait_until_lost(self.session, self.guards);
         let ended = tokio::select! {
             ended = child::watch(child, &program, exposed, signals, Terminal::open(), lost, held) => ended?,
             never = self.report_progress(&files) => match never {},
@@ -74,11 +75,11 @@ impl Work<'_> {
 
     /// Holds the locks without a command until a signal ends this process.
     async fn hold(&self, signals: &mut Signals) -> Ended {
-        let names = &self.plan.shown;
+        let names = &self.plan.display_names;
         if !self.globals.quiet {
             say!("palisade: holding {names} until you press Ctrl-C");
         }
-        let mut lost = std::pin::pin!(lost(self.session, self.guards));
+        let mut lost = std::pin::pin!(wait_until_lost(self.session, self.guards));
         loop {
             tokio::select! {
                 biased;
@@ -100,6 +101,7 @@ impl Work<'_> {
         }
     }
 
+    /// Prepares the `PALISADE_*` variables of the command, and the files for its checkpoint and its progress.
     async fn environment(&self) -> anyhow::Result<(LockEnv, CommandFiles)> {
         let safe_until = SystemClock.now() + self.guards.remaining().unwrap_or_default();
         let mut environment =
@@ -129,7 +131,7 @@ impl Work<'_> {
             let Some(guard) = self.guards.guards().next() else { continue };
             match guard.report_progress().await {
                 Ok(()) => reported = touched,
-                // Try again after the next interval. If the lock is lost, `lost` notices it.
+                // Try again after the next interval. If the lock is lost, `wait_until_lost` notices it.
                 Err(error) => say!("palisade: could not report progress: {error}"),
             }
         }
@@ -151,11 +153,11 @@ impl Work<'_> {
 }
 
 /// Waits until the command must stop, and returns the reason: the cluster ended a hold, or the local lease has ended.
-async fn lost(session: &Session, guards: &GuardSet) -> String {
+async fn wait_until_lost(session: &Session, guards: &GuardSet) -> String {
     loop {
         let state = match guards.remaining() {
             None => lost_state(guards),
-            // `suspended` can be up to 0.1 s late, so also check when the lease ends.
+            // `suspended` returns when the work must stop, but up to 0.1 s late. So also wake up at the end of the local lease.
             Some(remaining) => tokio::select! {
                 state = guards.suspended() => state,
                 () = tokio::time::sleep(remaining.min(CHECK_INTERVAL_MAX)) => continue,
@@ -163,7 +165,7 @@ async fn lost(session: &Session, guards: &GuardSet) -> String {
         };
         return match state {
             SessionState::Lost(reason) => reason.to_string(),
-            // The lease is valid, so it was --hold-max or --progress-timeout.
+            // The session's lease is still valid, so the limit of `--hold-max` or `--progress-timeout` must have been reached.
             _ if session.remaining().is_some() => "its own deadline has passed".to_owned(),
             SessionState::Suspended | SessionState::Active | SessionState::Reconnected => {
                 "no node renewed its lease in time".to_owned()

@@ -15,29 +15,31 @@ use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, Tone};
 
-/// Signals that end the command. It catches them, because it must restore the terminal first.
-const ENDING: [SignalNumber; 4] =
+/// Signals that end `palisade top`. It catches them, because it must restore the terminal before it exits.
+const ENDING_SIGNALS: [SignalNumber; 4] =
     [SignalNumber::TERM, SignalNumber::INT, SignalNumber::HUP, SignalNumber::QUIT];
 /// Columns and rows of a terminal that doesn't report its size.
-const SIZE: (usize, usize) = (80, 24);
-/// Lines that are needed besides the locks: the header of the table, two blank lines, the number of hidden locks, and the
-/// last line.
+const DEFAULT_SIZE: (usize, usize) = (80, 24);
+/// Lines of the screen that are always reserved: the header of the table, two blank lines, the number of hidden locks, and the
+/// last line, which explains the keys.
 const OTHER_LINES: usize = 5;
 
 /// What the user has chosen to see, and the latest state.
 struct View {
     output: Output,
+    /// Maximum number of locks to show at a time (`--limit`).
     limit: usize,
     snapshot: Option<Snapshot>,
     /// The reason why the latest request failed.
     problem: Option<String>,
+    /// Only locks with this prefix are shown.
     prefix: String,
-    /// Whether keys change the prefix.
+    /// Whether the user is typing the prefix, after pressing `/`.
     is_typing: bool,
     /// Number of locks above the first visible one.
     skipped: usize,
-    /// Number of visible locks.
-    page: usize,
+    /// Number of locks that fit on the screen.
+    page_size: usize,
 }
 
 /// What to do after a key was pressed.
@@ -54,7 +56,7 @@ pub(super) async fn run(
     mut source: Source<'_>,
     arguments: &TopArgs,
 ) -> Result<Exit, Failure> {
-    let mut ending = ENDING
+    let mut ending = ENDING_SIGNALS
         .into_iter()
         .map(|number| signal(SignalKind::from_raw(number.as_raw())))
         .collect::<Result<Vec<_>, _>>()?;
@@ -70,7 +72,8 @@ pub(super) async fn run(
             sleep(delay).await;
             source.snapshot(&prefix).await
         });
-        // The request continues while keys are handled. Otherwise, typing would delay the next update.
+        // Keep the same `next` future while keys and signals are handled. If each key restarted it, scrolling would postpone the
+        // next update. The inner loop ends with the time to wait before the next request.
         wait = loop {
             tokio::select! {
                 snapshot = &mut next => {
@@ -85,15 +88,15 @@ pub(super) async fn run(
                 () = any(&mut ending) => return Ok(Exit::OK),
                 _ = suspended.recv() => {
                     drop(screen);
-                    // The process continues here after `fg`.
+                    // Ctrl-Z: the terminal is restored, so stop this process. The call returns after `fg`.
                     kill_process(getpid(), SignalNumber::STOP).map_err(std::io::Error::from)?;
                     screen = FullScreen::enter()?;
                 }
                 _ = resized.recv() => {}
             }
-            screen.draw(&view.text(terminal::size().unwrap_or(SIZE)))?;
+            screen.draw(&view.text(terminal::size().unwrap_or(DEFAULT_SIZE)))?;
         };
-        screen.draw(&view.text(terminal::size().unwrap_or(SIZE)))?;
+        screen.draw(&view.text(terminal::size().unwrap_or(DEFAULT_SIZE)))?;
     }
 }
 
@@ -116,7 +119,7 @@ impl View {
             prefix: String::new(),
             is_typing: false,
             skipped: 0,
-            page: 0,
+            page_size: 0,
         }
     }
 
@@ -134,10 +137,10 @@ impl View {
         match key {
             Key::Up => self.skipped = self.skipped.saturating_sub(1),
             Key::Down => self.skipped = self.skipped.saturating_add(1),
-            Key::PageUp => self.skipped = self.skipped.saturating_sub(self.page),
-            Key::PageDown => self.skipped = self.skipped.saturating_add(self.page),
+            Key::PageUp => self.skipped = self.skipped.saturating_sub(self.page_size),
+            Key::PageDown => self.skipped = self.skipped.saturating_add(self.page_size),
             Key::Home => self.skipped = 0,
-            // `text` reduces this to the last page.
+            // `View::text` lowers this number so that the last page is shown.
             Key::End => self.skipped = usize::MAX,
             Key::Enter => self.is_typing = false,
             Key::Escape => {
@@ -157,6 +160,7 @@ impl View {
         Action::Draw
     }
 
+    /// Changes the prefix and scrolls back to the top.
     fn filter(&mut self, change: impl FnOnce(&mut String)) -> Action {
         change(&mut self.prefix);
         self.skipped = 0;
@@ -171,8 +175,8 @@ impl View {
         let summary = page::summary(self.output, snapshot);
         let rejected = page::rejected(&snapshot.rejections.rejections);
         let others = summary.lines().count() + rejected.lines().count() + OTHER_LINES;
-        self.page = rows.saturating_sub(others).clamp(1, self.limit.max(1));
-        let (locks, skipped) = page::locks(snapshot, self.skipped, self.page);
+        self.page_size = rows.saturating_sub(others).clamp(1, self.limit.max(1));
+        let (locks, skipped) = page::locks(snapshot, self.skipped, self.page_size);
         self.skipped = skipped;
         format!("{summary}\n\n{locks}{rejected}\n\n{}", self.last_line())
     }

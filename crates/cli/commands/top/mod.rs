@@ -21,15 +21,15 @@ use super::{Failure, status};
 use crate::args::{Format, Globals, duration};
 use crate::exit::Exit;
 
-/// Maximum number of stale holders to request. A leader remembers no more by default.
+/// Maximum number of stale holders to request. By default, the cluster remembers at most this many.
 const REJECTIONS_MAX: u32 = 1_000;
 
 /// `palisade top`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The locks with the longest queues come first. PAUSE is the longest pause of the holder's process; ! marks half a \
-TTL. LEFT is the shortest time that was ever left of its local lease when it sent a keepalive. REJECTED is how \
-often resources rejected writes of stale holders of the lock; the list below names these holders.
+The locks with the longest queues come first. PAUSE is the longest pause of the holder's process; ! marks a \
+pause of at least half the TTL. LEFT is the least time that was left of the holder's local lease when it sent a keepalive. \
+REJECTED is how often resources rejected writes of stale holders of the lock; the list below the table names these holders.
 
 Keys: q quits, / shows only locks with a prefix, and the arrow keys scroll. With -o json or --once, it prints once.
 
@@ -46,7 +46,7 @@ pub(crate) struct TopArgs {
     pub(crate) limit: usize,
 }
 
-/// Responses of the API. This is also the JSON document.
+/// The responses of the API for one update of the page. This is also the output of `-o json`.
 #[derive(Serialize)]
 struct Snapshot {
     status: v1::GetStatusResponse,
@@ -61,6 +61,7 @@ struct Snapshot {
 /// Requests snapshots, and remembers the last commit index to calculate a rate.
 struct Source<'a> {
     client: &'a Client,
+    /// The time and the commit index of the previous snapshot.
     previous: Option<(Instant, u64)>,
 }
 
@@ -84,7 +85,8 @@ impl Source<'_> {
     /// Requests the current state, with only those locks that have this prefix.
     async fn snapshot(&mut self, prefix: &str) -> Result<Snapshot, Failure> {
         let status = self.client.status(false).await?;
-        // A limit of 0 means 1,000. So the page has the busiest of the first 1,000 locks in the order of their names.
+        // A limit of 0 selects the default of 1,000, and the API lists locks by name. So if there are more locks, the page shows
+        // only the busiest ones among the first 1,000 names.
         let locks = self.client.list_locks(prefix, 0, "").await?;
         let sessions = self.client.list_sessions("", 0, 0).await?;
         let request = v1::ListRejectionsRequest {

@@ -1,4 +1,4 @@
-//! The text of `palisade top`.
+//! Formats the page of `palisade top`: a summary of the cluster, a table of locks, and a list of rejected writes.
 
 use palisade_proto::v1;
 
@@ -15,8 +15,8 @@ const COLUMNS: Columns = Columns {
 };
 /// Maximum number of stale holders to show.
 const REJECTIONS_SHOWN: usize = 10;
-/// Steps of a bar.
-const BAR: u64 = 10;
+/// Width of the bar that shows the remaining lease, in characters.
+const BAR_WIDTH: u64 = 10;
 
 /// Returns the whole page with at most `limit` locks.
 pub(super) fn all(output: Output, snapshot: &Snapshot, limit: usize) -> String {
@@ -32,7 +32,8 @@ pub(super) fn summary(output: Output, snapshot: &Snapshot) -> String {
 
 /// Returns the table of `limit` locks, the busiest first, without the first `skipped` ones.
 ///
-/// `skipped` is reduced if it would leave a part of the table empty. The number that was skipped is returned as well.
+/// If fewer than `limit` locks would remain, fewer are skipped, so that the user can't scroll past the end. The second value is
+/// the number that was really skipped.
 pub(super) fn locks(snapshot: &Snapshot, skipped: usize, limit: usize) -> (String, usize) {
     let mut locks: Vec<&v1::Lock> = snapshot.locks.locks.iter().collect();
     locks.sort_by_key(|lock| std::cmp::Reverse(lock.queue.len()));
@@ -47,7 +48,7 @@ pub(super) fn locks(snapshot: &Snapshot, skipped: usize, limit: usize) -> (Strin
     (format!("{}{more}", COLUMNS.table(rows)), skipped)
 }
 
-/// Returns the stale holders whose writes were rejected. Those that continue to write come first.
+/// Returns a line for each stale holder whose writes were rejected. Holders that keep retrying (rejection storms) come first.
 pub(super) fn rejected(rejections: &[v1::Rejection]) -> String {
     let mut rejections: Vec<&v1::Rejection> = rejections.iter().collect();
     rejections.sort_by_key(|rejection| !rejection.storm);
@@ -64,7 +65,8 @@ pub(super) fn rejected(rejections: &[v1::Rejection]) -> String {
 fn row(lock: &v1::Lock, sessions: &v1::ListSessionsResponse) -> [String; 9] {
     let dash = || "–".to_owned();
     let (name, queue) = (lock.name.clone(), lock.queue.len().to_string());
-    let rejected: u64 = lock.rejections.iter().filter_map(|of| Some(of.stale.as_ref()?.count)).sum();
+    let rejected: u64 =
+        lock.rejections.iter().filter_map(|rejection| Some(rejection.stale.as_ref()?.count)).sum();
     let rejected = if rejected == 0 { dash() } else { rejected.to_string() };
     // Each lock has one row, so a semaphore is represented by the first slot that is in use.
     let slot = lock.slots.first();
@@ -97,8 +99,10 @@ fn row(lock: &v1::Lock, sessions: &v1::ListSessionsResponse) -> [String; 9] {
 
 /// Returns a bar that shows how much of the TTL is left. Only an ended or unknown lease has an empty bar.
 fn bar(remaining_ms: u64, ttl_ms: Option<u64>) -> String {
-    let full = ttl_ms.filter(|ttl| *ttl > 0).map_or(0, |ttl| (remaining_ms * BAR).div_ceil(ttl).min(BAR));
-    (0..BAR).map(|step| if step < full { '█' } else { '░' }).collect()
+    let full = ttl_ms
+        .filter(|ttl| *ttl > 0)
+        .map_or(0, |ttl| (remaining_ms * BAR_WIDTH).div_ceil(ttl).min(BAR_WIDTH));
+    (0..BAR_WIDTH).map(|step| if step < full { '█' } else { '░' }).collect()
 }
 
 #[cfg(test)]

@@ -9,56 +9,63 @@ use std::process::{ExitCode, ExitStatus};
 
 /// The exit code of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Exit(u8);
+pub(crate) enum Exit {
+    Code(u8),
+    /// The lock was lost while the command ran. A command can return the same code, as `xargs` does, but that is no loss.
+    Lost,
+}
 
 impl Exit {
     /// Success, or the answer is yes.
-    pub(crate) const OK: Self = Self(0);
+    pub(crate) const OK: Self = Self::Code(0);
     /// The answer is no: a sequencer isn't current, a lock isn't held, or the cluster has no quorum. A failed node also uses it.
-    pub(crate) const NO: Self = Self(1);
+    pub(crate) const NO: Self = Self::Code(1);
     /// Invalid arguments or settings.
-    pub(crate) const USAGE: Self = Self(2);
+    pub(crate) const USAGE: Self = Self::Code(2);
     /// No node responded in time. Another try may succeed.
-    pub(crate) const UNAVAILABLE: Self = Self(3);
-    pub(crate) const NOT_FOUND: Self = Self(5);
+    pub(crate) const UNAVAILABLE: Self = Self::Code(3);
+    pub(crate) const NOT_FOUND: Self = Self::Code(5);
     /// An internal error.
-    pub(crate) const DEFECT: Self = Self(70);
+    pub(crate) const DEFECT: Self = Self::Code(70);
 
     /// `lock`, `elect`: the lock was lost while the command ran.
-    pub(crate) const LOST: Self = Self(123);
+    pub(crate) const LOST: Self = Self::Lost;
     /// `lock`, `elect`: the lock was not acquired in time.
-    pub(crate) const NOT_ACQUIRED: Self = Self(124);
+    pub(crate) const NOT_ACQUIRED: Self = Self::Code(124);
     /// `lock`, `elect`: palisade itself failed.
-    pub(crate) const FAILED: Self = Self(125);
+    pub(crate) const FAILED: Self = Self::Code(125);
     /// `lock`, `elect`: the command could not be executed.
-    pub(crate) const NOT_RUNNABLE: Self = Self(126);
+    pub(crate) const NOT_RUNNABLE: Self = Self::Code(126);
     /// `lock`, `elect`: the command was not found.
-    pub(crate) const NO_SUCH_COMMAND: Self = Self(127);
+    pub(crate) const NO_SUCH_COMMAND: Self = Self::Code(127);
 
     /// `lock`, `elect`: Ctrl-C ended the command or the wait.
-    pub(crate) const INTERRUPTED: Self = Self(130);
+    pub(crate) const INTERRUPTED: Self = Self::Code(130);
 
     /// Wraps a code that is given as a number, for example by `--conflict-exit-code` or by the table of error names.
     pub(crate) const fn named(code: u8) -> Self {
-        Self(code)
+        Self::Code(code)
     }
 
     /// Returns the code that a shell reports for a process that signal `number` ended.
     pub(crate) fn signalled(number: i32) -> Self {
-        u8::try_from(number).map_or(Self::FAILED, |number| Self(number.saturating_add(128)))
+        u8::try_from(number).map_or(Self::FAILED, |number| Self::Code(number.saturating_add(128)))
     }
 
     /// Returns the code for the exit status of a command.
     pub(crate) fn of(status: ExitStatus) -> Self {
         match (status.code(), status.signal()) {
-            (Some(code), _) => u8::try_from(code).map_or(Self::FAILED, Self),
+            (Some(code), _) => u8::try_from(code).map_or(Self::FAILED, Self::Code),
             (None, Some(signal)) => Self::signalled(signal),
             (None, None) => Self::FAILED,
         }
     }
 
     pub(crate) const fn code(self) -> u8 {
-        self.0
+        match self {
+            Self::Code(code) => code,
+            Self::Lost => 123,
+        }
     }
 }
 
@@ -86,7 +93,7 @@ pub(crate) const fn meaning(code: u8) -> Option<&'static str> {
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        Self::from(exit.0)
+        Self::from(exit.code())
     }
 }
 

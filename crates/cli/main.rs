@@ -271,10 +271,11 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
 fn usage(error: &clap::Error) -> Exit {
     // There is nobody to report to if the output is closed.
     let _ = error.print();
-    let mut words = std::env::args_os().skip(1).take_while(|word| word != "--");
+    let program = Cli::command();
+    let subcommand = std::env::args_os().skip(1).find(|word| program.find_subcommand(word).is_some());
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Exit::OK,
-        _ if words.any(|word| word == "lock" || word == "elect") => Exit::FAILED,
+        _ if subcommand.is_some_and(|name| name == "lock" || name == "elect") => Exit::FAILED,
         _ => Exit::USAGE,
     }
 }

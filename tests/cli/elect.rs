@@ -91,3 +91,11 @@ async fn leader_that_lost_the_lock_campaigns_again_with_restart() {
     assert_eq!(leader.code().await, Some(143));
     client.close().await;
 }
+
+/// 123 is also the code for a lost lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn command_that_returns_123_is_not_restarted() {
+    let live = Live::start(1).await;
+    let mut leader = Wrapper::start_as("elect", &live, &["scheduler", "--restart", "sh", "-c", "exit 123"]);
+    assert_eq!(leader.code().await, Some(123));
+}

@@ -10,6 +10,7 @@ fn usage_errors_of_lock_and_elect_return_125() {
     assert_eq!(code(&["lock"]), Some(125));
     assert_eq!(code(&["elect", "nightly"]), Some(125));
     assert_eq!(code(&["who"]), Some(2));
+    assert_eq!(code(&["who", "lock", "--no-such-flag"]), Some(2));
     assert_eq!(code(&["who", "--help"]), Some(0));
 }
 

@@ -1,4 +1,7 @@
-//! Generates the types of the proto files, and makes the client messages readable as JSON.
+//! Generates the Rust types of the proto files, from the descriptors that `palisade-schema` has compiled.
+//!
+//! It adds two things to the client messages: serde attributes for the HTTP API, which uses the same messages as JSON,
+//! and a `Debug` implementation that leaves out secrets.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -12,10 +15,11 @@ use tonic_prost_build::Builder;
 /// The package of the messages that clients send and receive.
 const CLIENT_PACKAGE: &str = "palisade.v1";
 /// Messages that only exist on a stream, never as JSON.
-const FRAMES: [&str; 6] = ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
+const STREAM_ONLY_MESSAGES: [&str; 6] =
+    ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
 /// Fields that contain a secret.
-const SECRETS: [&str; 2] = ["key", "access_token"];
+const SECRET_FIELDS: [&str; 2] = ["key", "access_token"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=build.rs");
@@ -27,13 +31,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Messages between nodes contain log entries. With the type `Bytes`, these aren't copied when a message is read.
     let mut builder = tonic_prost_build::configure().bytes(".palisade.raft.v1");
     for file in descriptors.file.iter().filter(|file| file.package() == CLIENT_PACKAGE) {
-        for word in &file.enum_type {
-            builder = words(builder, &format!(".{CLIENT_PACKAGE}.{}", word.name()));
+        for enum_type in &file.enum_type {
+            builder = with_lowercase_names(builder, &format!(".{CLIENT_PACKAGE}.{}", enum_type.name()));
         }
     }
     for message in client_messages(&descriptors) {
-        if !FRAMES.contains(&message.name()) {
-            builder = json(builder, message);
+        if !STREAM_ONLY_MESSAGES.contains(&message.name()) {
+            builder = with_json(builder, message);
         }
         if has_secret(message) {
             builder = builder.skip_debug([path_of(message)]);
@@ -54,29 +58,30 @@ fn path_of(message: &DescriptorProto) -> String {
 
 /// Returns whether a message contains a secret.
 fn has_secret(message: &DescriptorProto) -> bool {
-    message.field.iter().any(|field| SECRETS.contains(&field.name()))
+    message.field.iter().any(|field| SECRET_FIELDS.contains(&field.name()))
 }
 
-/// Writes the values of an enum as words in lower case.
-fn words(builder: Builder, path: &str) -> Builder {
+/// Derives serde for the enum or oneof at `path`, with names in snake case, such as `timed_out`.
+fn with_lowercase_names(builder: Builder, path: &str) -> Builder {
     builder
         .enum_attribute(path, "#[derive(serde::Serialize, serde::Deserialize)]")
         .enum_attribute(path, "#[serde(rename_all = \"snake_case\")]")
 }
 
 /// Derives JSON for a message. Unknown fields are errors, and missing fields have their default.
-fn json(mut builder: Builder, message: &DescriptorProto) -> Builder {
+fn with_json(mut builder: Builder, message: &DescriptorProto) -> Builder {
     let path = path_of(message);
     for inner in &message.enum_type {
-        builder = words(builder, &format!("{path}.{}", inner.name()));
+        builder = with_lowercase_names(builder, &format!("{path}.{}", inner.name()));
     }
-    // The compiler makes a hidden oneof for each optional field; these don't count.
+    // Look for a real oneof. The proto compiler also makes a hidden one for each `optional` field.
     let oneof = message.field.iter().find(|field| field.oneof_index.is_some() && !field.proto3_optional());
     if let Some(field) = oneof {
-        // Only nodes write these messages. Their JSON has the name of the field that is set.
+        // A message with a oneof is a watch response. Nodes only send it, so it needs no `Deserialize`. Its JSON is an
+        // object with the one field that is set, such as `{"progress": …}`.
         let index = usize::try_from(field.oneof_index()).unwrap_or_default();
         let oneof = format!("{path}.{}", message.oneof_decl[index].name());
-        builder = words(builder, &oneof)
+        builder = with_lowercase_names(builder, &oneof)
             .message_attribute(&path, "#[derive(serde::Serialize)]")
             .message_attribute(&path, "#[serde(transparent)]");
     } else {
@@ -87,8 +92,8 @@ fn json(mut builder: Builder, message: &DescriptorProto) -> Builder {
     for field in message.field.iter().filter(|field| field.r#type() == Type::Enum) {
         let name = rust_path(field.type_name());
         let attribute = format!(
-            "#[serde(serialize_with = \"crate::json::write_word::<{name}, _>\", \
-             deserialize_with = \"crate::json::read_word::<{name}, _>\")]"
+            "#[serde(serialize_with = \"crate::json::write_enum::<{name}, _>\", \
+             deserialize_with = \"crate::json::read_enum::<{name}, _>\")]"
         );
         builder = builder.field_attribute(format!("{path}.{}", field.name()), attribute);
     }
@@ -109,7 +114,8 @@ fn rust_path(name: &str) -> String {
     format!("{module}::{inner}")
 }
 
-/// Writes `Debug` for the messages with a secret, so that no log shows one.
+/// Returns Rust code that implements `Debug` for each message with a secret. It leaves the secret out, so that no log
+/// shows it.
 fn debug_without_secrets(descriptors: &FileDescriptorSet) -> Result<String, std::fmt::Error> {
     let mut code = String::new();
     for message in client_messages(descriptors).filter(|message| has_secret(message)) {
@@ -117,7 +123,9 @@ fn debug_without_secrets(descriptors: &FileDescriptorSet) -> Result<String, std:
         writeln!(code, "impl std::fmt::Debug for {name} {{")?;
         writeln!(code, "    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {{")?;
         write!(code, "        f.debug_struct({name:?})")?;
-        for field in message.field.iter().map(|field| field.name()).filter(|name| !SECRETS.contains(name)) {
+        for field in
+            message.field.iter().map(|field| field.name()).filter(|name| !SECRET_FIELDS.contains(name))
+        {
             write!(code, ".field({field:?}, &self.{field})")?;
         }
         writeln!(code, ".finish_non_exhaustive()\n    }}\n}}")?;

@@ -12,16 +12,17 @@ use crate::v1;
 /// An unknown name must be this similar to a known one to be treated as a typing mistake. 1 means equal.
 const SIMILARITY_MIN: f64 = 0.7;
 
-/// Writes an enum field as the name of its value. `prost` stores the field as a number.
-pub(crate) fn write_word<E: TryFrom<i32> + Serialize, S: Serializer>(
+/// Writes an enum field as the name of its value, or as `null` if the value is unspecified or unknown. `prost` stores
+/// the field as a number, so serde would write that number otherwise.
+pub(crate) fn write_enum<E: TryFrom<i32> + Serialize, S: Serializer>(
     value: &i32,
     to: S,
 ) -> Result<S::Ok, S::Error> {
     E::try_from(*value).ok().filter(|_| *value != 0).serialize(to)
 }
 
-/// Reads an enum field that [`write_word`] wrote.
-pub(crate) fn read_word<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'de>>(
+/// Reads an enum field that [`write_enum`] wrote.
+pub(crate) fn read_enum<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
 ) -> Result<i32, D::Error> {
     Ok(Option::<E>::deserialize(from)?.map_or(0, Into::into))
@@ -29,6 +30,7 @@ pub(crate) fn read_word<'de, E: Into<i32> + Deserialize<'de>, D: Deserializer<'d
 
 /// Makes the error of a JSON parser easier to understand: for an unknown field or enum value, it suggests the most similar one.
 pub fn explain(error: &str) -> String {
+    // Such an error has the unknown name first, and then the known ones, each in backticks:
     // "unknown field `lok`, expected one of `lock`, `slot` at line 1 column 6"
     let names: Vec<&str> = error.split('`').skip(1).step_by(2).collect();
     let [unknown, known @ ..] = names.as_slice() else { return error.to_owned() };
@@ -60,6 +62,7 @@ pub fn problem(error: &v1::Error) -> Value {
     problem
 }
 
+/// Removes the fields that are `null`, `false`, 0, `""` or an empty list, also from nested objects.
 fn drop_empty(value: &mut Value) {
     let Some(fields) = value.as_object_mut() else { return };
     fields.retain(|_, field| {

@@ -24,7 +24,8 @@ pub mod raft {
 /// The descriptors of all services, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/palisade.bin"));
 
-/// The response header in which a node names its token base, so that clients recognize an earlier incarnation.
+/// The response header with the node's token base, which rises whenever the cluster is bootstrapped again. A client
+/// that has seen a higher value knows that this node still belongs to the old cluster.
 pub const TOKEN_BASE_HEADER: &str = "palisade-token-base";
 
 /// Returns the value of [`TOKEN_BASE_HEADER`], or 0 if the node doesn't know its token base yet.

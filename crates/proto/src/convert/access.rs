@@ -1,4 +1,5 @@
-//! Converts requests about principals, and explains why a caller was refused.
+//! Converts the requests that manage principals to log commands, and builds the errors for callers that aren't
+//! authenticated or lack a right (docs/access.md).
 
 use palisade_core::access::{Account, Denial, Target};
 use palisade_core::command::{AccessChange, ChangeAccess, Command, NewCredential, NewLimits};
@@ -16,7 +17,8 @@ const PUNCTUATION: &str = "-_.:/@%+=";
 /// An error lists rights up to about this many bytes, because gRPC sends errors in headers, which are small.
 const LISTED_RIGHTS_BYTES: usize = 400;
 
-/// Converts the request. `key` issues the access token, and is `None` for a client certificate.
+/// Converts a request to add a principal. `key` is the ID of the cluster key that issues its access token, or `None` if
+/// the principal uses a client certificate.
 pub fn add(message: &v1::AddPrincipalRequest, key: Option<KeyId>) -> Result<ChangeAccess, BadArgument> {
     let principal = Principal::new(&message.principal)?;
     check_name(&principal)?;
@@ -35,7 +37,7 @@ pub(super) fn check_name(principal: &Principal) -> Result<(), BadArgument> {
     Ok(())
 }
 
-/// Converts the request. `key` is as in [`add`].
+/// Converts a request to replace a principal's credential. `key` is as in [`add`].
 pub fn renew(message: &v1::RenewPrincipalRequest, key: Option<KeyId>) -> Result<ChangeAccess, BadArgument> {
     let principal = Principal::new(&message.principal)?;
     let credential = credential(&principal, key, message.request_id)?;
@@ -45,6 +47,7 @@ pub fn renew(message: &v1::RenewPrincipalRequest, key: Option<KeyId>) -> Result<
     })
 }
 
+/// Describes a new credential. Without `key` it is a client certificate, so the principal's name must look like a URI.
 pub(super) fn credential(
     principal: &Principal,
     key: Option<KeyId>,
@@ -85,7 +88,7 @@ pub(super) fn rights(texts: &[String]) -> Result<Vec<Right>, BadArgument> {
     if texts.len() > RIGHTS_MAX {
         let text =
             format!("a principal has at most {RIGHTS_MAX} rights, but the request has {}", texts.len());
-        return Err(BadArgument::over(text, RIGHTS_MAX as u64));
+        return Err(BadArgument::out_of_range(text, RIGHTS_MAX as u64));
     }
     texts
         .iter()
@@ -93,7 +96,7 @@ pub(super) fn rights(texts: &[String]) -> Result<Vec<Right>, BadArgument> {
         .collect()
 }
 
-/// Describes a principal. The leader adds when it was last seen.
+/// Describes a principal. `last_seen_ago_ms` stays empty, because it isn't in the lock table. The leader fills it in.
 pub fn principal(table: &LockTable, name: &Principal, account: &Account) -> v1::Principal {
     let usage = |Usage { sessions, locks, bytes }| v1::Usage {
         sessions: Some(sessions),
@@ -113,7 +116,8 @@ pub fn principal(table: &LockTable, name: &Principal, account: &Account) -> v1::
     }
 }
 
-/// Returns the expected end of the overlap in microseconds since 1970, or 0 if there is none.
+/// Returns until when the previous credential is expected to stay valid after a renewal, in microseconds since 1970.
+/// Returns 0 if there is no such credential.
 pub(super) fn overlap_until_us(account: &Account) -> u64 {
     account
         .overlap
@@ -121,7 +125,8 @@ pub(super) fn overlap_until_us(account: &Account) -> u64 {
         .map_or(0, |overlap| overlap.began_at.0.saturating_add(overlap.length.0.saturating_mul(1_000)))
 }
 
-/// Removes the names of locks that the caller may not observe. They appear if a waiter has requested several locks.
+/// Removes the names of locks that the caller may not observe from the queue of `lock`. Each waiter lists all locks of
+/// its request, so it could reveal other locks than this one.
 pub fn redact(mut lock: v1::Lock, rights: &Rights) -> v1::Lock {
     for waiter in &mut lock.queue {
         waiter.locks.retain(|name| rights.may_observe(name));
@@ -129,7 +134,8 @@ pub fn redact(mut lock: v1::Lock, rights: &Rights) -> v1::Lock {
     lock
 }
 
-/// Returns the error for every invalid credential. It has one text, so that it doesn't reveal which principals exist.
+/// Returns the error for a missing, wrong or revoked credential. The text is the same in all cases, so that it doesn't
+/// reveal which principals exist.
 pub fn unauthenticated() -> v1::Error {
     ErrorName::Unauthenticated.error(
         "the access token or client certificate is missing, wrong or revoked; an admin can issue a context \
@@ -140,23 +146,24 @@ pub fn unauthenticated() -> v1::Error {
 /// Returns an error that says what the principal tried, what it may do, and how to allow it.
 pub fn denied(denial: &Denial) -> v1::Error {
     let Denial { principal, verb, target, rights } = denial;
-    // The caller chose the name. It must not add a wider pattern or a shell command to the advice.
-    let is_plain = |name: &str| !name.contains(['*', '\'']);
+    // The advice is a command that an admin may paste into a shell, and it contains a lock name that the caller chose.
+    // A `*` in that name would grant more locks, and a `'` could inject a shell command. So such names get no advice.
+    let is_safe_to_quote = |name: &str| !name.contains(['*', '\'']);
     let (action, has_advice) = match target {
-        Target::Lock(lock) => (format!("{verb} {lock}"), is_plain(lock.as_str())),
-        Target::Prefix(prefix) => (format!("{verb} {prefix}*"), is_plain(prefix.as_str())),
+        Target::Lock(lock) => (format!("{verb} {lock}"), is_safe_to_quote(lock.as_str())),
+        Target::Prefix(prefix) => (format!("{verb} {prefix}*"), is_safe_to_quote(prefix.as_str())),
         Target::Session(session) => (format!("{verb} all locks of session {session}"), false),
         Target::NewSession => (format!("{verb} any lock, so it cannot open a session"), false),
         Target::Cluster => ("manage the cluster, which needs the right `admin`".to_owned(), false),
     };
-    let mut text = format!("{principal} may not {action}; {}", describe(rights));
+    let mut text = format!("{principal} may not {action}; {}", describe_rights(rights));
     if has_advice && action.parse::<Right>().is_ok() {
         text += &format!("\n  An admin can allow it:  palisade access allow {principal} '{action}'");
     }
     ErrorName::PermissionDenied.error(text)
 }
 
-fn describe(rights: &Rights) -> String {
+fn describe_rights(rights: &Rights) -> String {
     let mut all = rights.iter();
     let Some(first) = all.next() else { return "it has no rights".to_owned() };
     let mut text = format!("it may: {first}");

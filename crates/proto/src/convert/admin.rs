@@ -1,4 +1,7 @@
-//! Converts requests of admins, and the settings of the cluster.
+//! Converts the requests of admins to log commands, and the cluster's settings to and from their message. It also
+//! converts a resource's confirmation of a token floor.
+//!
+//! The parameter `by` is the principal that sent the request.
 
 use palisade_core::command::{
     BreakLock, ClusterVersion, ConfirmFloor, EndSession, SetCapacity, SetDelayRule,
@@ -27,9 +30,11 @@ pub fn end_session(by: Principal, message: &v1::EndSessionRequest) -> Result<End
     Ok(EndSession { session: SessionId(message.session), lock_delay: lock_delay(message.lock_delay_ms)?, by })
 }
 
+/// Checks the lock-delay that an admin chose for a broken lock or an ended session. It can be longer than a holder's
+/// lock-delay, because it may also have to cover the rest of the holder's lease.
 pub(super) fn lock_delay(delay: Option<u64>) -> Result<Option<Millis>, BadArgument> {
     match delay {
-        Some(delay) if delay > ADMIN_LOCK_DELAY_MAX.0 => Err(BadArgument::over(
+        Some(delay) if delay > ADMIN_LOCK_DELAY_MAX.0 => Err(BadArgument::out_of_range(
             format!(
                 "the lock-delay must be at most {}, but is {}",
                 common::duration(ADMIN_LOCK_DELAY_MAX),
@@ -44,7 +49,7 @@ pub(super) fn lock_delay(delay: Option<u64>) -> Result<Option<Millis>, BadArgume
 pub fn set_capacity(message: &v1::SetCapacityRequest) -> Result<SetCapacity, BadArgument> {
     if message.capacity == 0 || message.capacity > CAPACITY_MAX {
         let text = format!("the capacity must be between 1 and {CAPACITY_MAX}, but is {}", message.capacity);
-        return Err(BadArgument::over(text, CAPACITY_MAX.into()));
+        return Err(BadArgument::out_of_range(text, CAPACITY_MAX.into()));
     }
     Ok(SetCapacity { lock: LockName::new(&message.lock)?, capacity: message.capacity })
 }
@@ -56,7 +61,7 @@ pub fn set_delay_rule(message: &v1::SetDelayRuleRequest) -> Result<SetDelayRule,
                 "a rule has at most {RESOURCES_MAX} resources, but this one has {}",
                 rule.fenced_by.len()
             );
-            return Err(BadArgument::over(text, RESOURCES_MAX as u64));
+            return Err(BadArgument::out_of_range(text, RESOURCES_MAX as u64));
         }
         let fenced_by =
             rule.fenced_by.iter().map(|resource| ResourceName::new(resource)).collect::<Result<_, _>>()?;
@@ -92,23 +97,23 @@ impl Settings {
     /// Replaces the settings that a message has. The others stay as they are.
     pub fn with(mut self, set: &v1::Settings) -> Self {
         let limits = &mut self.limits;
-        put(&mut limits.sessions_max, set.sessions_max);
-        put(&mut limits.locks_max, set.locks_max);
-        put(&mut limits.acquisitions_per_session_max, set.acquisitions_per_session_max);
-        put(&mut limits.waiters_per_lock_max, set.waiters_per_lock_max);
-        put(&mut limits.outcomes_per_session_max, set.outcomes_per_session_max);
-        put(&mut limits.ended_sessions_max, set.ended_sessions_max);
-        put(&mut limits.slot_memories_max, set.slot_memories_max);
-        put(&mut limits.principals_max, set.principals_max);
-        put(&mut limits.lock_delay_default.0, set.lock_delay_default_ms);
-        put(&mut limits.checkpoint_bytes_max, set.checkpoint_bytes_max);
-        put(&mut limits.delay_rules_max, set.delay_rules_max);
-        put(&mut limits.deadlock_search_max, set.deadlock_search_max);
-        put(&mut self.history.expired_max, set.history_expired_max);
-        put(&mut self.history.others_max, set.history_others_max);
+        set_if_present(&mut limits.sessions_max, set.sessions_max);
+        set_if_present(&mut limits.locks_max, set.locks_max);
+        set_if_present(&mut limits.acquisitions_per_session_max, set.acquisitions_per_session_max);
+        set_if_present(&mut limits.waiters_per_lock_max, set.waiters_per_lock_max);
+        set_if_present(&mut limits.outcomes_per_session_max, set.outcomes_per_session_max);
+        set_if_present(&mut limits.ended_sessions_max, set.ended_sessions_max);
+        set_if_present(&mut limits.slot_memories_max, set.slot_memories_max);
+        set_if_present(&mut limits.principals_max, set.principals_max);
+        set_if_present(&mut limits.lock_delay_default.0, set.lock_delay_default_ms);
+        set_if_present(&mut limits.checkpoint_bytes_max, set.checkpoint_bytes_max);
+        set_if_present(&mut limits.delay_rules_max, set.delay_rules_max);
+        set_if_present(&mut limits.deadlock_search_max, set.deadlock_search_max);
+        set_if_present(&mut self.history.expired_max, set.history_expired_max);
+        set_if_present(&mut self.history.others_max, set.history_others_max);
         // A version that is too large for a `u8` is also too new for every node, so the server refuses it.
         let version = set.cluster_version.map(|version| u8::try_from(version).unwrap_or(u8::MAX));
-        put(&mut self.version.0, version);
+        set_if_present(&mut self.version.0, version);
         self
     }
 
@@ -134,12 +139,14 @@ impl Settings {
     }
 }
 
-fn put<T>(at: &mut T, value: Option<T>) {
+fn set_if_present<T>(setting: &mut T, value: Option<T>) {
     if let Some(value) = value {
-        *at = value;
+        *setting = value;
     }
 }
 
+/// Returns the settings, and the lock-delay rules for prefixes under which `rights` allow observing some lock. `newest`
+/// is the newest cluster version that this node supports.
 pub fn get_settings(table: &LockTable, rights: &Rights, newest: ClusterVersion) -> v1::GetSettingsResponse {
     let visible = table
         .delay_rules()

@@ -1,4 +1,7 @@
 //! Converts between the lines of a backup file and the items of the lock table (docs/backup.md).
+//!
+//! Each line is a JSON object. Start with `Line`: a backup creates it from a `BackupItem`, and a restore checks it and
+//! converts it back with `Line::to_item`. The `Saved…` types define how values look in the file.
 
 use palisade_core::access::{Account, Credential, Overlap};
 use palisade_core::command::{
@@ -19,13 +22,19 @@ use crate::v1::{self, restore_result::Kind};
 
 /// The version of the file format.
 pub const FORMAT: u32 = 1;
-/// Maximum number of lines in one restore request. With the next limit, it keeps the command below the size of a log entry.
+/// Maximum number of lines in one restore request. Together with `BATCH_BYTES_MAX`, it ensures that the request fits
+/// into one log entry.
 const BATCH_LINES_MAX: usize = 32;
-/// Maximum size of the lines in one restore request, unless it has only one.
+/// Maximum total size of the lines in one restore request. A request with only one line may be larger.
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
-/// A line between the first and the last one of a backup file. [`BackupItem`] explains `changed`. A `value` of `None`
-/// means that the item was removed. It must be an explicit `null`, so that a forgotten field removes nothing.
+/// Any line of a backup file except the first and the last one.
+///
+/// `changed` is the index of the log entry that last changed the item, plus the token base. A restore compares it to
+/// keep the newer version.
+///
+/// A `value` of `None` means that the item was removed. `Option::deserialize` makes serde require an explicit `null`
+/// for this. Otherwise a line that lacks `value` by mistake would remove the item.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Line {
@@ -73,19 +82,21 @@ pub struct SavedCheckpoint {
     owner: Principal,
 }
 
+/// The rights, limits and credentials of a principal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedAccount {
     rights: Vec<String>,
     limits: Usage,
-    /// `None` if it was revoked.
+    /// `None` if the principal was revoked.
     credential: Option<SavedCredential>,
     /// The credential before the last renewal, which is valid until `overlap_until_us`.
     previous: Option<SavedCredential>,
     overlap_until_us: u64,
 }
 
-/// A credential. Its request ID is left out, because an admin could use it to get the same access token again.
+/// A credential. The ID of the request that issued it is left out on purpose. Repeating a request with this ID returns
+/// the same access token, so an admin who reads the backup could get the principal's token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedCredential {
@@ -96,18 +107,20 @@ struct SavedCredential {
 
 impl Line {
     pub fn parse(text: &str) -> Result<Self, BadArgument> {
-        // Leave out the parser's message, because it can repeat a text of any length, with any characters.
+        // Leave out the parser's message. It can quote the input, which may be huge or contain control characters.
         serde_json::from_str(text).map_err(|error| {
             BadArgument::new(format!("the line is not an item of a backup; see column {}", error.column()))
         })
     }
 
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("all keys of a line are texts")
+        serde_json::to_string(self).expect("a line has only string keys, so it can be written as JSON")
     }
 
-    /// Checks the line and returns its item, or `None` for incidents and ended holds, which aren't restored. An overlap
-    /// gets the time that remains at `now`.
+    /// Checks the line and returns its item, or `None` for incidents and ended holds, which aren't restored.
+    ///
+    /// `now` is the time of the restore. If a principal's previous credential is still valid then, it stays valid only
+    /// until its original `overlap_until_us`.
     pub fn to_item(&self, now: WallTime) -> Result<Option<BackupItem>, BadArgument> {
         let (changed, value) = match self.clone() {
             Self::Settings { changed, value } => {
@@ -203,7 +216,7 @@ fn account_from(name: &Principal, saved: SavedAccount, now: WallTime) -> Result<
     })
 }
 
-/// Returns `None` if the cluster wasn't bootstrapped.
+/// Returns the first line of a backup of this table, or `None` if the cluster wasn't bootstrapped.
 pub fn header(table: &LockTable) -> Option<v1::BackupHeader> {
     let (header, history) = (table.header(), table.history());
     let identity = header.identity.as_ref()?;
@@ -220,7 +233,7 @@ pub fn header(table: &LockTable) -> Option<v1::BackupHeader> {
     })
 }
 
-/// Returns the first lines that fit into one restore request.
+/// Returns as many lines from the start as fit into one restore request. The first line always fits.
 pub fn first_batch(lines: &[String]) -> &[String] {
     let mut bytes = 0;
     let fitting = lines.iter().take(BATCH_LINES_MAX).enumerate().take_while(|(at, line)| {
@@ -301,6 +314,7 @@ mod tests {
         ] {
             assert!(!is_accepted(&line, 1), "{line}");
         }
+        // A request has at most 32 lines and 64 KiB. With their JSON, 16 checkpoints of 4 KiB exceed that size.
         assert_eq!([32, 33].map(|count| is_accepted(&checkpoint(1, 1), count)), [true, false]);
         assert_eq!([15, 16].map(|count| is_accepted(&checkpoint(4_096, 1), count)), [true, false]);
     }

@@ -1,6 +1,7 @@
-//! Describes the invalid arguments and the reached limits that the lock table reports.
+//! Provides the error texts for two refusals of the lock table: an invalid argument, and a limit that was reached.
+//! `refusal.rs` uses them.
 //!
-//! The `BadArgument` in this module is the one of `palisade-core`. The conversions of this crate have their own type
+//! The `BadArgument` in this module is the enum of `palisade-core`. The conversions of this crate have their own type
 //! with this name, in `error/bad_argument.rs`.
 
 use palisade_core::ids::Millis;
@@ -94,6 +95,7 @@ pub(super) fn bad_argument(what: BadArgument) -> v1::Error {
     v1::Error { limit, ..ErrorName::BadArgument.error(message) }
 }
 
+/// Returns what a limit counts, to complete the sentence "the limit of 100 … has been reached".
 pub(super) fn name_of(limit: LimitName) -> &'static str {
     match limit {
         LimitName::Sessions => "sessions",
@@ -114,6 +116,7 @@ pub(super) fn name_of(limit: LimitName) -> &'static str {
     }
 }
 
+/// Returns what a caller can do after it has reached this limit.
 pub(super) fn advice(limit: LimitName) -> &'static str {
     match limit {
         LimitName::Sessions => "use one session per process, close unused sessions, or raise the limit",

@@ -1,4 +1,7 @@
-//! Converts types that several messages share: acquisitions, modes, end reasons, grants, holders.
+//! Converts types that several messages share: acquisitions, modes, end reasons, grants, holders. It also formats times
+//! for error messages.
+//!
+//! A function such as `grant` creates a message from a core value, and `grant_from` reads it back.
 
 use std::sync::Arc;
 
@@ -31,7 +34,7 @@ pub fn mode(mode: Mode) -> v1::Mode {
     }
 }
 
-/// An unspecified mode is exclusive.
+/// Reads the number of a `v1::Mode`. An unspecified mode is exclusive.
 pub fn mode_from(number: i32) -> Result<Mode, BadArgument> {
     match v1::Mode::try_from(number) {
         Ok(v1::Mode::Unspecified | v1::Mode::Exclusive) => Ok(Mode::Exclusive),
@@ -42,7 +45,7 @@ pub fn mode_from(number: i32) -> Result<Mode, BadArgument> {
     }
 }
 
-/// Returns the name of a mode, for messages.
+/// Returns the name of a `v1::Mode`, for texts that people read.
 pub fn mode_word(number: i32) -> &'static str {
     match v1::Mode::try_from(number) {
         Ok(v1::Mode::Exclusive) => "exclusive",
@@ -73,7 +76,8 @@ pub fn ended(ended: EndReason) -> v1::EndReason {
     }
 }
 
-/// Returns `None` for an unspecified reason, and `Forgotten` for a reason that only a later version has.
+/// Reads the number of a `v1::EndReason`. Returns `None` for an unspecified reason, and `Forgotten` for a number that
+/// only a later release knows.
 pub fn ended_from(number: i32) -> Option<EndReason> {
     let Ok(known) = v1::EndReason::try_from(number) else { return Some(EndReason::Forgotten) };
     Some(match known {
@@ -97,17 +101,18 @@ pub fn ended_word(number: i32) -> Option<&'static str> {
     ended_from(number).map(EndReason::words)
 }
 
-/// Returns 0 for no limit.
+/// Converts an optional time limit to a message field, in which 0 means no limit.
 pub fn millis(limit: Option<Millis>) -> u64 {
     limit.map_or(0, |limit| limit.0)
 }
 
-/// Returns `None` for 0, which means no limit.
+/// Reads a time limit. Returns `None` for 0, which means no limit.
 pub fn millis_from(limit: u64) -> Option<Millis> {
     (limit != 0).then_some(Millis(limit))
 }
 
-/// Converts the metadata or checkpoint of a holder to text. It was text when it was sent.
+/// Converts metadata or a checkpoint to text. The core stores bytes, but they came from a string field, so they are
+/// valid UTF-8.
 pub fn text(payload: &Payload) -> String {
     String::from_utf8_lossy(payload.as_bytes()).into_owned()
 }
@@ -116,7 +121,7 @@ pub fn text_from(text: &str) -> Result<Payload, BadArgument> {
     Ok(Payload::new(text.as_bytes())?)
 }
 
-/// Converts a grant. The node adds the sequencers.
+/// Converts a grant. The `sequencer` of each part stays empty, because only the server has the key to sign it.
 pub fn grant(grant: &Grant) -> v1::Grant {
     let parts = grant.parts.iter().map(|part| v1::GrantedPart {
         lock: part.lock.as_str().to_owned(),
@@ -207,21 +212,22 @@ pub fn holder_from(holder: &v1::Holder) -> Result<HolderView, BadArgument> {
 /// Formats a wall clock time for people: RFC 3339 in UTC, in seconds.
 pub fn wall_time(at: WallTime) -> String {
     let seconds = at.0 / 1_000_000;
-    let (days, of_day) = (seconds / 86_400, seconds % 86_400);
-    // Convert the days to a date. An era has 400 years and starts on March 1 (Hinnant 2013).
+    let (days, second_of_day) = (seconds / 86_400, seconds % 86_400);
+    // This is Howard Hinnant's algorithm `civil_from_days`. It counts in eras of 400 years (146,097 days), and starts each
+    // year on March 1, so that the leap day comes last. 719,468 is the number of days from 0000-03-01 to 1970-01-01.
     let shifted = days + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_from_march + 2) / 5 + 1;
+    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
     let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
+    let (hour, minute, second) = (second_of_day / 3_600, second_of_day / 60 % 60, second_of_day % 60);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// Formats a duration for messages, in the largest unit that needs no fraction.
+/// Formats a duration for error messages, without fractions: in days (from 2 days), hours, seconds or milliseconds.
 pub fn duration(time: Millis) -> String {
     const HOUR: u64 = 3_600_000;
     const DAY: u64 = 24 * HOUR;

@@ -1,4 +1,5 @@
-//! Converts the messages of floor watches.
+//! Converts the messages of floor watches. A floor watch streams the token floor of each slot to a resource: the lowest
+//! token that can still be valid (docs/floor-watch.md).
 
 use palisade_core::floors::{FloorState, SlotFloor};
 use palisade_core::ids::{LockName, ResourceName, Slot};
@@ -16,8 +17,9 @@ pub fn watch_floors(request: &v1::WatchFloorsRequest) -> Result<(Filter, From), 
     Ok((filter(&request.lock, &request.prefix)?, from))
 }
 
-/// Converts the state of a slot. A held slot has only `held`, and a slot that waits for confirmations has `floor` and
-/// `resources`. If all three are empty, the slot is free, or in a lock-delay that can't end early.
+/// Converts the state of a slot to its message. A held slot sets only `held`. A slot whose lock-delay waits for
+/// confirmations of resources sets `floor` and `resources`. If all three are empty, the slot is free, or in a
+/// lock-delay that can't end early.
 pub fn slot(slot_floor: &SlotFloor) -> v1::SlotFloor {
     let mut wire = v1::SlotFloor {
         lock: slot_floor.lock.as_str().to_owned(),
@@ -78,13 +80,13 @@ mod tests {
 
     #[test]
     fn floor_watch_starts_with_a_snapshot_by_default() {
-        let of = |after| {
+        let start_of = |after| {
             let request =
                 v1::WatchFloorsRequest { prefix: "orders/".to_owned(), after, ..Default::default() };
             watch_floors(&request).map(|(_, from)| from)
         };
-        assert_eq!(of(None), Ok(From::Snapshot));
+        assert_eq!(start_of(None), Ok(From::Snapshot));
         let after = v1::LogPosition { incarnation: String::new(), index: 7 };
-        assert!(matches!(of(Some(after)), Ok(From::After(_))));
+        assert!(matches!(start_of(Some(after)), Ok(From::After(_))));
     }
 }

@@ -1,7 +1,8 @@
-//! Converts the requests of holders: acquire, release, cancel, metadata, checkpoints, progress reports.
+//! Checks the requests of holders and converts them to log commands: acquire, release, cancel, metadata, checkpoints,
+//! progress reports.
 //!
-//! `session` is the session that the caller has authenticated for. Requests can only refer to its own
-//! acquisitions.
+//! The parameter `session` is the session whose key the caller has presented. A request contains only a request number,
+//! which is combined with this session. So a caller can't refer to another session's acquisitions.
 
 use palisade_core::command::{
     Acquire, AcquirePart, Cancel, HoldOptions, LockDelay, Release, ReportProgress, SetCheckpoint,
@@ -18,8 +19,8 @@ use palisade_core::reply::StateBeforeCancel;
 use super::{BadArgument, common};
 use crate::v1;
 
-/// Converts an acquire request. `lock_delay_default` replaces a missing lock-delay, because commands in the
-/// log must have explicit values.
+/// Converts an acquire request. Locks without a lock-delay get `lock_delay_default`, the cluster's current setting,
+/// because commands in the log must have explicit values.
 pub fn acquire(
     session: SessionId,
     message: &v1::AcquireRequest,
@@ -27,8 +28,8 @@ pub fn acquire(
 ) -> Result<Acquire, BadArgument> {
     let count = message.locks.len();
     if count == 0 || count > PARTS_MAX {
-        return Err(over(
-            format!("an acquire request has 1 to {PARTS_MAX} locks, but this one has {count}"),
+        return Err(count_out_of_range(
+            format!("an acquire request must have 1 to {PARTS_MAX} locks, but has {count}"),
             PARTS_MAX,
         ));
     }
@@ -67,12 +68,12 @@ fn acquire_part(part: &v1::LockPart, lock_delay_default: Millis) -> Result<Acqui
     let capacity = part.capacity.max(1);
     if capacity > CAPACITY_MAX {
         let text = format!("the capacity must be between 1 and {CAPACITY_MAX}, but is {capacity}");
-        return Err(BadArgument::over(text, CAPACITY_MAX.into()));
+        return Err(BadArgument::out_of_range(text, CAPACITY_MAX.into()));
     }
     let slots = part.slots.max(1);
     if slots > capacity {
         let text = format!("cannot acquire {slots} slots of a lock with capacity {capacity}");
-        return Err(BadArgument::over(text, capacity.into()));
+        return Err(BadArgument::out_of_range(text, capacity.into()));
     }
     let delay = match part.lock_delay_ms {
         None => LockDelay::Default(lock_delay_default),
@@ -82,7 +83,7 @@ fn acquire_part(part: &v1::LockPart, lock_delay_default: Millis) -> Result<Acqui
                 common::duration(LOCK_DELAY_MAX),
                 common::duration(Millis(delay))
             );
-            return Err(BadArgument::over(text, LOCK_DELAY_MAX.0));
+            return Err(BadArgument::out_of_range(text, LOCK_DELAY_MAX.0));
         }
         Some(delay) => LockDelay::Explicit(Millis(delay)),
     };
@@ -91,7 +92,7 @@ fn acquire_part(part: &v1::LockPart, lock_delay_default: Millis) -> Result<Acqui
         let text = format!(
             "a lock has at most {RESOURCES_MAX} resources in `fenced_by`, but this one has {resources}"
         );
-        return Err(over(text, RESOURCES_MAX));
+        return Err(count_out_of_range(text, RESOURCES_MAX));
     }
     let fenced_by = part.fenced_by.iter().map(|name| ResourceName::new(name)).collect::<Result<_, _>>()?;
     Ok(AcquirePart { lock, mode: common::mode_from(part.mode)?, capacity, slots, delay, fenced_by })
@@ -105,12 +106,13 @@ fn wait(unlimited: bool, limit: u64) -> Result<Wait, BadArgument> {
         (false, limit) if limit > WAIT_MAX.0 => {
             let text =
                 format!("wait_ms must be at most {WAIT_MAX}, but is {limit}; to wait longer, set `wait`");
-            Err(BadArgument::over(text, WAIT_MAX.0))
+            Err(BadArgument::out_of_range(text, WAIT_MAX.0))
         }
         (false, limit) => Ok(Wait::Timeout(Millis(limit))),
     }
 }
 
+/// Reads the maximum hold time or the progress timeout, where 0 means none. `field` is its name, for the error.
 fn deadline(field: &str, limit: u64) -> Result<Option<Millis>, BadArgument> {
     let Some(limit) = common::millis_from(limit) else { return Ok(None) };
     if (DEADLINE_MIN..=DEADLINE_MAX).contains(&limit) {
@@ -118,7 +120,7 @@ fn deadline(field: &str, limit: u64) -> Result<Option<Millis>, BadArgument> {
     }
     let nearest = if limit < DEADLINE_MIN { DEADLINE_MIN } else { DEADLINE_MAX };
     let text = format!("{field} must be between {DEADLINE_MIN} and {DEADLINE_MAX}, but is {limit}");
-    Err(BadArgument::over(text, nearest.0))
+    Err(BadArgument::out_of_range(text, nearest.0))
 }
 
 pub fn release(session: SessionId, message: &v1::ReleaseRequest) -> Result<Release, BadArgument> {
@@ -136,9 +138,9 @@ pub fn cancel(session: SessionId, message: &v1::CancelRequest) -> Result<Cancel,
     Ok(Cancel { acquisition: common::acquisition_from(session.0, message.number)? })
 }
 
-pub fn cancelled(met: StateBeforeCancel) -> v1::CancelResponse {
+pub fn cancelled(before: StateBeforeCancel) -> v1::CancelResponse {
     use v1::cancel_response::State;
-    let (state, ended) = match met {
+    let (state, ended) = match before {
         StateBeforeCancel::NotArrived => (State::NotArrived, v1::EndReason::Unspecified),
         StateBeforeCancel::Waiting => (State::Waiting, v1::EndReason::Unspecified),
         StateBeforeCancel::Holding => (State::Holding, v1::EndReason::Unspecified),
@@ -184,7 +186,7 @@ pub fn report_progress(
     })
 }
 
-/// Returns the acquisition whose sequencer is requested, and one of its locks. `None` means its first lock.
+/// Returns the acquisition whose sequencer is requested, and the lock and slot to sign. `None` means its first lock.
 pub fn get_sequencer(
     session: SessionId,
     message: &v1::GetSequencerRequest,
@@ -197,8 +199,8 @@ pub fn get_sequencer(
     Ok((common::acquisition_from(session.0, message.number)?, part))
 }
 
-fn over(text: String, max: usize) -> BadArgument {
-    BadArgument::over(text, u64::try_from(max).unwrap_or(u64::MAX))
+fn count_out_of_range(text: String, max: usize) -> BadArgument {
+    BadArgument::out_of_range(text, u64::try_from(max).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn request_waits_not_at_all_or_for_a_time_or_forever() {
+    fn wait_fields_select_try_timeout_or_unlimited() {
         let with = |wait, wait_ms| convert(&v1::AcquireRequest { wait, wait_ms, ..request(vec![part("a")]) });
         let day = 86_400_000;
         for (wait, wait_ms, expected) in [
@@ -317,7 +319,7 @@ mod tests {
 
     #[test]
     fn release_can_name_a_slot_a_lock_or_nothing() {
-        let of = |number, token, lock: &str, slot| {
+        let read = |number, token, lock: &str, slot| {
             let lock = lock.to_owned();
             release(
                 SESSION,
@@ -325,32 +327,32 @@ mod tests {
             )
         };
         let name = LockName::new("a").expect("a valid name");
-        assert_eq!(of(1, 34, "", None).map(|release| release.part), Ok(None));
-        assert_eq!(of(1, 34, "a", None).map(|release| release.part), Ok(Some((name.clone(), None))));
-        assert_eq!(of(1, 34, "a", Some(2)).map(|release| release.part), Ok(Some((name, Some(Slot(2))))));
-        for bad in [of(0, 34, "", None), of(1, 0, "", None), of(1, 34, "", Some(0))] {
+        assert_eq!(read(1, 34, "", None).map(|release| release.part), Ok(None));
+        assert_eq!(read(1, 34, "a", None).map(|release| release.part), Ok(Some((name.clone(), None))));
+        assert_eq!(read(1, 34, "a", Some(2)).map(|release| release.part), Ok(Some((name, Some(Slot(2))))));
+        for bad in [read(0, 34, "", None), read(1, 0, "", None), read(1, 34, "", Some(0))] {
             assert!(bad.is_err());
         }
     }
 
     #[test]
     fn sequencer_request_names_an_acquisition_and_a_lock() {
-        let of = |number, lock: &str, slot| {
+        let read = |number, lock: &str, slot| {
             let lock = lock.to_owned();
             get_sequencer(SESSION, &v1::GetSequencerRequest { key: String::new(), number, lock, slot })
         };
-        let (acquisition, part) = of(1, "", 0).expect("the request is valid");
+        let (acquisition, part) = read(1, "", 0).expect("the request is valid");
         assert_eq!((acquisition.session, acquisition.number, part), (SESSION, RequestNumber(1), None));
-        assert!(of(1, "orders/7", 2).is_ok());
-        assert!(of(0, "", 0).is_err());
-        assert!(of(1, "", 1).is_err());
+        assert!(read(1, "orders/7", 2).is_ok());
+        assert!(read(0, "", 0).is_err());
+        assert!(read(1, "", 1).is_err());
     }
 
     #[test]
     fn cancel_returns_the_previous_state() {
         use v1::cancel_response::State;
-        let over = cancelled(StateBeforeCancel::Ended(EndReason::Released));
-        assert_eq!((over.state(), over.ended()), (State::Ended, v1::EndReason::Released));
+        let response = cancelled(StateBeforeCancel::Ended(EndReason::Released));
+        assert_eq!((response.state(), response.ended()), (State::Ended, v1::EndReason::Released));
         assert_eq!(cancelled(StateBeforeCancel::Holding).state(), State::Holding);
     }
 }

@@ -1,8 +1,14 @@
-//! Conversion between messages and core types.
+//! Converts between the protobuf messages (`v1`) and the types of `palisade-core`.
+//!
+//! Most functions follow one of three patterns:
+//!
+//! - A function named after a request, such as `lock::acquire`, reads that request.
+//! - A function named after a value, such as `common::grant`, creates its message.
+//! - A function that ends in `_from`, such as `common::grant_from`, reads the value from its message.
 //!
 //! Functions that read a message return a checked core type, or a [`BadArgument`] that says what to change. They refuse
-//! only messages that are invalid in every state of the cluster. The lock table repeats most of these checks, because
-//! it doesn't trust log entries.
+//! only messages that are invalid in every state of the cluster, for example with a name that is too long. The lock
+//! table (the replicated state machine) repeats most of these checks, because it doesn't trust log entries.
 
 pub mod access;
 pub mod admin;

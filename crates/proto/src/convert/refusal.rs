@@ -1,4 +1,5 @@
-//! Converts refusals of the lock table to errors that say what to do.
+//! Converts refusals to the errors that clients get. A `Refusal` is the reason why the lock table, the replicated state
+//! machine, didn't carry out a command. Each error text says what happened and what to do.
 
 use std::fmt::Write;
 
@@ -9,7 +10,7 @@ use super::error::ErrorName;
 use super::{access, common};
 use crate::v1;
 
-/// Converts a refusal to an error. The leader adds what only it knows, for example the rest of a lock-delay.
+/// Converts a refusal to an error with a stable name, a message for people, and the details as fields.
 pub fn refusal(refusal: &Refusal) -> v1::Error {
     match refusal {
         Refusal::SessionUnknown => session_unknown(),
@@ -31,7 +32,7 @@ pub fn refusal(refusal: &Refusal) -> v1::Error {
             waiting: *waiting,
             ..ErrorName::LockHeld.error(format!(
                 "the lock is held by {} (waiting: {waiting}); try again later, or wait in the queue",
-                describe(holder)
+                describe_holder(holder)
             ))
         },
         Refusal::Queue { waiting } => v1::Error {
@@ -137,7 +138,7 @@ pub fn session_ended(ended: EndReason) -> v1::Error {
         | EndReason::Deadlocked => (
             ErrorName::SessionEnded,
             format!(
-                "the session has ended ({}); stop the work, open a new one and acquire the lock again",
+                "the session has ended ({}); stop the work, open a new session and acquire the lock again",
                 ended.words()
             ),
         ),
@@ -147,20 +148,20 @@ pub fn session_ended(ended: EndReason) -> v1::Error {
 
 /// Describes a deadlock with the names of its tasks, clients and locks.
 fn deadlock(cycle: &Deadlock) -> v1::Error {
-    let mut words = String::from("the request would cause a deadlock: ");
+    let mut message = String::from("the request would cause a deadlock: ");
     for (at, step) in cycle.steps.iter().enumerate() {
         let next = &cycle.steps[(at + 1) % cycle.steps.len()];
         let comma = if at == 0 { "" } else { ", " };
         // Writing to a string can't fail.
         let _ = write!(
-            words,
+            message,
             "{comma}{} waits for {}, which is held or requested earlier by {}",
-            named(step),
+            describe_task(step),
             step.lock,
-            named(next)
+            describe_task(next)
         );
     }
-    words.push_str(
+    message.push_str(
         "; release your locks, then acquire all of them in one request or always in the same order",
     );
     let steps = cycle.steps.iter().map(|step| v1::DeadlockStep {
@@ -170,10 +171,10 @@ fn deadlock(cycle: &Deadlock) -> v1::Error {
         number: step.acquisition.number.0,
         lock: step.lock.as_str().to_owned(),
     });
-    v1::Error { deadlock: steps.collect(), ..ErrorName::WouldDeadlock.error(words) }
+    v1::Error { deadlock: steps.collect(), ..ErrorName::WouldDeadlock.error(message) }
 }
 
-fn named(step: &DeadlockStep) -> String {
+fn describe_task(step: &DeadlockStep) -> String {
     match step.client.as_str() {
         "" => format!("{:?}", step.task.as_str()),
         client => format!("{:?} of {client:?}", step.task.as_str()),
@@ -203,6 +204,7 @@ pub fn wait_ended(ended: EndReason, cycle: Option<&Deadlock>) -> v1::Error {
     }
 }
 
+/// Returns the error for a request about an acquisition that has ended, for example a repeated acquire request.
 fn already_ended(ended: EndReason) -> v1::Error {
     let name = match ended {
         EndReason::TimedOut => return wait_ended(ended, None),
@@ -226,17 +228,18 @@ fn already_ended(ended: EndReason) -> v1::Error {
     }
 }
 
+/// Adds to an error the newer holder that has the caller's lock now, if there is one.
 fn with_successor(error: v1::Error, successor: Option<&HolderView>) -> v1::Error {
     let Some(holder) = successor else { return error };
     v1::Error {
-        message: format!("{}; the lock is now held by {}", error.message, describe(holder)),
+        message: format!("{}; the lock is now held by {}", error.message, describe_holder(holder)),
         superseded_by: holder.token.get(),
         holder: Some(common::holder(holder)),
         ..error
     }
 }
 
-fn describe(holder: &HolderView) -> String {
+fn describe_holder(holder: &HolderView) -> String {
     let client = match holder.client.as_str() {
         "" => "an unnamed client".to_owned(),
         name => format!("{name:?}"),
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn error_of_a_try_names_holder_and_waiters() {
+    fn lock_held_error_names_holder_and_waiters() {
         let error = refusal(&Refusal::Held { holder: successor(), waiting: 3 });
         assert_eq!((error.name.as_str(), error.waiting, error.superseded_by), ("LOCK_HELD", 3, 0));
         assert!(error.holder.is_some());

@@ -1,4 +1,8 @@
 //! Converts reports about rejected and accepted writes, and requests to list them.
+//!
+//! A resource that checks tokens reports to the cluster which writes it rejected and accepted, so that people can see
+//! what a stale holder tried to do. `report` creates this message at the resource, and `report_from` checks and reads
+//! it at the node.
 
 use palisade_core::ids::{ClientName, LockName, LockPrefix, Millis, ResourceName, Slot, WallTime};
 use palisade_core::limits::REPORTED_HOLDERS_MAX;
@@ -8,12 +12,12 @@ use palisade_core::token::Token;
 use super::{BadArgument, common};
 use crate::v1;
 
-/// The maximum number of stale holders in a list.
+/// The maximum length of a list of rejected or accepted writes.
 pub const LIST_MAX: u32 = 1_000;
 /// The length of a list if the request has no limit.
 const LIST_DEFAULT: u32 = 100;
-/// The maximum number of reasons in a report, apart from stale tokens. This is more than there are, because later
-/// versions can add some.
+/// The maximum length of `others` in a report, which has one element for each reason other than a stale token. This
+/// release has fewer reasons, but later releases can add some.
 const OTHERS_MAX: usize = 64;
 
 /// A report of a resource.
@@ -47,10 +51,10 @@ pub fn report_from(wire: &v1::ReportRejectionsRequest, now: WallTime) -> Result<
     let resource = ResourceName::new(&wire.resource)?;
     let holders = wire.stale.len().max(wire.accepted.len());
     if holders > REPORTED_HOLDERS_MAX {
-        let words = format!(
+        let text = format!(
             "a report can have at most {REPORTED_HOLDERS_MAX} holders in each list, but has {holders}"
         );
-        return Err(BadArgument::over(words, u64::try_from(REPORTED_HOLDERS_MAX).unwrap_or(u64::MAX)));
+        return Err(BadArgument::out_of_range(text, u64::try_from(REPORTED_HOLDERS_MAX).unwrap_or(u64::MAX)));
     }
     if wire.others.len() > OTHERS_MAX {
         return Err(BadArgument::new(format!("a report can have at most {OTHERS_MAX} other reasons")));
@@ -72,6 +76,7 @@ pub fn report_from(wire: &v1::ReportRejectionsRequest, now: WallTime) -> Result<
     Ok(Report { resource, rejections, ago: Millis(wire.ago_ms) })
 }
 
+/// Converts the rejected writes of one stale holder to their message.
 pub fn refusal(holder: &StaleHolder, refused: &Refused) -> v1::StaleRejection {
     v1::StaleRejection {
         lock: holder.lock.as_str().to_owned(),
@@ -133,6 +138,7 @@ fn accepted_from(wire: &v1::AcceptedWrites, now: WallTime) -> Result<(Writer, Wr
         token: common::token_from(wire.token)?,
         client: Some(ClientName::new(&wire.client)?).filter(|client| !client.as_str().is_empty()),
     };
+    // The resource's clock may be ahead, and 0 means that it sent no time. Ensure `first_at <= last_at <= now`.
     let at_most = |micros, latest: WallTime| if micros == 0 { latest } else { latest.min(WallTime(micros)) };
     let last_at = at_most(wire.last_at_us, now);
     Ok((writer, Writes { count: wire.count, first_at: at_most(wire.first_at_us, last_at), last_at }))
@@ -147,7 +153,8 @@ pub struct Listing {
     pub limit: usize,
 }
 
-/// A limit of 0 means the default. A limit above the maximum means the maximum.
+/// Returns the maximum length of a list for the `limit` of a request. 0 means the default, and a value above the
+/// maximum means the maximum.
 pub fn list_limit(limit: u32) -> usize {
     (if limit == 0 { LIST_DEFAULT } else { limit.min(LIST_MAX) }) as usize
 }
@@ -184,10 +191,9 @@ mod tests {
             acquisition,
         };
         let mut rejections = Rejections { unnamed: 4, ..Rejections::default() };
-        let lowest_accepted =
-            Refused { count: 3, lowest_accepted: token(41), above: RejectedBy::HighWaterMark };
-        rejections.add_stale(holder(Some("billing-3"), Some(acquisition)), lowest_accepted);
-        rejections.add_stale(holder(None, None), Refused { above: RejectedBy::Floor, ..lowest_accepted });
+        let refused = Refused { count: 3, lowest_accepted: token(41), above: RejectedBy::HighWaterMark };
+        rejections.add_stale(holder(Some("billing-3"), Some(acquisition)), refused);
+        rejections.add_stale(holder(None, None), Refused { above: RejectedBy::Floor, ..refused });
         rejections.add_other(Reason::Forged, 5);
         let StaleHolder { lock, slot, client, .. } = holder(Some("billing-4"), None);
         let writes = Writes { count: 2, first_at: WallTime(700), last_at: WallTime(800) };
@@ -248,7 +254,8 @@ mod tests {
     #[test]
     fn rejection_list_has_at_most_1000_entries() {
         let limit = |limit| {
-            list_rejections(&v1::ListRejectionsRequest { limit, ..Default::default() }).map(|of| of.limit)
+            list_rejections(&v1::ListRejectionsRequest { limit, ..Default::default() })
+                .map(|listing| listing.limit)
         };
         assert_eq!((limit(0), limit(5), limit(5_000)), (Ok(100), Ok(5), Ok(1_000)));
     }

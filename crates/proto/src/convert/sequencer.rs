@@ -1,4 +1,7 @@
-//! Converts requests to check sequencers, and the results.
+//! Converts the requests and results of `Check`, with which a resource asks whether a client still holds its lock.
+//!
+//! The resource passes on what the client presented: a sequencer (the signed proof of a grant), or the unsigned details
+//! of a grant. The server verifies the signatures. This module only checks the form of the request.
 
 use palisade_core::ids::{LockName, LogIndex, Slot};
 use palisade_core::sequencer::Sequencer;
@@ -17,7 +20,7 @@ pub struct Check {
     pub expected: Option<LockName>,
 }
 
-/// The claim to check.
+/// What a client presented to show that it holds a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// A sequencer that hasn't been verified yet.
@@ -25,20 +28,22 @@ pub enum Claim {
     /// The details of a grant from a source that the caller trusts.
     Plain {
         presented: ClaimedHold,
-        /// The index of the entry that granted the lock, plus the token base. A node must have applied this
-        /// entry before it can say that the claim is wrong.
+        /// The index of the entry that granted the lock, plus the token base. A node that hasn't applied this entry
+        /// doesn't know the hold yet, so it must not conclude from its own state that the hold has ended.
         ///
-        /// 0 means unknown. Then the token is used instead.
+        /// 0 means unknown. The server then uses the token, which is the same number except for holders that joined
+        /// a shared lock later.
         grant_index: u64,
     },
 }
 
+/// Converts a request, which must have between 1 and `max` items.
 pub fn check(message: &v1::CheckRequest, max: usize) -> Result<Vec<Check>, BadArgument> {
     let items = message.items.len();
     if items == 0 || items > max {
         let limit = u64::try_from(max).unwrap_or(u64::MAX);
-        return Err(BadArgument::over(
-            format!("a check has 1 to {max} items, but this one has {items}"),
+        return Err(BadArgument::out_of_range(
+            format!("a check must have 1 to {max} items, but has {items}"),
             limit,
         ));
     }
@@ -68,13 +73,14 @@ pub fn check_item(item: &v1::CheckItem) -> Result<Check, BadArgument> {
         (bytes, _) if bytes > TEXT_BYTES_MAX => {
             let limit = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
             let text = format!("a sequencer has at most {TEXT_BYTES_MAX} bytes, but this one has {bytes}");
-            return Err(BadArgument::over(text, limit));
+            return Err(BadArgument::out_of_range(text, limit));
         }
         _ => Claim::Sequencer(item.sequencer.clone()),
     };
     Ok(Check { claim, expected })
 }
 
+/// Returns the hold that a sequencer describes.
 pub fn presented(sequencer: &Sequencer) -> ClaimedHold {
     ClaimedHold {
         lock: sequencer.lock.clone(),
@@ -85,7 +91,8 @@ pub fn presented(sequencer: &Sequencer) -> ClaimedHold {
     }
 }
 
-/// Returns the result of a check in the state at the log index `applied`.
+/// Converts the lock table's `verdict` about a hold to its message. `applied` is the last log entry that the table had
+/// applied.
 pub fn result(
     presented: &ClaimedHold,
     verdict: table::CheckResult,
@@ -93,7 +100,7 @@ pub fn result(
     applied: LogIndex,
 ) -> v1::CheckResult {
     use v1::check_result::State;
-    let said = v1::CheckResult {
+    let details = v1::CheckResult {
         lock: presented.lock.as_str().to_owned(),
         slot: presented.slot.0,
         mode: common::mode(presented.mode).into(),
@@ -105,7 +112,7 @@ pub fn result(
         table::CheckResult::Current => v1::CheckResult {
             state: State::Current.into(),
             message: "the holder had the lock during this check, but can lose it at any time".to_owned(),
-            ..said
+            ..details
         },
         table::CheckResult::Ended { ended, superseded_by, in_lock_delay } => {
             let state = if superseded_by.is_some() { State::Superseded } else { State::Ended };
@@ -122,18 +129,18 @@ pub fn result(
                 superseded_by: superseded_by.map_or(0, |token| token.get()),
                 in_lock_delay,
                 message,
-                ..said
+                ..details
             }
         }
         table::CheckResult::NeverGranted => v1::CheckResult {
             state: State::NeverGranted.into(),
             message: "the cluster never granted this; reject the request".to_owned(),
-            ..said
+            ..details
         },
     }
 }
 
-/// Returns the result for an item that can be rejected without looking at the state.
+/// Returns the result for an item that is invalid whatever the lock table says, for example a forged sequencer.
 pub fn refused(state: v1::check_result::State, message: impl Into<String>) -> v1::CheckResult {
     v1::CheckResult { state: state.into(), message: message.into(), ..v1::CheckResult::default() }
 }
@@ -147,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn numbers() -> v1::CheckItem {
+    fn unsigned_item() -> v1::CheckItem {
         v1::CheckItem {
             lock: "orders/7".to_owned(),
             token: 34,
@@ -174,13 +181,13 @@ mod tests {
 
     #[test]
     fn check_without_sequencer_needs_all_details() {
-        let checked = check_item(&numbers()).expect("the request is valid");
+        let checked = check_item(&unsigned_item()).expect("the request is valid");
         assert_eq!(checked.claim, Claim::Plain { presented: claim(), grant_index: 34 });
         for bad in [
-            v1::CheckItem { lock: String::new(), ..numbers() },
-            v1::CheckItem { token: 0, ..numbers() },
-            v1::CheckItem { session: 0, ..numbers() },
-            v1::CheckItem { mode: 5, ..numbers() },
+            v1::CheckItem { lock: String::new(), ..unsigned_item() },
+            v1::CheckItem { token: 0, ..unsigned_item() },
+            v1::CheckItem { session: 0, ..unsigned_item() },
+            v1::CheckItem { mode: 5, ..unsigned_item() },
         ] {
             assert!(check_item(&bad).is_err(), "{bad:?}");
         }
@@ -196,24 +203,25 @@ mod tests {
 
     #[test]
     fn check_has_1_to_256_items() {
-        let of = |count| v1::CheckRequest { items: vec![numbers(); count] };
-        assert_eq!(check(&of(256), 256).map(|items| items.len()), Ok(256));
-        assert!(check(&of(0), 256).is_err());
-        assert!(check(&of(257), 256).is_err());
+        let request = |count| v1::CheckRequest { items: vec![unsigned_item(); count] };
+        assert_eq!(check(&request(256), 256).map(|items| items.len()), Ok(256));
+        assert!(check(&request(0), 256).is_err());
+        assert!(check(&request(257), 256).is_err());
     }
 
     #[test]
     fn check_result_names_the_token_of_the_newer_holder() {
         let base = TokenBase::default();
-        let over = |superseded_by, in_lock_delay| {
-            let over = table::CheckResult::Ended { ended: EndReason::Expired, superseded_by, in_lock_delay };
-            result(&claim(), over, base, LogIndex(60))
+        let ended_result = |superseded_by, in_lock_delay| {
+            let verdict =
+                table::CheckResult::Ended { ended: EndReason::Expired, superseded_by, in_lock_delay };
+            result(&claim(), verdict, base, LogIndex(60))
         };
-        let superseded = over(Token::new(52), false);
+        let superseded = ended_result(Token::new(52), false);
         assert_eq!(superseded.state(), v1::check_result::State::Superseded);
         assert_eq!((superseded.superseded_by, superseded.ended()), (52, v1::EndReason::Expired));
         assert_eq!((superseded.token, superseded.index), (34, 60));
-        let delayed = over(None, true);
+        let delayed = ended_result(None, true);
         assert_eq!((delayed.state(), delayed.in_lock_delay), (v1::check_result::State::Ended, true));
         let current = result(&claim(), table::CheckResult::Current, base, LogIndex(60));
         assert_eq!(

@@ -1,4 +1,5 @@
-//! Converts requests to open a session, the responses to a session's requests, and its events.
+//! Checks requests to open a session, and converts the lock table's replies and events to the messages that clients
+//! get.
 
 use palisade_core::event::{Event, LockEvent, SessionEvent};
 use palisade_core::ids::{ClientName, Millis, RequestNumber};
@@ -8,7 +9,7 @@ use palisade_core::reply::{EndReason, Grant, Reply};
 use super::{BadArgument, backup, common, lock, refusal};
 use crate::v1;
 
-/// The length of a session key in bytes. 16 random bytes can't be guessed.
+/// The allowed length of a session key in bytes. The minimum makes a random key too long to guess.
 pub const KEY_BYTES: std::ops::RangeInclusive<usize> = 16..=128;
 
 /// Checks the key that a client chose for its session.
@@ -19,7 +20,7 @@ pub fn check_key(key: &str) -> Result<(), BadArgument> {
     let (min, max) = KEY_BYTES.into_inner();
     let text =
         format!("`key` must be a random text of {min} to {max} bytes, such as a UUID, but has {}", key.len());
-    Err(BadArgument::over(text, u64::try_from(max).unwrap_or(u64::MAX)))
+    Err(BadArgument::out_of_range(text, u64::try_from(max).unwrap_or(u64::MAX)))
 }
 
 /// Returns the TTL and the client name of a request. A TTL of 0 means the default.
@@ -33,15 +34,17 @@ pub fn open_session(open: &v1::OpenSessionRequest) -> Result<(Millis, ClientName
             common::duration(TTL_MAX),
             common::duration(ttl)
         );
-        return Err(BadArgument::over(text, limit.0));
+        return Err(BadArgument::out_of_range(text, limit.0));
     }
     Ok((ttl, ClientName::new(&open.client)?))
 }
 
-/// Converts the reply to a command to a response. Returns `None` if the response depends on the request, not
-/// on the reply.
+/// Converts the lock table's reply to a command to the result in a response.
 ///
-/// The node adds the sequencers.
+/// Returns `None` if the reply alone doesn't determine the response. For example, many commands get `Reply::Done`, and
+/// each has its own response type. The caller then builds the response from the request.
+///
+/// The sequencers of a grant stay empty, because only the server has the key to sign them.
 pub fn reply(reply: &Reply) -> Option<v1::response::Result> {
     use v1::response::Result;
     Some(match reply {
@@ -55,7 +58,7 @@ pub fn reply(reply: &Reply) -> Option<v1::response::Result> {
         Reply::Released(ended) => {
             Result::Release(v1::ReleaseResponse { ended: common::ended(*ended).into() })
         }
-        Reply::Cancelled(met) => Result::Cancel(lock::cancelled(*met)),
+        Reply::Cancelled(before) => Result::Cancel(lock::cancelled(*before)),
         Reply::Refused(why) => Result::Error(refusal::refusal(why)),
         Reply::Reported => Result::ReportProgress(v1::ReportProgressResponse {}),
         Reply::Broken { holders, lock_delay } => Result::BreakLock(v1::BreakLockResponse {
@@ -79,10 +82,11 @@ pub fn reply(reply: &Reply) -> Option<v1::response::Result> {
     })
 }
 
-/// Returns the event that a session's client gets, or `None` if it gets none.
+/// Converts an event of the lock table to the message for the affected session, or returns `None` if the client needs
+/// none. `index` is the log index plus the token base.
 ///
-/// Some events are left out, because the client gets the same information in a response or in another event.
-/// `index` is the log index plus the token base.
+/// The client needs no event for what it learns in another way. For example, a grant without a wait is in the response
+/// to the acquire request, and the end of a session implies the end of its holds.
 pub fn event(event: &Event, index: u64) -> Option<v1::Event> {
     use v1::event::Event as Wire;
     let (session, event) = match event {

@@ -1,4 +1,8 @@
-//! Converts locks and sessions to the views that people and tools get.
+//! Converts requests to list locks and sessions, and builds the messages `Lock` and `Session` that describe their
+//! current state.
+//!
+//! The messages get only what the replicated lock table knows. The leader then adds what only it knows, such as
+//! remaining leases. The table stores plain log indexes, and the messages show them with the token base (`base`) added.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +75,8 @@ pub fn list_sessions(message: &v1::ListSessionsRequest) -> Result<SessionList, B
 /// Converts a session. The leader adds the remaining lease and the health of the client's process.
 pub fn session(id: SessionId, session: &Session) -> v1::Session {
     let count = |holding: bool| {
-        // `iter_full` returns `None` for holds that are stored in a compact form. These never wait.
+        // To save memory, the table stores simple holds without an `Acquisition`, and `iter_full` returns `None` for
+        // them. So `None` always means a hold, never a wait.
         let holds = |full: Option<&Acquisition>| {
             full.is_none_or(|full| matches!(full.state, AcquisitionState::Holding { .. }))
         };
@@ -122,7 +127,7 @@ pub fn lock(view: &LockView, base: TokenBase, applied: LogIndex) -> v1::Lock {
     }
 }
 
-/// Returns the encoded size of a lock in bytes. Lists that are too large are split.
+/// Returns the encoded size of a lock in bytes. A watch uses it to split a large snapshot into several messages.
 pub fn size(lock: &v1::Lock) -> usize {
     lock.encoded_len()
 }
@@ -326,12 +331,12 @@ mod tests {
 
     #[test]
     fn lock_list_has_at_most_1000_entries() {
-        let of = |prefix: &str, limit| {
+        let list = |prefix: &str, limit| {
             list_locks(&v1::ListLocksRequest { prefix: prefix.to_owned(), limit, ..Default::default() })
         };
-        assert_eq!(of("", 0).map(|list| list.limit), Ok(1_000));
-        assert_eq!(of("orders/", 5).map(|list| list.limit), Ok(5));
-        assert_eq!(of("", 5_000).map(|list| list.limit), Ok(1_000));
-        assert!(of("a\nb", 5).is_err());
+        assert_eq!(list("", 0).map(|query| query.limit), Ok(1_000));
+        assert_eq!(list("orders/", 5).map(|query| query.limit), Ok(5));
+        assert_eq!(list("", 5_000).map(|query| query.limit), Ok(1_000));
+        assert!(list("a\nb", 5).is_err());
     }
 }

@@ -1,4 +1,7 @@
 //! Converts watch requests and events, the history of holds, and incidents.
+//!
+//! `Filter` and `From` say which locks a watch includes and where it starts. `LockEvent` is what it delivers.
+//! `HistoryQuery` and `IncidentQuery` are requests for one page of ended holds.
 
 use palisade_core::history::{EndedHold, History};
 use palisade_core::ids::{
@@ -45,11 +48,12 @@ pub struct Position {
     pub index: u64,
 }
 
-/// The start of a watch.
+/// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum From {
     /// With the next event.
     Now,
+    /// With the first event after this position, to continue an earlier watch.
     After(Position),
     /// With the oldest event that the node remembers.
     Oldest,
@@ -70,51 +74,24 @@ pub type Who = (AcquisitionId, ClientName);
 /// The kinds of events that a lock has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockEventKind {
+    /// A client began to wait for the lock.
     Queued(Who),
     /// A client got the lock.
-    Granted {
-        who: Who,
-        slot: Slot,
-        token: Token,
-        mode: Mode,
-        capacity: u32,
-        metadata: Payload,
-    },
+    Granted { who: Who, slot: Slot, token: Token, mode: Mode, capacity: u32, metadata: Payload },
     /// A holder changed its metadata.
-    Metadata {
-        who: Who,
-        metadata: Payload,
-    },
+    Metadata { who: Who, metadata: Payload },
     /// An admin took the slot from its holders.
-    Broken {
-        slot: Slot,
-        token: Token,
-        by: Principal,
-    },
+    Broken { slot: Slot, token: Token, by: Principal },
     /// An admin set the capacity.
     Capacity(u32),
     /// A resource confirmed the token floor of a slot.
-    Confirmed {
-        slot: Slot,
-        resource: ResourceName,
-    },
+    Confirmed { slot: Slot, resource: ResourceName },
     /// A hold ended.
-    HoldEnded {
-        who: Who,
-        slot: Slot,
-        token: Token,
-        ended: EndReason,
-    },
+    HoldEnded { who: Who, slot: Slot, token: Token, ended: EndReason },
     /// A wait ended without a grant.
-    WaitEnded {
-        who: Who,
-        ended: EndReason,
-    },
+    WaitEnded { who: Who, ended: EndReason },
     /// The lock-delay of a slot started.
-    DelayStarted {
-        slot: Slot,
-        delay: Millis,
-    },
+    DelayStarted { slot: Slot, delay: Millis },
     /// The lock-delay of a slot ended.
     DelayEnded {
         slot: Slot,
@@ -230,11 +207,11 @@ pub fn event(event: &LockEvent) -> v1::LockEvent {
 pub struct HistoryQuery {
     pub lock: LockName,
     pub limit: usize,
-    /// The list contains only holds with a lower sequence number.
+    /// The list contains only ended holds whose `EndedHold::number` is lower. `None` starts with the latest one.
     pub before: Option<u64>,
 }
 
-/// A limit of 0 means 100.
+/// Converts a request for a page of a lock's history. A limit of 0 means 100.
 pub fn get_history(message: &v1::GetHistoryRequest) -> Result<HistoryQuery, BadArgument> {
     let (limit, before) = page(message.limit, message.before);
     Ok(HistoryQuery { lock: LockName::new(&message.lock)?, limit, before })
@@ -247,7 +224,7 @@ pub struct IncidentQuery {
     /// The list contains only incidents at or after this time.
     pub since: WallTime,
     pub limit: usize,
-    /// The list contains only holds with a lower sequence number.
+    /// The list contains only ended holds whose `EndedHold::number` is lower. `None` starts with the latest one.
     pub before: Option<u64>,
 }
 
@@ -257,9 +234,11 @@ pub fn list_incidents(message: &v1::ListIncidentsRequest) -> Result<IncidentQuer
     Ok(IncidentQuery { prefix, since, limit, before })
 }
 
-/// Returns the maximum length of a page, and the sequence number that its holds must be below.
+/// Converts `limit` and `before` of a request. Returns the maximum length of the page, and the number that its holds
+/// must be below.
 ///
-/// In messages, sequence numbers start at 1 instead of 0. So a `before` of 0 can mean that all holds are included.
+/// The history numbers ended holds from 0, but their `id` in messages is this number plus 1. That leaves `before: 0`
+/// free to mean that the page starts with the latest hold.
 fn page(limit: u32, before: u64) -> (usize, Option<u64>) {
     let limit = if limit == 0 { PAGE_DEFAULT } else { limit.min(PAGE_MAX) };
     (limit as usize, before.checked_sub(1))
@@ -306,7 +285,8 @@ pub fn history_page(
     }
 }
 
-/// Adds the token base to a log index. 0 stays 0, which means that nothing was forgotten.
+/// Converts the log index after which the history is complete, by adding the token base. 0 stays 0, which means that
+/// nothing was forgotten.
 pub fn known_after(index: LogIndex, base: TokenBase) -> u64 {
     if index.0 == 0 { 0 } else { base.at(index) }
 }
@@ -319,7 +299,7 @@ mod tests {
 
     #[test]
     fn watch_has_a_filter_and_a_start() {
-        let of = |lock: &str, prefix: &str, after: Option<&str>, snapshot| {
+        let read = |lock: &str, prefix: &str, after: Option<&str>, snapshot| {
             let after =
                 after.map(|incarnation| v1::LogPosition { incarnation: incarnation.to_owned(), index: 7 });
             watch(&v1::WatchRequest {
@@ -330,17 +310,19 @@ mod tests {
                 oldest: false,
             })
         };
-        assert_eq!(of("", "", None, false), Ok((Filter::Prefix(String::new()), From::Now)));
+        assert_eq!(read("", "", None, false), Ok((Filter::Prefix(String::new()), From::Now)));
         let orders = Filter::Lock(LockName::new("orders").expect("a valid name"));
-        assert_eq!(of("orders", "", None, true), Ok((orders.clone(), From::Snapshot)));
+        assert_eq!(read("orders", "", None, true), Ok((orders.clone(), From::Snapshot)));
         let position = |incarnation| From::After(Position { incarnation, index: 7 });
-        assert_eq!(of("orders", "", Some(""), false), Ok((orders.clone(), position(None))));
+        assert_eq!(read("orders", "", Some(""), false), Ok((orders.clone(), position(None))));
         let known = Incarnation([0xa5; 16]);
-        assert_eq!(of("orders", "", Some(&known.to_string()), false), Ok((orders, position(Some(known)))));
-        for bad in [of("a", "b", None, false), of("", "a\n", None, false), of("a", "", Some("zz"), false)] {
+        assert_eq!(read("orders", "", Some(&known.to_string()), false), Ok((orders, position(Some(known)))));
+        for bad in
+            [read("a", "b", None, false), read("", "a\n", None, false), read("a", "", Some("zz"), false)]
+        {
             assert!(bad.is_err());
         }
-        assert!(of("a", "", Some(""), true).is_err());
+        assert!(read("a", "", Some(""), true).is_err());
     }
 
     #[test]
@@ -358,12 +340,12 @@ mod tests {
 
     #[test]
     fn history_page_has_at_most_1000_holds() {
-        let of = |limit, before| {
+        let read = |limit, before| {
             let request = v1::GetHistoryRequest { lock: "orders".to_owned(), limit, before };
             get_history(&request).map(|query| (query.limit, query.before))
         };
-        assert_eq!(of(0, 0), Ok((100, None)));
-        assert_eq!(of(5_000, 1), Ok((1_000, Some(0))));
+        assert_eq!(read(0, 0), Ok((100, None)));
+        assert_eq!(read(5_000, 1), Ok((1_000, Some(0))));
         assert!(get_history(&v1::GetHistoryRequest::default()).is_err());
         let bad =
             v1::ListIncidentsRequest { prefix: "a\n".to_owned(), ..v1::ListIncidentsRequest::default() };

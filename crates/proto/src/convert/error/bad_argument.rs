@@ -1,15 +1,15 @@
-//! The error of a message that is invalid in every state of the cluster.
+//! The error that the conversions return if a message is invalid. Clients get it as `BAD_ARGUMENT`.
 
 use palisade_core::ids::NameError;
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use palisade_core::payload::PayloadTooLong;
 
-/// A message that is invalid in every state of the cluster.
+/// Says why a message is invalid, whatever the state of the cluster. For example, a lock name is too long.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct BadArgument {
     pub(super) text: String,
-    /// The maximum or minimum of the invalid value. 0 if there is none.
+    /// The maximum or minimum that the value violates. 0 if the error isn't about a range.
     pub(super) limit: u64,
 }
 
@@ -20,7 +20,7 @@ impl BadArgument {
     }
 
     /// Creates an error for a value outside its range. `limit` is the maximum or the minimum.
-    pub fn over(text: impl Into<String>, limit: u64) -> Self {
+    pub fn out_of_range(text: impl Into<String>, limit: u64) -> Self {
         Self { text: text.into(), limit }
     }
 }

@@ -39,7 +39,8 @@ pub fn error_code(name: &str) -> (Code, u16) {
     }
 }
 
-/// Returns all fields of an error that have a value, as text.
+/// Returns the details of an error as pairs of a name and a text, for the metadata of `google.rpc.ErrorInfo`. Details
+/// that are 0 or empty are left out.
 pub fn facts(error: &v1::Error) -> Vec<(&'static str, String)> {
     let holder = error.holder.as_ref();
     let numbers = [
@@ -52,14 +53,14 @@ pub fn facts(error: &v1::Error) -> Vec<(&'static str, String)> {
         ("limit", error.limit),
         ("lock_delay_ms", error.lock_delay_ms),
     ];
-    let words = [
+    let texts = [
         ("holder_client", holder.map_or_else(String::new, |holder| holder.client.clone())),
         ("ended", super::common::ended_word(error.ended).unwrap_or_default().to_owned()),
         ("deadlock", deadlock(&error.deadlock)),
     ];
     let numbers = numbers.into_iter().filter(|(_, number)| *number > 0);
-    let words = words.into_iter().filter(|(_, word)| !word.is_empty());
-    numbers.map(|(name, number)| (name, number.to_string())).chain(words).collect()
+    let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
+    numbers.map(|(name, number)| (name, number.to_string())).chain(texts).collect()
 }
 
 /// Describes a deadlock: each task waits for the next one, and the last for the first.
@@ -68,8 +69,7 @@ fn deadlock(steps: &[v1::DeadlockStep]) -> String {
     waits.collect::<Vec<_>>().join(", ")
 }
 
-/// The node isn't the leader and hasn't changed anything. `leader` is the leader's client address, if it is
-/// known.
+/// Returns the error of a node that isn't the leader. `leader` is the leader's client address, if it is known.
 pub fn not_leader(leader: Option<&str>) -> v1::Error {
     ErrorName::NotLeader.error(match leader {
         Some(address) => {
@@ -80,7 +80,7 @@ pub fn not_leader(leader: Option<&str>) -> v1::Error {
     })
 }
 
-/// There is no leader with a majority. Nothing has changed.
+/// Returns the error of a node that knows no leader with a majority.
 pub fn no_quorum(retry_after_ms: u64) -> v1::Error {
     v1::Error {
         retry_after_ms,
@@ -89,14 +89,14 @@ pub fn no_quorum(retry_after_ms: u64) -> v1::Error {
     }
 }
 
-/// The request may have been committed, or may still be (docs/spec.md, section 6).
+/// Returns the error for a request that may have been committed, or may be committed later (docs/spec.md, section 6).
 pub fn outcome_unknown() -> v1::Error {
     ErrorName::OutcomeUnknown.error(
         "it is unknown whether the request took effect; repeat it with the same number to get its result",
     )
 }
 
-/// The node can't accept the request now. Nothing has changed.
+/// Returns the error of a node that has too much work to accept the request now.
 pub fn overloaded(retry_after_ms: u64) -> v1::Error {
     v1::Error {
         retry_after_ms,
@@ -104,19 +104,19 @@ pub fn overloaded(retry_after_ms: u64) -> v1::Error {
     }
 }
 
-/// The session's key is missing or wrong.
+/// Returns the error for a session key that is missing or wrong.
 pub fn unauthenticated(message: impl Into<String>) -> v1::Error {
     ErrorName::Unauthenticated.error(message)
 }
 
-/// The sequencer was signed with a key that this node doesn't know.
+/// Returns the error for a sequencer whose signing key this node doesn't know. `key` is the ID of that key.
 pub fn unknown_key(key: &str) -> v1::Error {
     ErrorName::UnknownKey.error(format!(
         "the signing key {key:?} is unknown; fetch the public keys again, or let the holder get a new sequencer"
     ))
 }
 
-/// The sequencer wasn't signed by this cluster.
+/// Returns the error for a sequencer that this cluster didn't sign.
 pub fn forged(why: &str) -> v1::Error {
     ErrorName::InvalidSignature.error(format!("the sequencer was not signed by this cluster: {why}"))
 }

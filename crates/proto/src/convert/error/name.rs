@@ -95,7 +95,7 @@ impl ErrorName {
         self.row().name
     }
 
-    /// Returns the error with this name, or `None` if only a later version knows it.
+    /// Returns the error with this name, or `None` if the name is unknown. A node of a later release can send new names.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.as_str() == name)
     }

@@ -5,12 +5,13 @@ use tonic::Code;
 
 use super::ErrorName;
 
+/// One row of the table: how an error appears in gRPC, HTTP, the CLI and the docs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub name: &'static str,
     pub code: Code,
     pub http: u16,
-    /// The exit code of the CLI, except for commands that run another program.
+    /// The exit code of the CLI. Commands that run another program, such as `palisade lock`, have their own codes.
     pub exit: u8,
     pub meaning: &'static str,
     /// What the caller should do, as Markdown for `docs/errors.md`.

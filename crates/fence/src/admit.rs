@@ -1,6 +1,9 @@
-//! The rule by which a resource accepts or rejects a token (Kleppmann 2016).
+//! The rule by which a resource accepts or rejects a token (Kleppmann 2016): a token must be at least as high as every token that
+//! was accepted before, and as the token floor, if that is known.
 //!
-//! It protects data only if the store applies it in one atomic step with the write: see
+//! Read `admit` first, which is the rule itself. A `Step` describes one operation on a high-water mark, and a store executes it.
+//!
+//! The rule protects data only if the store applies it in one atomic step with the write: see
 //! [`FenceStore`](crate::adapters::FenceStore).
 
 use palisade_core::ids::{ClusterId, LockName, Slot};
@@ -8,7 +11,9 @@ use palisade_core::token::Token;
 
 use crate::error::FenceError;
 
-/// The key of a high-water mark. A restored cluster keeps its ID and has higher tokens, so its marks stay valid.
+/// The key under which a high-water mark is stored: each slot of each lock has its own mark.
+///
+/// A cluster that was restored from a backup keeps its ID and issues higher tokens, so the existing marks stay valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MarkKey {
     /// The cluster. Two clusters may have a lock of the same name.
@@ -65,7 +70,8 @@ pub enum Change {
     Reset(Option<HighWaterMark>),
 }
 
-/// One atomic step at a [`FenceStore`](crate::adapters::FenceStore).
+/// One operation on a high-water mark. A [`FenceStore`](crate::adapters::FenceStore) executes it atomically, together with the
+/// write to the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The high-water mark that the step checks.
@@ -90,7 +96,8 @@ impl Step {
         }
     }
 
-    /// Returns the error for a token below `lowest`, for stores that compare tokens themselves.
+    /// Returns the error for a token below `lowest`. It is for adapters that don't call `next`, because the database compares the
+    /// tokens, for example in an SQL function.
     pub fn stale(&self, presented: Token, lowest: Token) -> FenceError {
         let MarkKey { lock, slot, .. } = &self.key;
         FenceError::Stale { lock: lock.clone(), slot: *slot, presented, lowest_accepted: lowest }
@@ -105,21 +112,22 @@ mod tests {
 
     const EDGES: [u64; 8] = [1, 2, 33, 34, 35, 1 << 32, TOKEN_MAX - 1, TOKEN_MAX];
 
-    fn maybe() -> impl Iterator<Item = Option<Token>> {
+    fn optional_edge_tokens() -> impl Iterator<Item = Option<Token>> {
         std::iter::once(None).chain(EDGES.into_iter().map(Token::new))
     }
 
-    fn each(mut test: impl FnMut(Option<Token>, Option<Token>, Token)) {
-        for mark in maybe() {
-            for floor in maybe() {
-                maybe().flatten().for_each(|token| test(mark, floor, token));
+    /// Calls `test` with every combination of high-water mark, floor and token.
+    fn for_each_combination(mut test: impl FnMut(Option<Token>, Option<Token>, Token)) {
+        for mark in optional_edge_tokens() {
+            for floor in optional_edge_tokens() {
+                optional_edge_tokens().flatten().for_each(|token| test(mark, floor, token));
             }
         }
     }
 
     #[test]
     fn token_is_accepted_only_at_or_above_mark_and_floor() {
-        each(|mark, floor, token| {
+        for_each_combination(|mark, floor, token| {
             let is_high_enough = [mark, floor].into_iter().flatten().all(|known| token >= known);
             let admitted = admit(mark.map(HighWaterMark), floor, token).is_ok();
             assert_eq!(admitted, is_high_enough, "mark {mark:?}, floor {floor:?}, token {token}");
@@ -128,11 +136,15 @@ mod tests {
 
     #[test]
     fn accepted_token_becomes_the_mark_which_never_decreases() {
-        each(|mark, floor, token| match admit(mark.map(HighWaterMark), floor, token) {
+        for_each_combination(|mark, floor, token| match admit(mark.map(HighWaterMark), floor, token) {
             Ok(next) => {
                 assert_eq!(next, HighWaterMark(token));
                 assert!(Some(next.0) >= mark.max(floor));
-                assert_eq!(admit(Some(next), floor, token), Ok(next), "again");
+                assert_eq!(
+                    admit(Some(next), floor, token),
+                    Ok(next),
+                    "the same token must be accepted again"
+                );
             }
             Err(lowest) => assert_eq!(Some(lowest), mark.max(floor)),
         });

@@ -33,16 +33,17 @@ pub enum FenceError {
     /// The sequencer names a key of the cluster, but the signature is not from this key.
     #[error("the signature of the sequencer is invalid; reject the caller")]
     Forged,
-    /// The sequencer names a key that this resource doesn't have. The key may be new, or invented.
+    /// The sequencer names a signing key that this resource doesn't have. The key may be new, it may have been removed in a key
+    /// rotation, or the caller may have invented it.
     #[error(
-        "unknown key {kid:?}; fetch the cluster's keys again, but limit how often. The holder can fetch its sequencer \
-         again, once"
+        "unknown key {kid:?}; the resource should fetch the cluster's keys again, though not for every request; \
+         the holder can get a new sequencer and retry once"
     )]
     UnknownKey {
         /// The key ID from the sequencer.
         kid: String,
     },
-    /// The cluster signed this text, but for another purpose.
+    /// The signature is valid, but the JWT has the wrong type or algorithm. For example, a signed floor was sent as a sequencer.
     #[error(
         "expected a {expected:?}, but got a {typ:?} signed with {alg:?}; send the sequencer of the grant"
     )]
@@ -60,9 +61,9 @@ pub enum FenceError {
          check to which cluster the holder connects"
     )]
     WrongCluster {
-        /// The issuer in the sequencer.
+        /// The cluster that granted the lock, as the JWT claim `iss` names it.
         presented: String,
-        /// The issuer that this resource accepts.
+        /// The cluster that this resource accepts, in the same form.
         expected: String,
     },
     /// The lock doesn't protect this resource.
@@ -100,7 +101,7 @@ pub enum FenceError {
     /// The holder itself has noticed that it lost the lock, so the store wasn't called.
     #[error(transparent)]
     NotHolding(#[from] NotHolding),
-    /// The token floors are unknown, and this fence requires them.
+    /// The token floor of the lock is unknown at the moment, and this fence requires it: see `Floor::Required`.
     #[error(
         "the token floors of {lock} are unknown at the moment, and this resource requires them; try again later"
     )]
@@ -117,7 +118,7 @@ pub enum FenceError {
         /// The place where the marks should be.
         store: String,
     },
-    /// The store can't be created, because it already has high-water marks.
+    /// The adapter's `create` was called for a store that already has high-water marks.
     #[error("{store} already has high-water marks; open it instead of creating it")]
     MarksExist {
         /// The place of the marks.
@@ -139,12 +140,13 @@ pub enum FenceError {
         /// The lock file.
         path: PathBuf,
     },
-    /// The store could forget a claim, or it ignores the condition of a write. So it can't reject stale holders.
+    /// The store can't reject stale holders reliably. For example, its settings allow a crash to lose a raised high-water mark,
+    /// or it ignores the condition of a conditional write.
     #[error("{store} is not safe for fencing: {reason}; change its settings, or use another store")]
     Unfit {
         /// The store.
         store: String,
-        /// The missing property.
+        /// What makes the store unsafe.
         reason: String,
     },
     /// Another write happened at the same time, and this one had no effect.

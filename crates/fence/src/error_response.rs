@@ -1,6 +1,6 @@
 //! Defines how a service reports each [`FenceError`]: name, HTTP status and gRPC code.
 //!
-//! `docs/adapters/services.md` has this table.
+//! `docs/adapters/services.md` lists the same mapping, and a test compares the two.
 
 use palisade_core::rejections::Reason;
 use serde_json::{Map, Value, json};
@@ -16,7 +16,7 @@ pub struct ErrorResponse {
     pub http: u16,
     /// The gRPC status code.
     pub grpc: i32,
-    /// The reason under which the fence statistics count the error. Stale tokens are counted separately.
+    /// The reason under which the fence statistics count the error. It is unused for `Stale`, which has its own counter.
     pub reason: Reason,
 }
 

@@ -1,13 +1,14 @@
 //! The fence of a resource: it accepts or rejects the tokens of holders that want to write.
 //!
-//! It checks cluster, lock, slot and mode. Then the [`FenceStore`] compares the token in one step with the write. The fence
-//! notifies the [`HeldLock`] if its token is stale, so later calls with the same lock guard fail immediately.
+//! `Fence` first checks the holder's cluster, lock, slot and mode against its `Scope`. Then the [`FenceStore`] compares the token
+//! with the high-water mark, in one atomic step with the write. If the token is stale, the fence notifies the [`HeldLock`], so
+//! later calls with the same lock guard fail immediately. Read `Fence::claim` and `Fence::write` first.
 //!
 //! The fence doesn't verify signatures. A [`VerifiedSequencer`](crate::verifier::VerifiedSequencer) has been verified already, and
 //! a holder in the same process needs none.
 //!
-//! The methods of a synchronous store, such as a file, return a result. Those of other stores return a future, so callers
-//! write `.await`.
+//! The methods return an `Answer`. With a synchronous store, such as a file, that is simply a `Result`. With an async store, such
+//! as PostgreSQL, it is a future, so callers write `.await`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,10 +32,12 @@ mod decision;
 pub struct Scope {
     cluster: ClusterId,
     locks: BTreeSet<LockName>,
+    /// The capacity of each lock. Holders of the slots 0 to `slots - 1` are accepted.
     slots: u32,
     writers: Writers,
 }
 
+/// The modes in which a holder may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Writers {
     Exclusive,
@@ -42,7 +45,7 @@ enum Writers {
 }
 
 impl Scope {
-    /// One lock. Only exclusive holders of slot 0 can write.
+    /// Creates a scope with one lock. Only exclusive holders of slot 0 can write.
     pub fn new(cluster: ClusterId, lock: LockName) -> Self {
         Self { cluster, locks: BTreeSet::from([lock]), slots: 1, writers: Writers::Exclusive }
     }
@@ -72,11 +75,11 @@ impl Scope {
 /// The lowest token that can still be valid, according to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Floor {
-    /// Tokens below this one are rejected.
+    /// The floor is known, and tokens below it are rejected.
     Known(Token),
-    /// Unknown, so only the high-water marks decide.
+    /// The floor is unknown, so only the high-water mark decides.
     Unknown,
-    /// Unknown but required, so nothing is accepted until it is known.
+    /// The floor is unknown, and all claims and writes fail with `FenceError::NoFloor` until it is known.
     Required,
 }
 
@@ -124,14 +127,16 @@ impl<S> Fence<S> {
         }
     }
 
-    /// Calls `floor` before each decision. With a floor watch, a stale holder is rejected even if no newer one has written yet.
+    /// Sets the function that returns the token floor of a lock and slot. The fence calls it before each claim and write.
+    ///
+    /// If the function gets the floors from a floor watch, a stale holder is rejected even if no newer one has written yet.
     #[must_use]
     pub fn with_floors(mut self, floor: impl Fn(&LockName, Slot) -> Floor + Send + Sync + 'static) -> Self {
         self.floor = Box::new(floor);
         self
     }
 
-    /// Counts in `stats`, which other fences of the same resource can share.
+    /// Makes the fence count its decisions in `stats`, which other fences of the same resource can share.
     #[must_use]
     pub fn with_stats(mut self, stats: Arc<FenceStats>) -> Self {
         self.stats = stats;
@@ -161,7 +166,8 @@ impl<S> Fence<S> {
     }
 }
 
-/// Steps in a transaction of your own. They take effect when you commit it. If a step fails, roll back.
+/// These methods run in a transaction that you pass. Their changes take effect when you commit it. If a method fails, roll the
+/// transaction back.
 impl<S> Fence<S> {
     /// Raises the high-water mark. A new holder does this in a separate transaction, commits it, and only then reads.
     pub fn claim_in<T>(
@@ -251,7 +257,7 @@ impl<S> Fence<S> {
     }
 }
 
-/// Steps at stores that run their own transactions.
+/// These methods are for stores that run their own transactions.
 impl<S: FenceStore> Fence<S> {
     /// Raises the high-water mark. A new holder does this first. From then on, writes of earlier holders are rejected.
     pub fn claim(
@@ -262,6 +268,9 @@ impl<S: FenceStore> Fence<S> {
     }
 
     /// Raises the high-water mark, then reads. No earlier holder can change what was read.
+    ///
+    /// A read without a claim isn't safe. An earlier holder could still write after your read, because the mark would still be
+    /// its own token. Your next write would then be based on outdated data.
     pub fn claim_and_read<R>(
         &self,
         held: &(impl HeldLock + ?Sized),
@@ -286,7 +295,8 @@ impl<S: FenceStore> Fence<S> {
 
     /// Raises the high-water mark to a floor that the cluster signed, unless it is higher already. Returns the mark.
     ///
-    /// The mark is durable then. So the resource can confirm the floor, and the cluster can end the lock-delay early.
+    /// When this call has succeeded, the mark is durable. The resource can then confirm to the cluster that it rejects all tokens
+    /// below the floor, so that the cluster can end the lock-delay early.
     pub fn raise_to_floor(
         &self,
         floor: &SignedFloor,

@@ -38,7 +38,8 @@ pub enum KeyError {
     /// The text is not a JSON document with a list of `keys`.
     #[error("this is not a JWKS document: {0}")]
     Document(String),
-    /// The bytes of an Ed25519 key are invalid, or the key is weak.
+    /// The ID or the bytes of an Ed25519 key are invalid, or the key is weak, which means that anybody could forge its
+    /// signatures.
     #[error("key {0:?} is not a usable Ed25519 public key")]
     Key(String),
     /// Two different keys have the same ID.
@@ -80,9 +81,9 @@ impl KeySet {
         }
         let mut keys = Self::default();
         for key in document.keys {
-            let ours = key.kty.as_deref() == Some("OKP") && key.crv.as_deref() == Some("Ed25519");
-            let signs = key.r#use.as_deref().is_none_or(|purpose| purpose == "sig");
-            let Some(kid) = key.kid.filter(|_| ours && signs) else { continue };
+            let is_ed25519 = key.kty.as_deref() == Some("OKP") && key.crv.as_deref() == Some("Ed25519");
+            let is_for_signatures = key.r#use.as_deref().is_none_or(|purpose| purpose == "sig");
+            let Some(kid) = key.kid.filter(|_| is_ed25519 && is_for_signatures) else { continue };
             let public = key.x.and_then(|x| URL_SAFE_NO_PAD.decode(x).ok()?.try_into().ok());
             let Some(public) = public else { continue };
             if let Err(repeated @ KeyError::Repeated(_)) = keys.insert(&kid, &public) {
@@ -137,7 +138,7 @@ impl KeySet {
 mod tests {
     use super::*;
 
-    // RFC 8037, appendix A.2 and A.3.
+    // The example public key (the field `x` of its JWK) and its thumbprint, from RFC 8037, appendix A.2 and A.3.
     const X: &str = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
     const THUMBPRINT: &str = "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k";
 

@@ -1,8 +1,10 @@
 //! Rejects writes of processes that have lost their lock without noticing.
 //!
-//! A lock service can't stop a paused holder, so the resource checks. Each grant of a lock has a token that is higher than all
-//! earlier ones. The resource stores the highest token that it has accepted, the high-water mark, and rejects lower ones in one
-//! atomic step with the write (Kleppmann 2016).
+//! A lock service can't stop a paused holder from writing when it wakes up, so the protected resource has to reject that write.
+//! Each grant of a lock has a token that is higher than all earlier ones. The resource stores the highest token that it has
+//! accepted, the *high-water mark*, and rejects lower ones in one atomic step with the write (Kleppmann 2016).
+//!
+//! A new holder first *claims* the resource: it raises the high-water mark to its own token, without changing any data.
 //!
 //! ```
 //! use palisade_fence::adapters::memory::MemoryResource;
@@ -19,7 +21,7 @@
 //! let paused = TrustedToken::exclusive(lock.clone(), Token::new(34).ok_or("no token")?);
 //! orders.claim(&paused)?;
 //!
-//! // The second claims before it reads, so the first can't change what it has read.
+//! // The second holder claims before it reads, so the first one can no longer change the data after this read.
 //! let holder = TrustedToken::exclusive(lock, Token::new(41).ok_or("no token")?);
 //! let count = orders.claim_and_read(&holder, |orders| Ok(orders.len()))?;
 //! orders.write(&holder, |orders| {
@@ -39,7 +41,7 @@
 //! ```
 //!
 //! Callers that you don't trust must send a *sequencer*. It contains lock, slot, mode and token, and is signed by the cluster.
-//! A [`Verifier`](verifier::Verifier) checks it with the cluster's public keys, without a call, and returns a
+//! A [`Verifier`](verifier::Verifier) checks it with the cluster's public keys, offline, and returns a
 //! [`VerifiedSequencer`](verifier::VerifiedSequencer). The fence takes it like any other [`HeldLock`]:
 //!
 //! ```

@@ -101,7 +101,7 @@ impl<P> SequencerLayer<P> {
         self
     }
 
-    /// Counts rejected requests in `stats`, which the fence behind the layer can share.
+    /// Makes the layer count rejected requests in `stats`. Pass the statistics of your fence to have all counts in one place.
     #[must_use]
     pub fn with_stats(mut self, stats: Arc<FenceStats>) -> Self {
         self.stats = stats;
@@ -213,7 +213,7 @@ pub enum ResponseFuture<F, A> {
     Rejected(Option<Response<A>>),
 }
 
-// The inner future is boxed, so this value can be moved.
+// Moving this value is safe after it was polled, because the inner future is pinned in its own box.
 impl<F, A> Unpin for ResponseFuture<F, A> {}
 
 impl<F, E, A> Future for ResponseFuture<F, A>

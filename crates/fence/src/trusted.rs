@@ -19,8 +19,8 @@ pub struct TrustedToken {
     slot: Slot,
     mode: Mode,
     token: Token,
-    /// The lowest token that was still accepted when this one was rejected. 0 means that it wasn't rejected.
-    rejected_by: AtomicU64,
+    /// After a fence has rejected this token, the lowest token that the fence still accepted. 0 until then.
+    lowest_accepted: AtomicU64,
 }
 
 impl TrustedToken {
@@ -31,7 +31,7 @@ impl TrustedToken {
 
     /// Creates the token of any holder.
     pub fn new(lock: LockName, slot: Slot, mode: Mode, token: Token) -> Self {
-        Self { lock, slot, mode, token, rejected_by: AtomicU64::new(0) }
+        Self { lock, slot, mode, token, lowest_accepted: AtomicU64::new(0) }
     }
 }
 
@@ -61,7 +61,7 @@ impl HeldLock for TrustedToken {
     }
 
     fn check(&self) -> Result<(), NotHolding> {
-        match Token::new(self.rejected_by.load(Ordering::Acquire)) {
+        match Token::new(self.lowest_accepted.load(Ordering::Acquire)) {
             None => Ok(()),
             Some(lowest_accepted) => {
                 Err(NotHolding::Rejected { lock: self.lock.clone(), token: self.token, lowest_accepted })
@@ -70,6 +70,6 @@ impl HeldLock for TrustedToken {
     }
 
     fn rejected(&self, lowest_accepted: Token) {
-        self.rejected_by.fetch_max(lowest_accepted.get(), Ordering::AcqRel);
+        self.lowest_accepted.fetch_max(lowest_accepted.get(), Ordering::AcqRel);
     }
 }

@@ -22,7 +22,8 @@ use sha2::{Digest, Sha256};
 use crate::error::FenceError;
 use crate::keys::KeySet;
 
-/// Maximum number of verified sequencers in the cache. A holder sends the same sequencer with every write.
+/// Maximum number of verified sequencers in the cache. A holder sends the same sequencer with every write, so the cache saves
+/// most signature checks.
 pub const CACHE_MAX: usize = 8_192;
 
 /// Verifies the sequencers of one cluster. Threads can share it.
@@ -73,8 +74,8 @@ impl Verifier {
         Ok(VerifiedSequencer::new(verified))
     }
 
-    /// Verifies a token floor that the cluster signed. A resource can raise its high-water mark to it without a holder
-    /// (docs/spec.md, section 8).
+    /// Verifies a token floor that the cluster signed. A resource can raise its high-water mark to this floor, and so reject
+    /// earlier holders before the next holder has written (docs/spec.md, section 8).
     ///
     /// # Errors
     ///
@@ -107,7 +108,7 @@ impl Verifier {
     }
 }
 
-/// Parses a text and verifies its signature and purpose. Also returns the key that signed it.
+/// Parses a JWT, verifies its signature, and checks that its type is `purpose`. Also returns the key that signed it.
 fn verify_signature<'a>(
     text: &'a str,
     keys: &KeySet,
@@ -148,6 +149,7 @@ impl SignedFloor {
 struct CachedSequencer {
     issuer: String,
     text: String,
+    /// The ID of the key that signed the sequencer.
     kid: String,
     key: VerifyingKey,
     sequencer: Sequencer,
@@ -155,8 +157,9 @@ struct CachedSequencer {
 
 /// The sequencers that were verified recently, by their SHA-256 digest.
 ///
-/// The cache has two halves. A sequencer that is used moves to the new half. When the new half is full, it replaces the old one.
-/// Only valid sequencers are cached, so forged ones can't displace them.
+/// This approximates an LRU cache with two maps. Sequencers are inserted into `new`, and move there from `old` when they are
+/// used. When `new` is full, `old` is dropped and `new` takes its place. Only valid sequencers are cached, so forged ones can't
+/// displace them.
 #[derive(Debug, Default)]
 struct Cache {
     new: BTreeMap<[u8; 32], Arc<CachedSequencer>>,
@@ -188,13 +191,13 @@ impl Cache {
 #[derive(Clone, Debug)]
 pub struct VerifiedSequencer {
     verified: Arc<CachedSequencer>,
-    /// The lowest token that was still accepted when this one was rejected. 0 means that it wasn't rejected.
-    rejected_by: Arc<AtomicU64>,
+    /// After a fence has rejected this sequencer, the lowest token that the fence still accepted. 0 until then.
+    lowest_accepted: Arc<AtomicU64>,
 }
 
 impl VerifiedSequencer {
     fn new(verified: Arc<CachedSequencer>) -> Self {
-        Self { verified, rejected_by: Arc::default() }
+        Self { verified, lowest_accepted: Arc::default() }
     }
 
     /// Returns the signed JWT claims.
@@ -237,7 +240,7 @@ impl HeldLock for VerifiedSequencer {
     }
 
     fn check(&self) -> Result<(), NotHolding> {
-        match Token::new(self.rejected_by.load(Ordering::Acquire)) {
+        match Token::new(self.lowest_accepted.load(Ordering::Acquire)) {
             None => Ok(()),
             Some(lowest_accepted) => {
                 Err(NotHolding::Rejected { lock: self.lock().clone(), token: self.token(), lowest_accepted })
@@ -246,7 +249,7 @@ impl HeldLock for VerifiedSequencer {
     }
 
     fn rejected(&self, lowest_accepted: Token) {
-        self.rejected_by.fetch_max(lowest_accepted.get(), Ordering::AcqRel);
+        self.lowest_accepted.fetch_max(lowest_accepted.get(), Ordering::AcqRel);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Runs clusters of real processes, which a test can kill, pause and restart.
+//! Runs clusters of real processes, which a test can kill, pause and restart. Methods identify a node by its index,
+//! which starts at 0: node 0 is called `n1`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,17 +13,18 @@ use tempfile::TempDir;
 
 use crate::process::{Process, serve, serve_with};
 
+/// The number of clusters that this process has created.
 static CLUSTERS: AtomicU32 = AtomicU32::new(0);
 
 /// A cluster of nodes. Each is a process with its own data directory.
 pub struct ProcessCluster {
     nodes: Vec<ProcessNode>,
-    /// The first nodes are the initial members. Later ones join.
+    /// The number of initial members, which are the first entries of `nodes`. The other nodes join the running cluster.
     initial_count: usize,
     /// Distinguishes the addresses of this cluster from those of others in this process.
     number: u32,
     binary: PathBuf,
-    extra: Vec<String>,
+    extra_arguments: Vec<String>,
     /// False if the nodes run with `--insecure`.
     is_secure: bool,
     // This must be the last field. Fields are dropped in order, so the directory is removed after the processes have
@@ -49,7 +51,7 @@ impl ProcessCluster {
             initial_count: count,
             number: CLUSTERS.fetch_add(1, Ordering::Relaxed),
             binary: binary.to_owned(),
-            extra: Vec::new(),
+            extra_arguments: Vec::new(),
             is_secure: false,
             directory: tempfile::tempdir()?,
         };
@@ -69,7 +71,7 @@ impl ProcessCluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Gives an added node another name from its next start on. It keeps its addresses and its data directory.
+    /// Gives a node from `add_node` another name from its next start on. It keeps its addresses and its data directory.
     pub fn rename(&mut self, node: usize, name: &str) {
         self.nodes[node].name = name.to_owned();
     }
@@ -104,11 +106,12 @@ impl ProcessCluster {
 
     /// Adds arguments for all nodes. They apply from the next start on.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Self {
-        self.extra = arguments.iter().map(|&argument| argument.to_owned()).collect();
+        self.extra_arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
         self
     }
 
-    /// Runs the node with another command, for example `strace`. Applies from its next start on.
+    /// Puts `wrapper`, for example `strace` with its options, before the command line of the node. Applies from its
+    /// next start on.
     pub fn wrap(&mut self, node: usize, wrapper: Vec<String>) {
         self.nodes[node].wrapper = wrapper;
     }
@@ -133,7 +136,7 @@ impl ProcessCluster {
         command.push(format!("--key={}", self.key_file().display()));
         command.extend((!self.is_secure).then(|| "--insecure".to_owned()));
         let this = &mut self.nodes[node];
-        this.process.start(&[&this.wrapper[..], &command, &self.extra].concat())
+        this.process.start(&[&this.wrapper[..], &command, &self.extra_arguments].concat())
     }
 
     pub fn nodes(&self) -> &[ProcessNode] {
@@ -198,7 +201,8 @@ impl ProcessCluster {
         self.nodes[node].process.terminate(wait)
     }
 
-    /// Returns the exit code, once, if the process has ended on its own. The code is `None` if a signal ended it.
+    /// Returns `None` while the process runs. The first call after it has ended on its own returns `Some(exit code)`,
+    /// or `Some(None)` if a signal ended it. Later calls return `None`.
     pub fn ended(&mut self, node: usize) -> Option<Option<i32>> {
         self.nodes[node].process.ended()
     }
@@ -221,13 +225,14 @@ impl Drop for ProcessCluster {
 /// Returns the client and the peer address of a node. Other clusters use other addresses, even in other processes.
 #[cfg(target_os = "linux")]
 fn addresses(cluster: u32, number: usize) -> io::Result<(String, String)> {
-    // All addresses in 127.0.0.0/8 are local. Two processes use the same ones only if their IDs differ by a multiple of
-    // 64,000.
+    // All addresses in 127.0.0.0/8 are local, so each node gets its own IP address. The second and third byte come from
+    // the ID of the test process, and the last byte from the cluster and the node. Two test processes use the same
+    // addresses only if their IDs differ by a multiple of 64,000.
     let pid = std::process::id();
     let host =
         format!("127.{}.{}.{}", 1 + (pid >> 8) % 250, pid % 256, (cluster * 8 + number as u32) % 250 + 1);
-    // These ports are below those that the system assigns automatically. After 31 clusters, the addresses repeat with
-    // other ports.
+    // The last byte has room for 31 clusters of 8 nodes. Then the addresses repeat, so the next 31 clusters use other
+    // ports. All ports are below those that the system assigns automatically.
     let base = 7_170 + (cluster / 31 % 1_000) * 10;
     Ok((format!("{host}:{base}"), format!("{host}:{}", base + 1)))
 }

@@ -1,8 +1,8 @@
 //! Records what happens in a test run, and checks that it was correct.
 //!
-//! Nodes report the events of each applied entry. Clients report their grants, and their writes to a protected
-//! resource. [`History::check`] compares both with the promises for exclusive locks in docs/spec.md, section 15.
-//! Comments such as "promise 9" name the number in that list.
+//! Nodes report the events of each applied log entry. Clients report their grants, and their writes to a protected
+//! resource. [`History::check`] compares both with the invariants in docs/spec.md, section 15, for exclusive locks.
+//! Comments such as "invariant 9" refer to the numbers in that section.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +38,8 @@ pub struct Write {
 pub struct History {
     /// The events of each entry, from the first node that applied it.
     log: BTreeMap<LogIndex, Vec<Event>>,
-    /// Lock tables by their last applied entry.
+    /// Copies of the whole lock table, by the index of their last applied entry. Each is from the first node that
+    /// reported it.
     states: BTreeMap<LogIndex, LockTable>,
     held: Vec<Held>,
     writes: Vec<Write>,
@@ -61,7 +62,7 @@ impl History {
     }
 
     /// Records the whole lock table of a node. It must be valid, and equal on all nodes that have applied the same
-    /// entries (promise 10).
+    /// entries (invariant 10).
     pub fn state(&mut self, node: &str, table: &LockTable) {
         let index = table.header().applied;
         match self.states.get(&index) {
@@ -123,7 +124,7 @@ impl History {
     }
 
     /// Checks that the holds of a slot don't overlap, that tokens increase, and that an acquisition gets a slot only
-    /// once (promises 1 and 3).
+    /// once (invariants 1 and 3).
     fn check_tenures(&self, errors: &mut Vec<String>) {
         let mut holders: BTreeMap<(LockName, Slot), (AcquisitionId, Token)> = BTreeMap::new();
         let mut last: BTreeMap<(LockName, Slot), Token> = BTreeMap::new();
@@ -157,7 +158,8 @@ impl History {
                             }
                         }
                     }
-                    // The condition also removes the holder, so that the slot is free for the next grant.
+                    // The match guard has a side effect: it removes the holder from `holders`, also if this arm is not
+                    // taken.
                     Event::Lock(LockEvent::HoldEnded { acquisition, lock, slot, token, .. })
                         if holders.remove(&(lock.clone(), *slot)) != Some((*acquisition, *token)) =>
                     {
@@ -170,7 +172,7 @@ impl History {
         }
     }
 
-    /// Checks that the log contains all grants that clients received (promise 2).
+    /// Checks that the log contains all grants that clients received (invariant 2).
     fn check_acknowledged(&self, errors: &mut Vec<String>) {
         let mut tokens: BTreeMap<(LockName, Token), AcquisitionId> = BTreeMap::new();
         for event in self.log.values().flatten() {
@@ -188,7 +190,7 @@ impl History {
         }
     }
 
-    /// Checks that two clients never hold a lock at the same time according to their local leases (promises 5 and 6).
+    /// Checks that two clients never hold a lock at the same time according to their local leases (invariants 5 and 6).
     fn check_local_leases(&self, errors: &mut Vec<String>) {
         let mut by_lock: BTreeMap<&LockName, Vec<&Held>> = BTreeMap::new();
         for held in &self.held {
@@ -205,7 +207,7 @@ impl History {
         }
     }
 
-    /// Checks that the tokens of accepted writes never decrease (promise 9).
+    /// Checks that the tokens of accepted writes never decrease (invariant 9).
     fn check_writes(&self, errors: &mut Vec<String>) {
         let mut high_water_marks: BTreeMap<&LockName, Token> = BTreeMap::new();
         for write in self.writes.iter().filter(|write| write.accepted) {
@@ -217,7 +219,8 @@ impl History {
         }
     }
 
-    /// Returns a hash of all events, grants and writes. Two runs with different histories have different hashes.
+    /// Returns a hash of all events, grants and writes. Tests compare it to check that the same seed gives the same
+    /// run.
     pub fn hash(&self) -> u64 {
         use std::hash::{Hash, Hasher};
         let mut hasher = Fnv(0xcbf2_9ce4_8422_2325);

@@ -14,7 +14,8 @@ pub mod process;
 #[cfg(feature = "simulation")]
 pub mod sim;
 
-/// Lets `cargo test` compile the code in the client's README, which also needs the fence. `clients/rust/package` runs it.
+/// Lets `cargo test` compile the code in the client's README. It is in this crate because that code needs both the
+/// client and the fence library. The script `clients/rust/package` also runs the code.
 #[cfg(all(doctest, feature = "simulation"))]
 #[doc = include_str!("../../client/README.md")]
 struct ClientReadme;

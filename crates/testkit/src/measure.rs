@@ -1,4 +1,5 @@
-//! Measures latencies, and the processor time, memory and disk writes of processes.
+//! Measures latencies for benchmarks. It also reads the processor time, memory and disk writes of processes and of the
+//! whole machine from `/proc`. Values that are missing there count as 0.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -127,6 +128,7 @@ pub fn tree(roots: &[u32]) -> BTreeSet<u32> {
     }
 }
 
+/// Returns the number in a line such as `Pss: 120 kB` if the line starts with `name`, and otherwise 0.
 fn value(line: &str, name: &str) -> u64 {
     let value = line.strip_prefix(name).map(|value| value.trim().trim_end_matches(" kB"));
     value.and_then(|value| value.parse().ok()).unwrap_or(0)

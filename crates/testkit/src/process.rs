@@ -75,7 +75,8 @@ impl Process {
         }
     }
 
-    /// Returns its exit code, once, if it has ended on its own. The code is `None` if a signal ended it.
+    /// Returns `None` while the process runs. The first call after it has ended on its own returns `Some(exit code)`,
+    /// or `Some(None)` if a signal ended it. Later calls return `None`.
     pub fn ended(&mut self) -> Option<Option<i32>> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
@@ -97,7 +98,8 @@ pub fn serve(binary: &Path, addresses: &[(String, String)], node: usize, data: &
     serve_with(binary, &format!("n{}", node + 1), members, &addresses[node], data)
 }
 
-/// Like [`serve`]. `peers` is the option `--members` or `--join`.
+/// Like [`serve`], but for a node with any name. `peers` is a complete argument, either `--members=...` or
+/// `--join=...`.
 pub fn serve_with(
     binary: &Path,
     name: &str,

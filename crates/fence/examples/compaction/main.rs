@@ -1,5 +1,5 @@
-//! A compaction job that replaces all segments of a shard by one, in an object store. It holds the lock of the shard.
-//! Each segment is an object with lines, and a small object, the manifest, lists the current segments.
+//! An example of fencing in an object store: a compaction job that merges all segments of a shard into one, while it holds the
+//! lock of the shard. Each segment is an object with lines of text. A small object, the manifest, lists the current segments.
 //!
 //! Start `palisade dev` first. These commands create a bucket in a directory, add two segments, merge them and print the result:
 //!
@@ -17,8 +17,9 @@
 //! 2. After its lease has expired, run `add` with another order.
 //! 3. Continue the first job. Its write is rejected (exit code 4), and all orders are still there.
 //!
-//! Then do the same with `--unconditional` for all commands. The late write succeeds, and the manifest lists a segment
-//! that `add` has deleted. So all orders are lost.
+//! Then do the same in a new bucket, with `--unconditional` for all commands. In step 2, `add` deletes the segment that the
+//! paused job has uploaded, because the manifest doesn't list it. In step 3, the late write succeeds, and the manifest lists only
+//! this deleted segment. So all orders are lost.
 
 mod bucket;
 #[path = "../held/mod.rs"]
@@ -47,26 +48,26 @@ use self::pause::Pause;
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
-    act: Act,
+    command: Command,
     /// Write the manifest without a fence, to see what happens then
     #[arg(long, global = true)]
     unconditional: bool,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum Command {
     /// Create an empty bucket
     New { bucket: PathBuf },
     /// Print all lines, each with the token of its writer
     Read { bucket: PathBuf },
     /// Add a segment
-    Add(Work),
+    Add(JobArguments),
     /// Replace all segments by one, which also contains the given lines
-    Merge(Work),
+    Merge(JobArguments),
 }
 
 #[derive(Debug, Args)]
-struct Work {
+struct JobArguments {
     /// Directory of the bucket
     bucket: PathBuf,
     /// Lines to add
@@ -103,7 +104,8 @@ impl Job<'_> {
         self.delete_unused(&names).await
     }
 
-    /// Uploads a segment under a new name. The path contains the token, so only an earlier run with the same token can have used it.
+    /// Uploads a segment under the first unused number, and returns its path. The path contains the token, so a number can only
+    /// be in use if an earlier run had the same token.
     async fn upload(&self, segment: &str) -> anyhow::Result<Path> {
         let mut number = 1;
         loop {
@@ -117,7 +119,8 @@ impl Job<'_> {
 
     /// Deletes segments that aren't in the manifest: merged ones, and those that paused holders have left.
     ///
-    /// Only segments with a lower token are deleted. Their holders can no longer add them to the manifest.
+    /// Only segments with a lower token than ours are deleted. Their holders can no longer add them to the manifest. A segment
+    /// with a higher token belongs to a newer holder, which may be about to add it.
     async fn delete_unused(&self, names: &str) -> anyhow::Result<()> {
         // Paths contain the token with leading zeros, so the segments of lower tokens sort before this path.
         let own = self.manifest.segment(self.held, 0);
@@ -143,32 +146,32 @@ async fn read(store: &dyn ObjectStore, names: &str) -> anyhow::Result<String> {
     Ok(text)
 }
 
-async fn work(work: &Work, merge: bool, unconditional: bool) -> anyhow::Result<()> {
-    let store = Bucket::at(&work.bucket)?;
-    let held = Held::take(&work.lock).await?;
+async fn run_job(arguments: &JobArguments, merge: bool, unconditional: bool) -> anyhow::Result<()> {
+    let store = Bucket::at(&arguments.bucket)?;
+    let held = Held::take(&arguments.lock).await?;
     let manifest = Manifest::open(&store, (!unconditional).then(|| held.scope())).await?;
-    let job = Job { store, manifest, held: held.lock(), pause: Pause::new(work.stop) };
-    job.run(&work.lines, merge).await?;
+    let job = Job { store, manifest, held: held.lock(), pause: Pause::new(arguments.stop) };
+    job.run(&arguments.lines, merge).await?;
     println!("done, token {}", held.lock().token());
     held.release().await
 }
 
-async fn act(Arguments { act, unconditional }: &Arguments) -> anyhow::Result<()> {
-    match act {
-        Act::New { bucket } => Manifest::create(&Bucket::at(bucket)?, *unconditional).await,
-        Act::Read { bucket } => {
+async fn execute(Arguments { command, unconditional }: &Arguments) -> anyhow::Result<()> {
+    match command {
+        Command::New { bucket } => Manifest::create(&Bucket::at(bucket)?, *unconditional).await,
+        Command::Read { bucket } => {
             let store = Bucket::at(bucket)?;
             let names = manifest::read(&store, *unconditional).await?;
             print!("{}", read(&*store, &names).await?);
             Ok(())
         }
-        Act::Add(more) => work(more, false, *unconditional).await,
-        Act::Merge(more) => work(more, true, *unconditional).await,
+        Command::Add(arguments) => run_job(arguments, false, *unconditional).await,
+        Command::Merge(arguments) => run_job(arguments, true, *unconditional).await,
     }
 }
 
-// Use only the main thread. Otherwise, SIGSTOP could take effect a little later than intended.
+// Run everything on the main thread. SIGSTOP stops this thread immediately, but another thread could run past the pause.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    held::exit_code(&act(&Arguments::parse()).await)
+    held::exit_code(&execute(&Arguments::parse()).await)
 }

@@ -1,4 +1,7 @@
-//! The manifest is a small object that lists the segments of the shard. Only this object needs a fence.
+//! Reads and writes the manifest, a small object that lists the segments of the shard, one path per line.
+//!
+//! Only the manifest needs a fence. A stale holder can still upload a segment, but nobody reads a segment that the manifest
+//! doesn't list.
 
 use std::sync::Arc;
 
@@ -75,7 +78,8 @@ impl Manifest {
         }
     }
 
-    /// Replaces the list of segments. The pause is between the last check and the write.
+    /// Replaces the list of segments. With `--stop`, the process is paused after the last check of its lock and right before the
+    /// write.
     pub(crate) async fn replace(
         &self,
         held: &dyn HeldLock,
@@ -88,7 +92,7 @@ impl Manifest {
                     pause.here();
                     Ok(names.to_owned().into())
                 };
-                fence.update(held, replaced).await // fails if a newer holder has been here
+                fence.update(held, replaced).await // fails if a newer holder has claimed or written
             }
             Self::Unconditional(store) => {
                 held.check()?;

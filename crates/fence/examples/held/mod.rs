@@ -1,5 +1,5 @@
-//! Gets the lock of a job. The job acquires it, or it uses the sequencer (the signed proof of a grant) from
-//! `palisade lock` or `palisade drill`.
+//! Gets the lock for the example jobs `compaction` and `payout`. With `--lock`, the job acquires the lock itself. Otherwise, it
+//! runs under `palisade lock` or `palisade drill`, which hold the lock and pass its sequencer (the signed proof of the grant).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -58,7 +58,8 @@ impl Held {
             .map_or_else(ClientConfig::from_env, ClientConfig::from_context_file)?;
         config.ttl = Duration::from_secs(arguments.ttl);
         let client = Client::new(config)?;
-        // In production, configure the cluster ID at the resource, so that it can't trust a wrong cluster.
+        // For simplicity, this example asks the cluster for its ID. In production, put the ID into the configuration of the
+        // resource. Then a job that connects to the wrong cluster by mistake can't use a sequencer from there.
         let cluster = client.status(false).await?.cluster_id.parse().map_err(anyhow::Error::msg)?;
         let lock = match &arguments.lock {
             Some(lock) => {

@@ -1,4 +1,4 @@
-//! Pauses the process at a certain point, so that you don't have to hit the moment by hand.
+//! Lets an example pause itself right before a write. A signal that you send by hand would rarely arrive at exactly this moment.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,8 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// Creates a pause if `wanted` is true. `palisade drill` runs a command twice, and only the first run is paused.
+    /// Creates a pause, which does nothing unless `wanted` is true. `palisade drill` runs a command twice, first as the holder
+    /// that freezes and then as the next holder. Only the first run is paused.
     pub(crate) fn new(wanted: bool) -> Self {
         let second = std::env::var("PALISADE_DRILL").is_ok_and(|run| run == "second");
         Self { pending: AtomicBool::new(wanted && !second) }
@@ -19,7 +20,7 @@ impl Pause {
 
     /// Stops the process here, if a pause is pending. SIGCONT continues it.
     ///
-    /// Call this on the main thread, because this thread receives the signal immediately.
+    /// Call this on the main thread. The signal stops that thread immediately, but another thread could continue for a moment.
     pub(crate) fn here(&self) {
         if self.pending.swap(false, Ordering::Relaxed) {
             let me = getpid();

@@ -17,9 +17,9 @@ impl Bank {
     pub(crate) fn transfer(&self, key: &str, account: i64, amount: i64) -> io::Result<()> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(&self.0)?;
         file.lock()?;
-        let mut book = String::new();
-        file.read_to_string(&mut book)?;
-        let seen = book.lines().any(|line| line.split(' ').next() == Some(key));
+        let mut transfers = String::new();
+        file.read_to_string(&mut transfers)?;
+        let seen = transfers.lines().any(|line| line.split(' ').next() == Some(key));
         if !seen {
             file.write_all(format!("{key} {account} {amount}\n").as_bytes())?;
             file.sync_all()?;

@@ -1,4 +1,4 @@
-//! A payout worker that pays each debt in a PostgreSQL database exactly once. It holds a lock.
+//! An example of fencing in PostgreSQL: a worker that holds a lock, and pays each debt in the database exactly once.
 //!
 //! Start `palisade dev` first, and create a database. `setup` adds two debts:
 //!
@@ -11,7 +11,8 @@
 //! Each transaction checks the token. The bank can't do that, so each transfer has an idempotency key. The worker stores the key
 //! before it calls the bank. So the next holder uses the same key if it has to repeat the call.
 //!
-//! With `--stop-before order` (or `call`, or `mark`), the worker pauses itself before this step. To see what the fence does:
+//! Each payment has three steps: `order` stores the transfer in the database, `call` sends it to the bank, and `mark` records
+//! that it was sent. With `--stop-before STEP`, the worker pauses itself before this step. To see what the fence does:
 //!
 //! 1. Start a worker with `--stop-before order`.
 //! 2. After its lease has expired, start a second worker. It pays all debts.
@@ -47,7 +48,7 @@ use self::worker::{Pauses, Worker};
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
-    act: Act,
+    command: Command,
     /// Connection string of the database, in the format of libpq
     #[arg(
         long,
@@ -63,7 +64,7 @@ struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum Command {
     /// Create the tables with two debts, the high-water marks and the triggers
     Setup(LockArguments),
     /// Pay all debts
@@ -131,21 +132,21 @@ async fn pay(db: &mut Client, held: &Held, run: &Run, unfenced: bool) -> anyhow:
     worker.run(db).await
 }
 
-async fn act(Arguments { act, database, unfenced }: &Arguments) -> anyhow::Result<()> {
-    let lock = match act {
-        Act::Setup(lock) | Act::Run(Run { lock, .. }) => lock,
+async fn execute(Arguments { command, database, unfenced }: &Arguments) -> anyhow::Result<()> {
+    let lock = match command {
+        Command::Setup(lock) | Command::Run(Run { lock, .. }) => lock,
     };
     let mut db = connect(database).await?;
     let held = Held::take(lock).await?;
-    match act {
-        Act::Setup(_) => setup(&mut db, &held, *unfenced).await?,
-        Act::Run(run) => pay(&mut db, &held, run, *unfenced).await?,
+    match command {
+        Command::Setup(_) => setup(&mut db, &held, *unfenced).await?,
+        Command::Run(run) => pay(&mut db, &held, run, *unfenced).await?,
     }
     held.release().await
 }
 
-// Use only the main thread. Otherwise, SIGSTOP could take effect a little later than intended.
+// Run everything on the main thread. SIGSTOP stops this thread immediately, but another thread could run past the pause.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    held::exit_code(&act(&Arguments::parse()).await)
+    held::exit_code(&execute(&Arguments::parse()).await)
 }

@@ -37,11 +37,11 @@ impl Worker<'_> {
         let debts =
             db.query("SELECT account, amount FROM owed WHERE amount > 0 ORDER BY account", &[]).await?;
         for debt in debts {
-            self.order(db, debt.get(0), debt.get(1)).await?;
+            self.store_transfer(db, debt.get(0), debt.get(1)).await?;
         }
-        let ordered =
+        let unsent =
             db.query("SELECT key, account, amount FROM outbox WHERE NOT sent ORDER BY key", &[]).await?;
-        for transfer in ordered {
+        for transfer in unsent {
             self.send(db, transfer.get(0), transfer.get(1), transfer.get(2)).await?;
         }
         Ok(())
@@ -51,19 +51,20 @@ impl Worker<'_> {
     async fn admit(&self, transaction: &Transaction<'_>, pause: &Pause) -> anyhow::Result<()> {
         let held = PausedAfterCheck { held: self.held, pause };
         match &self.fence {
-            Some(fence) => fence.admit_in(transaction, &held).await?, // fails if a newer holder has been here
+            Some(fence) => fence.admit_in(transaction, &held).await?, // fails if the token is stale
             None => held.check()?,
         }
         Ok(())
     }
 
     /// Reduces the debt and stores the transfer, in one transaction. The bank isn't called yet.
-    async fn order(&self, db: &mut Client, account: i64, amount: i64) -> anyhow::Result<()> {
+    async fn store_transfer(&self, db: &mut Client, account: i64, amount: i64) -> anyhow::Result<()> {
         let transaction = db.transaction().await?;
         self.admit(&transaction, &self.pauses.order).await?;
         let row = transaction.query_one("SELECT count(*) + 1 FROM outbox", &[]).await?;
         let number: i64 = row.get(0);
-        // Later holders use the same key if they have to repeat the call to the bank.
+        // The idempotency key for the bank. It is stored with the transfer, so a later holder that repeats the call uses the same
+        // key, and the bank pays only once.
         let key = format!("{}:{}:{number}", self.held.lock(), self.held.token());
         let debit = "UPDATE owed SET amount = amount - $1 WHERE account = $2";
         transaction.execute(debit, &[&amount, &account]).await?;

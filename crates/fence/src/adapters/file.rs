@@ -1,9 +1,10 @@
-//! A plain file, fenced for the processes of one host that write it through this adapter.
+//! Protects a plain file from writes with stale tokens. All writers must run on one host and use this adapter.
 //!
 //! For a file `data`, `data.marks` has the highest accepted token of each lock (its high-water mark). A write locks `data.lock`
 //! (flock), compares the tokens, makes the raised high-water mark durable, and only then changes the data. A crash in between
-//! leaves a higher mark and the old data. Programs that write the file directly are not fenced, and some network file systems
-//! don't share locks.
+//! leaves the raised mark and the old data, which is safe: the mark only rejects earlier holders.
+//!
+//! Programs that write the file directly are not fenced. On some network file systems, `flock` doesn't exclude other hosts.
 //!
 //! A process that is suspended during a write keeps the file lock. Others get [`FenceError::Busy`], by default after 10 s.
 
@@ -22,9 +23,9 @@ use crate::admit::{HighWaterMark, Step};
 use crate::error::FenceError;
 
 /// Time between two attempts to get the lock from another process.
-const RETRY: Duration = Duration::from_millis(5);
-/// By default, a step waits this long for other processes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// The default time to wait for the file lock while another process has it.
+const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A file and its high-water marks.
 #[derive(Debug)]
@@ -32,12 +33,13 @@ pub struct FileResource {
     contents: FileContents,
     marks: PathBuf,
     lock: PathBuf,
-    patience: Duration,
+    lock_timeout: Duration,
     /// Threads of this process wait here, so that only one of them polls the file lock.
-    turn: Mutex<()>,
+    thread_lock: Mutex<()>,
 }
 
-/// The content of the file, for a write or a read under a claim.
+/// Access to the content of the file. The closures of `Fence::write` and `Fence::claim_and_read` get it after the token was
+/// accepted.
 #[derive(Debug)]
 pub struct FileContents {
     path: PathBuf,
@@ -65,10 +67,11 @@ impl FileResource {
         Ok(resource)
     }
 
-    /// Sets how long to wait for other processes. The default is 10 s.
+    /// Sets how long to wait for the file lock while another process has it, before a call fails with `Busy`. The default is 10
+    /// s.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn patience(mut self, timeout: Duration) -> Self {
+        self.lock_timeout = timeout;
         self
     }
 
@@ -79,11 +82,11 @@ impl FileResource {
 
     fn at(path: PathBuf) -> Self {
         Self {
-            marks: beside(&path, ".marks"),
-            lock: beside(&path, ".lock"),
+            marks: with_suffix(&path, ".marks"),
+            lock: with_suffix(&path, ".lock"),
             contents: FileContents { path },
-            patience: PATIENCE,
-            turn: Mutex::new(()),
+            lock_timeout: DEFAULT_LOCK_TIMEOUT,
+            thread_lock: Mutex::new(()),
         }
     }
 
@@ -95,11 +98,11 @@ impl FileResource {
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(file),
-                Err(TryLockError::WouldBlock) if waited < self.patience => thread::sleep(RETRY),
+                Err(TryLockError::WouldBlock) if waited < self.lock_timeout => thread::sleep(RETRY_INTERVAL),
                 Err(TryLockError::WouldBlock) => return Err(FenceError::Busy { path: self.lock.clone() }),
                 Err(TryLockError::Error(error)) => return Err(failed(error)),
             }
-            waited += RETRY;
+            waited += RETRY_INTERVAL;
         }
     }
 }
@@ -118,7 +121,7 @@ impl FenceStore for FileResource {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut FileContents) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _thread_lock = self.thread_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let _lock = self.lock()?;
         let before = marks::load(&self.marks)?;
         let mut marks = before.clone();
@@ -169,7 +172,7 @@ fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
@@ -181,9 +184,10 @@ fn exists(path: &Path) -> Result<bool, FenceError> {
 
 /// Replaces a file, durably. The caller has the lock, so one name for the temporary file is enough.
 fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), FenceError> {
-    let temporary = beside(path, ".new");
+    let temporary = with_suffix(path, ".new");
     let write = || -> io::Result<()> {
-        // Somebody may have planted a link under this name. `create_new` never follows one.
+        // An attacker may have created a symbolic link with this name, to redirect the write to another file. So remove whatever
+        // is there, and use `create_new`, which never follows a link.
         let _ = fs::remove_file(&temporary);
         let mut file = File::create_new(&temporary)?;
         if let Ok(existing) = fs::metadata(path) {

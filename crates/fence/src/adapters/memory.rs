@@ -22,7 +22,7 @@ impl<T> MemoryResource<T> {
         Ok(read(&self.inner()?.1))
     }
 
-    /// Lets the conformance tests show that they fail without a fence.
+    /// Changes the data without checking a token. The conformance tests use it to show that their scenarios fail without a fence.
     #[cfg(any(test, feature = "conformance"))]
     #[doc(hidden)]
     pub fn write_without_fence<R>(&self, write: impl FnOnce(&mut T) -> R) -> Result<R, FenceError> {

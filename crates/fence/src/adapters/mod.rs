@@ -25,26 +25,30 @@ use crate::error::FenceError;
 
 /// A store that keeps data together with the high-water marks of its locks.
 ///
-/// [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock, slot and mode, compares tokens with the
-/// cluster's floors, counts, and reports rejected holders. `docs/adapters/README.md` shows a complete implementation.
+/// The store only has to run `step` atomically. [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock,
+/// slot and mode, looks up the token floor, counts decisions, and reports rejected holders. `docs/adapters/README.md` shows a
+/// complete implementation.
 ///
 /// `T` is what callers pass to each step, usually their own database transaction. It is `()` if the store runs its own.
 pub trait FenceStore<T = ()> {
     /// The data that a write changes, for example the content of a file. `()` if callers write through their transaction.
     type Data<'a>: ?Sized;
 
-    /// The type that callers get for a step `F`: `F` if they have to await it, or `F::Output` if the store is synchronous.
+    /// The return type of the methods of `Fence`, where `F` is the future that does the work. An async store sets it to `F`, so
+    /// callers await it. A synchronous store sets it to `F::Output`, so callers get the result directly.
     type Answer<F: Future>;
 
     /// Returns `step` if callers have to await it, or [`now`]`(step)` if the store is synchronous.
     fn answer<F: Future>(step: F) -> Self::Answer<F>;
 
-    /// Reads the high-water mark of `step.key`, stores what [`Step::next`] makes of it, and calls `write` with the new mark.
-    /// All of this is one atomic step: no other step for the same key can run in between.
+    /// Reads the high-water mark of `step.key`, passes it to [`Step::next`], stores the mark that this returns, and calls `write`
+    /// with the new mark. All of this must be atomic: no other step for the same key may run in between.
     ///
-    /// The mark must be as durable as the data. If it can't be read, that is an error and not a missing mark. If `write`
-    /// fails, the store may keep the raised mark, because a higher mark only rejects more. A store may call `write` again if
-    /// another write came in between and the first call had no effect.
+    /// - The mark must be as durable as the data.
+    /// - If the mark can't be read, return an error. Treating it as missing would accept every stale token.
+    /// - If `write` fails, the store may keep the raised mark. That is safe, because it only rejects the tokens of earlier
+    ///   holders.
+    /// - The store may call `write` again if the first call had no effect because of a conflict with another write.
     fn step<R>(
         &self,
         transaction: T,
@@ -53,11 +57,12 @@ pub trait FenceStore<T = ()> {
     ) -> impl Future<Output = Result<R, FenceError>>;
 }
 
-/// The result of a fence over the store `S` for a caller who passed a `T`: see [`FenceStore::Answer`].
+/// The return type of the methods of a `Fence<S>`: a result if the store `S` is synchronous, and otherwise the future `F`. `T` is
+/// the type of the transaction. See [`FenceStore::Answer`].
 pub type Answer<S, T, F> = <S as FenceStore<T>>::Answer<F>;
 
-/// Runs a step of a synchronous store to its end, on this thread. So its callers need no async runtime, although the
-/// trait is async.
+/// Blocks this thread until the future is complete, and returns its output. Synchronous stores use it in `FenceStore::answer`, so
+/// that their callers need no async runtime, although `FenceStore::step` is async.
 pub fn now<F: Future>(step: F) -> F::Output {
     struct Unpark(Thread);
 

@@ -1,8 +1,11 @@
-//! An object in an object store: high-water marks and data are in one body, which is replaced by conditional writes.
+//! Protects one object in an object store, such as S3. The object contains both the high-water marks and the data.
 //!
-//! The body contains the token and a count of its writes, so that each write changes it. Some stores use a hash of the content as
-//! entity tag. There, a newer holder that writes the same data would leave the tag unchanged, and the condition of a stale
-//! holder would still be true.
+//! Each claim or write reads the object, compares the token, and replaces the object with a conditional write. The condition is
+//! that the entity tag (ETag) is still the one that was read. If another write came in between, the adapter starts over.
+//!
+//! Some stores use a hash of the content as the ETag, so a write of the same content doesn't change it. The condition of a stale
+//! holder would then still be true after such a write. To prevent this, the object also contains a count of its writes, so that
+//! each write changes the content.
 //!
 //! Each step reads and writes the whole object. Keep it small, and put large data into other objects: see
 //! [`Fence::data_path`]. [`ObjectResource::create`] rejects stores that ignore conditions.
@@ -25,7 +28,7 @@ use crate::error::FenceError;
 use crate::fence::Fence;
 
 /// Maximum number of attempts if other writes happen at the same time.
-const ATTEMPTS: u32 = 16;
+const ATTEMPTS_MAX: u32 = 16;
 
 /// An object with data and high-water marks.
 pub struct ObjectResource {
@@ -34,7 +37,7 @@ pub struct ObjectResource {
 }
 
 /// The object as it was read, and its version for the condition of the next write.
-struct Seen {
+struct VersionedBody {
     body: Body,
     version: UpdateVersion,
 }
@@ -45,7 +48,7 @@ impl ObjectResource {
         let object = Self { store, path };
         let mut body = Body::default();
         match object.put(&body, PutMode::Create).await? {
-            None => return Err(FenceError::MarksExist { store: object.named() }),
+            None => return Err(FenceError::MarksExist { store: object.description() }),
             Some(first) => {
                 // Test the store. It must reject a second creation, and an update of a version that was replaced.
                 let again = object.put(&body, PutMode::Create).await?;
@@ -55,7 +58,7 @@ impl ObjectResource {
                 let stale = object.put(&body, PutMode::Update(first)).await?;
                 if again.is_some() || second.is_none() || stale.is_some() {
                     let reason = "it ignores the conditions of a write".to_owned();
-                    return Err(FenceError::Unfit { store: object.named(), reason });
+                    return Err(FenceError::Unfit { store: object.description(), reason });
                 }
             }
         }
@@ -74,24 +77,24 @@ impl ObjectResource {
         Ok(self.get().await?.body.data)
     }
 
-    async fn get(&self) -> Result<Seen, FenceError> {
+    async fn get(&self) -> Result<VersionedBody, FenceError> {
         let reading = |error| match error {
-            Error::NotFound { .. } => FenceError::NoMarks { store: self.named() },
-            error => FenceError::storage(format!("reading {}", self.named()), error),
+            Error::NotFound { .. } => FenceError::NoMarks { store: self.description() },
+            error => FenceError::storage(format!("reading {}", self.description()), error),
         };
         let object = self.store.get(&self.path).await.map_err(reading)?;
         let version =
             UpdateVersion { e_tag: object.meta.e_tag.clone(), version: object.meta.version.clone() };
         let bytes = object.bytes().await.map_err(reading)?;
-        let body =
-            Body::decode(bytes).map_err(|reason| FenceError::Damaged { store: self.named(), reason })?;
-        Ok(Seen { body, version })
+        let body = Body::decode(bytes)
+            .map_err(|reason| FenceError::Damaged { store: self.description(), reason })?;
+        Ok(VersionedBody { body, version })
     }
 
-    /// Returns `None` if the condition was false.
+    /// Writes the object under the condition in `mode`, and returns its new version. Returns `None` if the condition was false.
     async fn put(&self, body: &Body, mode: PutMode) -> Result<Option<UpdateVersion>, FenceError> {
         let writing = |error: Box<dyn std::error::Error + Send + Sync>| {
-            FenceError::storage(format!("writing {}", self.named()), error)
+            FenceError::storage(format!("writing {}", self.description()), error)
         };
         let bytes = body.encode().map_err(|error| writing(error.into()))?;
         let options = PutOptions { mode, ..PutOptions::default() };
@@ -102,13 +105,13 @@ impl ObjectResource {
             }
             Err(Error::NotImplemented { .. } | Error::NotSupported { .. }) => {
                 let reason = "it does not support conditional writes".to_owned();
-                Err(FenceError::Unfit { store: self.named(), reason })
+                Err(FenceError::Unfit { store: self.description(), reason })
             }
             Err(error) => Err(writing(error.into())),
         }
     }
 
-    fn named(&self) -> String {
+    fn description(&self) -> String {
         format!("the object {}", self.path)
     }
 }
@@ -133,11 +136,13 @@ impl FenceStore for ObjectResource {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut Bytes) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
+        // The body and the result of the previous attempt, if the store reported that its condition was false.
         let mut tried: Option<(Body, R)> = None;
-        for _ in 0..ATTEMPTS {
-            let Seen { mut body, version } = self.get().await?;
-            // The object is exactly what we tried to write, so our last write has succeeded. Its response was lost, and the store's
-            // client repeated the write. The condition of the copy was false then.
+        for _ in 0..ATTEMPTS_MAX {
+            let VersionedBody { mut body, version } = self.get().await?;
+            // If the object is exactly what the previous attempt tried to write, that attempt has succeeded after all. This
+            // happens if the response gets lost and the store's client library repeats the request: the repetition fails, because
+            // the first request has changed the version. Writing again would apply the change twice.
             if let Some((_, written)) = tried.take_if(|(tried, _)| *tried == body) {
                 return Ok(written);
             }
@@ -146,20 +151,25 @@ impl FenceStore for ObjectResource {
                 return Ok(written);
             }
             body.writes += 1;
-            // Without this, we would take an identical write of another task for ours, and lose one of the two.
+            // A random ID makes this body unique. Otherwise, another task with the same token could write an identical body. The
+            // check above would mistake that write for ours, and ours would be lost. The shift keeps the ID below 2^53, so that
+            // all JSON parsers read it exactly.
             body.write_id = RandomState::new().hash_one(body.writes) >> 11;
             if self.put(&body, PutMode::Update(version)).await?.is_some() {
                 return Ok(written);
             }
             tried = Some((body, written));
         }
-        Err(FenceError::Contended { store: self.named() })
+        Err(FenceError::Contended { store: self.description() })
     }
 }
 
 impl Fence<ObjectResource> {
-    /// Replaces the data by what `update` returns for it. Calls `update` again if another write happened at the same time. If
-    /// the store's response was lost as well, both calls can take effect.
+    /// Passes the current data to `update`, and stores the result. If another write happened at the same time, it calls `update`
+    /// again with the new data.
+    ///
+    /// Rarely, an update is applied twice. This happens if the store's response to a successful write is lost, and another write
+    /// changes the object before this method reads it again.
     pub async fn update(
         &self,
         held: &(impl HeldLock + ?Sized),
@@ -172,8 +182,8 @@ impl Fence<ObjectResource> {
         self.write_in((), held, updated).await
     }
 
-    /// Returns a path for another object that the fenced one will refer to. It contains the token, so no other holder writes
-    /// there.
+    /// Returns a path for a separate object with large data. Upload the data there, and then store the path in the fenced object.
+    /// The path contains the token, so a holder with another token never overwrites it.
     pub fn data_path(&self, held: &(impl HeldLock + ?Sized), name: &str) -> Path {
         let object = &self.adapter().path;
         Path::from(format!("{object}.data/{:016}/{name}", held.token().get()))

@@ -1,4 +1,4 @@
-//! Data in PostgreSQL: the high-water marks are a table of the same database.
+//! Protects data in PostgreSQL. The high-water marks are in a table of the same database.
 //!
 //! The SQL functions in [`SCHEMA`] compare the tokens, so programs in any language can use them. Trigger functions reject writes of
 //! transactions that haven't called `palisade_admit`. This module calls the functions and translates their errors.
@@ -82,9 +82,9 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for PostgresMarks {
             }
         };
         values.extend(numbers.iter().map(|number| (number as _, Type::INT8)));
-        // One round trip, because the statement is not prepared.
+        // `query_typed` needs only one round trip, because it sends the statement without preparing it first.
         let rows = transaction.query_typed(sql, &values).await.map_err(|error| {
-            match (step.change, error.as_db_error().and_then(stale_below)) {
+            match (step.change, error.as_db_error().and_then(lowest_accepted_token)) {
                 (Change::Admit { token, .. }, Some(mark)) => step.stale(token, mark),
                 _ => failed("changing a high-water mark", error),
             }
@@ -103,9 +103,9 @@ fn mark(row: &Row) -> Result<HighWaterMark, FenceError> {
     token.map(HighWaterMark).ok_or_else(damaged)
 }
 
-/// Returns the high-water mark if the error says that the token is stale. The functions in `SCHEMA` then fail with
-/// PF412, and put the mark into the detail of the error.
-fn stale_below(error: &DbError) -> Option<Token> {
+/// Returns the lowest accepted token if the error says that the token is stale. The functions in `SCHEMA` then fail with the
+/// SQLSTATE PF412, and the detail of the error is JSON with that token in the field `mark`.
+fn lowest_accepted_token(error: &DbError) -> Option<Token> {
     #[derive(Deserialize)]
     struct Tokens {
         mark: u64,

@@ -1,9 +1,10 @@
-//! Data in Redis or Valkey: the high-water marks are a hash, and one script compares tokens and runs the writer's commands.
+//! Protects data in Redis or Valkey. The high-water marks are in a hash. One Lua script compares the token and runs the commands
+//! of the writer, so both happen atomically.
 //!
-//! Marks and data are as durable as Redis is. With its default settings, a crash loses all writes since the last snapshot,
-//! which can be 1 h old. A failover can lose all writes that were not replicated yet. So this adapter rejects paused holders,
-//! but not reliably after a failover. `docs/adapters/redis.md` says what to configure. If the whole hash is missing, nothing is
-//! written.
+//! Marks and data are only as durable as Redis is. With its default settings, a crash loses all writes since the last snapshot,
+//! which can be 1 h old. A failover can lose all writes that were not replicated yet. If Redis loses a raised mark in this way,
+//! it accepts the token of an earlier holder again. `docs/adapters/redis.md` says what to configure. If the whole hash is
+//! missing, all claims and writes fail.
 
 use std::mem;
 
@@ -18,6 +19,7 @@ use crate::fence::Fence;
 
 /// The Lua script. Programs in other languages can run it as well.
 pub const SCRIPT: &str = include_str!("redis.lua");
+/// This field exists in every hash of marks. If it is missing, the marks were lost or never created.
 const VERSION_FIELD: &str = "version";
 const VERSION: &str = "palisade-marks 1";
 
@@ -178,7 +180,8 @@ impl Fence<RedisMarks> {
     }
 }
 
-/// Cluster and slot come first and contain no slash, so different keys have different fields.
+/// Returns the field of the hash that stores the mark of `key`. Only the lock name can contain a slash, and it comes last, so two
+/// different keys never get the same field.
 fn field(key: &MarkKey) -> String {
     format!("{}/{}/{}", key.cluster, key.slot, key.lock)
 }

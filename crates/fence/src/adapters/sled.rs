@@ -1,4 +1,4 @@
-//! Data in sled: the high-water marks are a tree of the same database.
+//! Protects data in the embedded database sled. The high-water marks are in a tree of the same database.
 //!
 //! [`SledMarks`] is for transactions of your own. [`SledResource`] runs the transaction itself.
 //!
@@ -71,7 +71,7 @@ impl SledMarks {
         Ok(Self { tree, file: file.map_err(|error| FenceError::storage("opening sled's file", error))? })
     }
 
-    /// The tree that your transaction must include.
+    /// Returns the tree of high-water marks. Your transaction must include it.
     pub fn tree(&self) -> &Tree {
         &self.tree
     }
@@ -83,7 +83,8 @@ impl SledMarks {
     }
 
     fn apply(marks: &TransactionalTree, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
-        // Finds lost marks, and callers that pass another tree.
+        // The version is missing if the marks were lost, or if the caller passed one of its own trees instead of the tree of
+        // marks.
         if marks.get(VERSION_KEY)?.is_none() {
             return Err(FenceError::NoMarks { store: store() });
         }
@@ -121,7 +122,7 @@ impl<'a> FenceStore<&'a TransactionalTree> for SledMarks {
 #[derive(Debug)]
 pub struct SledResource {
     marks: SledMarks,
-    /// The tree of marks is the first.
+    /// All trees of a transaction: first the tree of marks, then the caller's trees.
     trees: Vec<Tree>,
 }
 
@@ -132,7 +133,7 @@ impl SledResource {
         Self { marks, trees }
     }
 
-    /// The trees, to read without a claim. Use them only if you don't write afterwards.
+    /// Returns your trees, to read without a claim. Use them only if you don't write afterwards.
     pub fn trees(&self) -> &[Tree] {
         self.trees.get(1..).unwrap_or_default()
     }
@@ -153,7 +154,8 @@ impl FenceStore for SledResource {
         step: &Step,
         write: impl FnMut(Option<HighWaterMark>, &mut &[TransactionalTree]) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        // sled takes a closure that doesn't change what it captures, and may run it again after a conflict.
+        // sled may run the transaction again after a conflict, and requires an `Fn` closure. `write` is `FnMut`, so it needs a
+        // `RefCell`.
         let write = RefCell::new(write);
         let outcome = self.trees[..].transaction(|trees: &Vec<TransactionalTree>| {
             let Some((marks, mut trees)) = trees.split_first() else {
@@ -184,7 +186,8 @@ impl From<UnabortableTransactionError> for FenceError {
     }
 }
 
-/// Cluster and slot have a fixed length, so different keys have different rows. None of them equals the version's key.
+/// Returns the sled key under which the mark of `key` is stored. Cluster and slot have a fixed length, so two different marks
+/// never get the same sled key. It is also always longer than `VERSION_KEY`.
 fn row(key: &MarkKey) -> Vec<u8> {
     [&key.cluster.0[..], &key.slot.0.to_be_bytes(), key.lock.as_str().as_bytes()].concat()
 }

@@ -46,7 +46,7 @@ impl SqliteMarks {
 
     fn apply(&self, transaction: &Transaction<'_>, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
         if step.change != Change::Read {
-            prepare(transaction)?;
+            prepare_to_write(transaction)?;
         }
         let Slot(slot) = step.key.slot;
         let (cluster, lock) = (step.key.cluster.to_string(), step.key.lock.as_str());
@@ -159,7 +159,7 @@ impl FenceStore for SqliteResource {
 }
 
 /// Checks that a commit is durable, and takes the write lock of the database, so that nobody else can raise the mark.
-fn prepare(transaction: &Transaction<'_>) -> Result<(), FenceError> {
+fn prepare_to_write(transaction: &Transaction<'_>) -> Result<(), FenceError> {
     let synchronous: i64 = transaction
         .pragma_query_value(None, "synchronous", |row| row.get(0))
         .map_err(|error| failed("reading its settings", error))?;

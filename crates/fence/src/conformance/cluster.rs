@@ -1,4 +1,4 @@
-//! A test cluster that signs sequencers and floors.
+//! A stand-in for a cluster in tests. It has no nodes and no locks, and signs any sequencer or token floor that a test asks for.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

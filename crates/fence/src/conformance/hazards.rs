@@ -7,7 +7,7 @@ use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::WallTime;
 use palisade_core::mode::Mode;
 
-use super::scenarios::{LOCK, accepted, cluster, holds, scope, stale};
+use super::scenarios::{LOCK, assert_accepted, assert_lines, assert_stale, cluster, scope};
 use super::{Subject, scenarios};
 use crate::admit::HighWaterMark;
 use crate::error::FenceError;
@@ -18,29 +18,30 @@ use crate::verifier::SignedFloor;
 pub fn missing_token<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
     let Some(result) = subject.append_without_token("no token") else { return };
     assert!(result.is_err(), "a write without a token was accepted");
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "after"));
-    holds(&subject, &["before", "after"]);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "after"));
+    assert_lines(&subject, &["before", "after"]);
 }
 
 /// A process crashes after its token was accepted and before the commit. Its write has no effect, and older tokens are rejected.
 pub fn crash_before_commit<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
     let Some(subject) = subject.crash_before_commit(&cluster.exclusive(LOCK, 41), "lost") else {
         return;
     };
-    holds(&subject, &["before"]);
+    assert_lines(&subject, &["before"]);
     rejects_after_the_crash(&subject, &cluster.exclusive(LOCK, 33));
-    accepted(subject.append(&cluster.exclusive(LOCK, 41), "again"));
-    stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
-    holds(&subject, &["before", "again"]);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 41), "again"));
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
+    assert_lines(&subject, &["before", "again"]);
 }
 
-/// Checks that an older token is rejected. The high-water mark is that of the lost write, or the one before.
+/// Checks that an older token is rejected. The high-water mark may be 41 or 34: a store may keep the mark that the crashed write
+/// had raised, or roll it back.
 fn rejects_after_the_crash<S: Subject>(subject: &S, older: &dyn HeldLock) {
     match subject.append(older, "stale") {
         Err(FenceError::Stale { lowest_accepted, .. }) => {
@@ -57,7 +58,7 @@ fn rejects_after_the_crash<S: Subject>(subject: &S, older: &dyn HeldLock) {
 pub fn lost_marks<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 41), "before"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 41), "before"));
     let Some(subject) = subject.lose_marks() else { return };
     for token in [34, 41, 90] {
         let result = subject.append(&cluster.exclusive(LOCK, token), "unchecked");
@@ -67,7 +68,7 @@ pub fn lost_marks<S: Subject>(make: &impl Fn(Scope) -> S) {
             "token {token} could claim although the high-water marks are lost"
         );
     }
-    holds(&subject, &["before"]);
+    assert_lines(&subject, &["before"]);
 }
 
 /// The time in a sequencer has no influence, even if the clock of the node was wrong by a year.
@@ -81,12 +82,12 @@ pub fn wrong_clock<S: Subject>(make: &impl Fn(Scope) -> S) {
         statement.granted_at = WallTime(granted_at);
         cluster.issue(&statement)
     };
-    accepted(subject.append(&at(NOW_US + YEAR_US, 34), "a year ahead"));
-    accepted(subject.append(&at(NOW_US - YEAR_US, 41), "a year behind"));
-    stale(subject.append(&at(NOW_US + YEAR_US, 34), "stale"), 34, 41);
-    stale(subject.append(&at(u64::MAX, 40), "stale"), 40, 41);
-    accepted(subject.append(&at(0, 41), "no time"));
-    holds(&subject, &["a year ahead", "a year behind", "no time"]);
+    assert_accepted(subject.append(&at(NOW_US + YEAR_US, 34), "a year ahead"));
+    assert_accepted(subject.append(&at(NOW_US - YEAR_US, 41), "a year behind"));
+    assert_stale(subject.append(&at(NOW_US + YEAR_US, 34), "stale"), 34, 41);
+    assert_stale(subject.append(&at(u64::MAX, 40), "stale"), 40, 41);
+    assert_accepted(subject.append(&at(0, 41), "no time"));
+    assert_lines(&subject, &["a year ahead", "a year behind", "no time"]);
 }
 
 /// The same store, but all writes skip the fence.
@@ -134,22 +135,26 @@ impl<S: Subject> Subject for WithoutFence<S> {
     }
 }
 
-/// Number of concurrent writers in the race without a fence.
+/// Number of threads when `concurrent_writers` runs without a fence.
 const WRITERS: u64 = 32;
-/// The race is repeated this often, because the threads may happen to run in the order of their tokens.
+/// Maximum number of attempts to make `concurrent_writers` fail without a fence. One attempt can pass by chance, if the threads
+/// happen to write in the order of their tokens.
 const RACES_MAX: usize = 20;
 
 /// Shows that the scenarios can fail: without a fence, the same store accepts the write of a paused holder.
 ///
-/// Two scenarios are left out because they pass even then: `equal_token` accepts all writes, and the verifier alone rejects forged
-/// sequencers.
+/// Two scenarios are left out because they pass even without a fence. `equal_token` expects no rejection, and in
+/// `forged_sequencer` it is the verifier that rejects.
 pub fn without_fence<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = WithoutFence(make(scope(&cluster)));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "first write of the paused holder"));
-    accepted(subject.append(&cluster.exclusive(LOCK, 41), "next holder"));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "late write of the paused holder"));
-    holds(&subject, &["first write of the paused holder", "next holder", "late write of the paused holder"]);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "first write of the paused holder"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 41), "next holder"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "late write of the paused holder"));
+    assert_lines(
+        &subject,
+        &["first write of the paused holder", "next holder", "late write of the paused holder"],
+    );
 
     let make = |scope| WithoutFence(make(scope));
     let scenarios: [(&str, &dyn Fn()); 17] = [

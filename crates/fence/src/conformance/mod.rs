@@ -1,9 +1,10 @@
 //! Tests that every adapter must pass.
 //!
 //! To test an adapter, implement [`Subject`] and call [`check`]. It runs all scenarios, which are functions that panic if the
-//! adapter is wrong. In the end, it writes to the same store without a fence, and checks that the scenarios fail then.
+//! adapter is wrong. Finally, it repeats the scenarios with writes that bypass the fence, and expects them to fail. This proves
+//! that they can detect a stale write in this store.
 //!
-//! [`runs`] plays random histories with the same [`Subject`]: holders are paused or disconnected, and their clocks change.
+//! [`runs`] has randomized tests for the same [`Subject`]: holders are paused or disconnected, and their clocks jump.
 
 mod cluster;
 mod hazards;
@@ -26,8 +27,8 @@ use crate::verifier::SignedFloor;
 
 /// A resource under test. Its data is a list of lines.
 ///
-/// The methods with a default are for stores that outlive a process or that others can write to. A scenario that needs one is
-/// skipped if it returns `None`.
+/// The methods with a default implementation don't apply to every store. For example, data in memory can't be reopened. If such a
+/// method returns `None`, the scenario that needs it is skipped.
 pub trait Subject: Send + Sync + Sized {
     /// Raises the high-water mark and changes no data.
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError>;
@@ -56,7 +57,7 @@ pub trait Subject: Send + Sync + Sized {
     }
 
     /// Starts to append a line, crashes after the check of the token but before the commit, and opens the store again.
-    fn crash_before_commit(self, _holding: &dyn HeldLock, _line: &str) -> Option<Self> {
+    fn crash_before_commit(self, _held: &dyn HeldLock, _line: &str) -> Option<Self> {
         None
     }
 

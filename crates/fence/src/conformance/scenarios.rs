@@ -1,7 +1,7 @@
 //! The scenarios that every adapter must pass.
 //!
-//! In most of them, token 34 belongs to the first holder of the lock, and 41 to the next one. After a holder has
-//! written, the next lower token (33 or 40) must be rejected.
+//! In most of them, token 34 belongs to the first holder of the lock, and 41 to the next one. The tokens 33 and 40 test the
+//! boundary: they must be rejected as soon as 34 or 41 was accepted. Each scenario gets `make`, which creates an empty resource.
 
 use std::sync::Barrier;
 use std::thread;
@@ -33,14 +33,14 @@ pub(super) fn name(lock: &str) -> LockName {
 }
 
 #[track_caller]
-pub(super) fn accepted(outcome: Result<(), FenceError>) {
+pub(super) fn assert_accepted(outcome: Result<(), FenceError>) {
     if let Err(error) = outcome {
         panic!("a valid claim or write was rejected: {error}");
     }
 }
 
 #[track_caller]
-pub(super) fn stale(result: Result<(), FenceError>, presented: u64, mark: u64) {
+pub(super) fn assert_stale(result: Result<(), FenceError>, presented: u64, mark: u64) {
     match result {
         Err(FenceError::Stale { presented: actual, lowest_accepted, .. }) => {
             assert_eq!(
@@ -57,7 +57,7 @@ pub(super) fn stale(result: Result<(), FenceError>, presented: u64, mark: u64) {
 }
 
 #[track_caller]
-pub(super) fn holds<S: Subject>(subject: &S, lines: &[&str]) {
+pub(super) fn assert_lines<S: Subject>(subject: &S, lines: &[&str]) {
     assert_eq!(subject.lines(), lines, "the resource must contain exactly the accepted writes, in order");
 }
 
@@ -66,10 +66,10 @@ pub fn stale_after_newer<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
     let (old, new) = (cluster.exclusive(LOCK, 34), cluster.exclusive(LOCK, 41));
-    accepted(subject.append(&old, "old"));
-    accepted(subject.append(&new, "new"));
-    stale(subject.append(&old, "stale"), 34, 41);
-    holds(&subject, &["old", "new"]);
+    assert_accepted(subject.append(&old, "old"));
+    assert_accepted(subject.append(&new, "new"));
+    assert_stale(subject.append(&old, "stale"), 34, 41);
+    assert_lines(&subject, &["old", "new"]);
 }
 
 /// A holder claims and writes several times with the same token.
@@ -77,11 +77,11 @@ pub fn equal_token<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
     let holder = cluster.exclusive(LOCK, 34);
-    accepted(subject.claim(&holder));
-    accepted(subject.append(&holder, "one"));
-    accepted(subject.append(&holder, "two"));
-    accepted(subject.claim(&holder));
-    holds(&subject, &["one", "two"]);
+    assert_accepted(subject.claim(&holder));
+    assert_accepted(subject.append(&holder, "one"));
+    assert_accepted(subject.append(&holder, "two"));
+    assert_accepted(subject.claim(&holder));
+    assert_lines(&subject, &["one", "two"]);
 }
 
 /// After a claim, writes of earlier holders are rejected. The claim changes no data.
@@ -89,12 +89,12 @@ pub fn claim_then_stale<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
     let (old, new) = (cluster.exclusive(LOCK, 34), cluster.exclusive(LOCK, 41));
-    accepted(subject.append(&old, "old"));
-    accepted(subject.claim(&new));
-    holds(&subject, &["old"]);
-    stale(subject.append(&old, "stale"), 34, 41);
-    stale(subject.claim(&cluster.exclusive(LOCK, 40)), 40, 41);
-    holds(&subject, &["old"]);
+    assert_accepted(subject.append(&old, "old"));
+    assert_accepted(subject.claim(&new));
+    assert_lines(&subject, &["old"]);
+    assert_stale(subject.append(&old, "stale"), 34, 41);
+    assert_stale(subject.claim(&cluster.exclusive(LOCK, 40)), 40, 41);
+    assert_lines(&subject, &["old"]);
 }
 
 /// Each lock of a resource has its own high-water mark, even if the name of one lock is a prefix of another.
@@ -102,12 +102,12 @@ pub fn several_locks<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject =
         make(scope(&cluster).with_lock(name(OTHER)).with_lock(name("orders/shard-70")).with_capacity(2));
-    accepted(subject.append(&cluster.exclusive(OTHER, 90), "other"));
-    accepted(subject.append(&cluster.exclusive("orders/shard-70", 80), "longer"));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "lower token of another lock"));
-    stale(subject.append(&cluster.exclusive(OTHER, 89), "stale"), 89, 90);
-    stale(subject.append(&cluster.exclusive(LOCK, 33), "stale"), 33, 34);
-    holds(&subject, &["other", "longer", "lower token of another lock"]);
+    assert_accepted(subject.append(&cluster.exclusive(OTHER, 90), "other"));
+    assert_accepted(subject.append(&cluster.exclusive("orders/shard-70", 80), "longer"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "lower token of another lock"));
+    assert_stale(subject.append(&cluster.exclusive(OTHER, 89), "stale"), 89, 90);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 33), "stale"), 33, 34);
+    assert_lines(&subject, &["other", "longer", "lower token of another lock"]);
 }
 
 /// The holder of a lock that doesn't protect the resource is rejected.
@@ -117,8 +117,8 @@ pub fn wrong_lock<S: Subject>(make: &impl Fn(Scope) -> S) {
     let wrong = cluster.exclusive(OTHER, 90);
     assert!(matches!(subject.append(&wrong, "wrong"), Err(FenceError::WrongLock { .. })));
     assert!(matches!(subject.claim(&wrong), Err(FenceError::WrongLock { .. })));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "right"));
-    holds(&subject, &["right"]);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "right"));
+    assert_lines(&subject, &["right"]);
 }
 
 /// Each slot of a semaphore has its own high-water mark. Slot numbers at or above the configured capacity are rejected.
@@ -127,15 +127,15 @@ pub fn semaphore<S: Subject>(make: &impl Fn(Scope) -> S) {
     let slot = |slot, token| cluster.sequencer(LOCK, slot, Mode::Exclusive, token);
     let single = make(scope(&cluster));
     assert!(matches!(single.append(&slot(1, 34), "above the capacity"), Err(FenceError::WrongSlot { .. })));
-    holds(&single, &[]);
+    assert_lines(&single, &[]);
 
     let subject = make(scope(&cluster).with_capacity(3));
-    accepted(subject.append(&slot(2, 90), "last"));
-    accepted(subject.append(&slot(0, 34), "first"));
-    stale(subject.append(&slot(2, 89), "stale"), 89, 90);
+    assert_accepted(subject.append(&slot(2, 90), "last"));
+    assert_accepted(subject.append(&slot(0, 34), "first"));
+    assert_stale(subject.append(&slot(2, 89), "stale"), 89, 90);
     assert!(matches!(subject.append(&slot(3, 99), "above the capacity"), Err(FenceError::WrongSlot { .. })));
     assert!(matches!(subject.claim(&slot(u32::MAX, 99)), Err(FenceError::WrongSlot { .. })));
-    holds(&subject, &["last", "first"]);
+    assert_lines(&subject, &["last", "first"]);
 }
 
 /// Shared holders can claim, but they can write only if the resource allows it. After their claim, earlier writers are rejected.
@@ -143,17 +143,17 @@ pub fn shared_claim_and_write<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let reader = || cluster.sequencer(LOCK, 0, Mode::Shared, 41);
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "writer"));
-    accepted(subject.claim(&reader()));
-    accepted(subject.claim(&reader()));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "writer"));
+    assert_accepted(subject.claim(&reader()));
+    assert_accepted(subject.claim(&reader()));
     assert!(matches!(subject.append(&reader(), "shared"), Err(FenceError::WrongMode { .. })));
-    stale(subject.append(&cluster.exclusive(LOCK, 34), "stale"), 34, 41);
-    holds(&subject, &["writer"]);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 34), "stale"), 34, 41);
+    assert_lines(&subject, &["writer"]);
 
     let open = make(scope(&cluster).shared_writers());
-    accepted(open.append(&reader(), "one"));
-    accepted(open.append(&reader(), "two"));
-    holds(&open, &["one", "two"]);
+    assert_accepted(open.append(&reader(), "one"));
+    assert_accepted(open.append(&reader(), "two"));
+    assert_lines(&open, &["one", "two"]);
 }
 
 /// A holder of a lock with the same name in another cluster is rejected, and changes no high-water mark.
@@ -163,8 +163,8 @@ pub fn other_cluster<S: Subject>(make: &impl Fn(Scope) -> S) {
     let foreign = theirs.exclusive(LOCK, TOKEN_MAX);
     assert!(matches!(subject.append(&foreign, "foreign"), Err(FenceError::WrongCluster { .. })));
     assert!(matches!(subject.claim(&foreign), Err(FenceError::WrongCluster { .. })));
-    accepted(subject.append(&ours.exclusive(LOCK, 34), "ours"));
-    holds(&subject, &["ours"]);
+    assert_accepted(subject.append(&ours.exclusive(LOCK, 34), "ours"));
+    assert_lines(&subject, &["ours"]);
 }
 
 /// A restored cluster keeps its ID and has higher tokens, so holders from before the restore are rejected.
@@ -174,22 +174,22 @@ pub fn restored_cluster<S: Subject>(make: &impl Fn(Scope) -> S) {
     let subject = make(scope(&before));
     // The token base of the restored cluster: its creation time in microseconds.
     let base = 1_800_000_000_000_000;
-    accepted(subject.append(&before.exclusive(LOCK, 34), "before"));
-    accepted(subject.append(&after.exclusive(LOCK, base + 3), "after"));
-    stale(subject.append(&before.exclusive(LOCK, 35), "stale"), 35, base + 3);
-    holds(&subject, &["before", "after"]);
+    assert_accepted(subject.append(&before.exclusive(LOCK, 34), "before"));
+    assert_accepted(subject.append(&after.exclusive(LOCK, base + 3), "after"));
+    assert_stale(subject.append(&before.exclusive(LOCK, 35), "stale"), 35, base + 3);
+    assert_lines(&subject, &["before", "after"]);
 }
 
 /// The high-water marks are as durable as the data.
 pub fn marks_survive_reopening<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "written"));
-    accepted(subject.claim(&cluster.exclusive(LOCK, 41)));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "written"));
+    assert_accepted(subject.claim(&cluster.exclusive(LOCK, 41)));
     let subject = subject.reopen();
-    stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
-    accepted(subject.append(&cluster.exclusive(LOCK, 41), "claimed"));
-    holds(&subject, &["written", "claimed"]);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 41), "claimed"));
+    assert_lines(&subject, &["written", "claimed"]);
 }
 
 /// After the mark was raised to a signed floor, earlier holders are rejected, even before the next holder writes.
@@ -198,14 +198,14 @@ pub fn marks_survive_reopening<S: Subject>(make: &impl Fn(Scope) -> S) {
 pub fn signed_floor<S: Subject>(make: &impl Fn(Scope) -> S) {
     let (cluster, theirs) = (cluster(), SigningCluster::new(2));
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
-    raised(subject.raise_to_floor(&floor(&cluster, LOCK, 0, 41)), 41);
-    stale(subject.append(&cluster.exclusive(LOCK, 34), "stale"), 34, 41);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
+    assert_mark(subject.raise_to_floor(&floor(&cluster, LOCK, 0, 41)), 41);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 34), "stale"), 34, 41);
     let subject = subject.reopen();
-    stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
-    accepted(subject.append(&cluster.exclusive(LOCK, 52), "after"));
-    raised(subject.raise_to_floor(&floor(&cluster, LOCK, 0, 50)), 52);
-    stale(subject.append(&cluster.exclusive(LOCK, 51), "stale"), 51, 52);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 40), "stale"), 40, 41);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 52), "after"));
+    assert_mark(subject.raise_to_floor(&floor(&cluster, LOCK, 0, 50)), 52);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 51), "stale"), 51, 52);
 
     let other_lock = subject.raise_to_floor(&floor(&cluster, OTHER, 0, 90));
     assert!(matches!(other_lock, Err(FenceError::WrongLock { .. })), "{other_lock:?}");
@@ -214,8 +214,8 @@ pub fn signed_floor<S: Subject>(make: &impl Fn(Scope) -> S) {
     let other_cluster_floor = subject.raise_to_floor(&floor(&theirs, LOCK, 0, 90));
     assert!(matches!(other_cluster_floor, Err(FenceError::WrongCluster { .. })), "{other_cluster_floor:?}");
     sequencer_and_floor_are_distinguished(&cluster, &subject);
-    accepted(subject.append(&cluster.exclusive(LOCK, 52), "last"));
-    holds(&subject, &["before", "after", "last"]);
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 52), "last"));
+    assert_lines(&subject, &["before", "after", "last"]);
 }
 
 fn floor(cluster: &SigningCluster, lock: &str, slot: u32, floor: u64) -> SignedFloor {
@@ -224,7 +224,7 @@ fn floor(cluster: &SigningCluster, lock: &str, slot: u32, floor: u64) -> SignedF
 }
 
 #[track_caller]
-fn raised(outcome: Result<HighWaterMark, FenceError>, to: u64) {
+fn assert_mark(outcome: Result<HighWaterMark, FenceError>, to: u64) {
     match outcome {
         Ok(HighWaterMark(mark)) => assert_eq!(mark.get(), to, "wrong high-water mark after a floor"),
         Err(error) => panic!("a valid floor was rejected: {error}"),
@@ -233,13 +233,14 @@ fn raised(outcome: Result<HighWaterMark, FenceError>, to: u64) {
 
 /// Checks that a sequencer isn't accepted as a floor, and that a floor isn't accepted as a sequencer.
 ///
-/// If the verifier accepts one, it is passed to the resource. Then the high-water mark shows the error as well.
+/// If the verifier wrongly accepts one, this function passes it on to the resource. That raises the high-water mark from 52 to
+/// 90, which fails the scenario.
 fn sequencer_and_floor_are_distinguished<S: Subject>(cluster: &SigningCluster, subject: &S) {
     let sequencer = cluster.sign(&cluster.header(), &cluster.statement(LOCK, 0, Mode::Exclusive, 90));
     match cluster.verifier().floor(&sequencer) {
         Err(FenceError::WrongPurpose { .. }) => (),
         Err(error) => panic!("a sequencer that was sent as a floor caused the wrong error: {error}"),
-        Ok(floor) => raised(subject.raise_to_floor(&floor), 52),
+        Ok(floor) => assert_mark(subject.raise_to_floor(&floor), 52),
     }
     match cluster.verifier().verify(&cluster.floor(LOCK, 0, 90)) {
         Err(FenceError::WrongPurpose { .. }) => (),
@@ -252,7 +253,7 @@ fn sequencer_and_floor_are_distinguished<S: Subject>(cluster: &SigningCluster, s
 pub fn impossible_tokens<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "before"));
     // The fourth value is 2^53, one more than the highest token. The empty one leaves the token out.
     for value in ["", "0", "-1", "9007199254740992", "18446744073709551615", "1e3", "34.5", "\"35\"", "null"]
     {
@@ -268,13 +269,13 @@ pub fn impossible_tokens<S: Subject>(make: &impl Fn(Scope) -> S) {
             "{value:?} is not a token, but the result is {outcome:?}"
         );
     }
-    accepted(subject.append(&cluster.exclusive(LOCK, 34), "after"));
+    assert_accepted(subject.append(&cluster.exclusive(LOCK, 34), "after"));
     // This finds adapters that store tokens in 32 bits.
     for edge in [i64::from(i32::MAX).unsigned_abs() + 1, u64::from(u32::MAX) + 1, TOKEN_MAX] {
-        accepted(subject.append(&cluster.exclusive(LOCK, edge), "edge"));
-        stale(subject.append(&cluster.exclusive(LOCK, edge - 1), "stale"), edge - 1, edge);
+        assert_accepted(subject.append(&cluster.exclusive(LOCK, edge), "edge"));
+        assert_stale(subject.append(&cluster.exclusive(LOCK, edge - 1), "stale"), edge - 1, edge);
     }
-    holds(&subject, &["before", "after", "edge", "edge", "edge"]);
+    assert_lines(&subject, &["before", "after", "edge", "edge", "edge"]);
 }
 
 /// After a rejection, the holder's own check fails as well, and all later writes are rejected.
@@ -282,14 +283,14 @@ pub fn rejected_holder_stays_rejected<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
     let (old, new) = (cluster.exclusive(LOCK, 34), cluster.exclusive(LOCK, 41));
-    accepted(subject.claim(&new));
-    accepted(old.check().map_err(FenceError::from));
-    stale(subject.append(&old, "stale"), 34, 41);
+    assert_accepted(subject.claim(&new));
+    assert_accepted(old.check().map_err(FenceError::from));
+    assert_stale(subject.append(&old, "stale"), 34, 41);
     assert!(old.check().is_err(), "the holder's own check must fail after a rejection");
     assert!(subject.append(&old, "again").is_err(), "a holder could write after it was rejected");
-    stale(subject.append(&cluster.exclusive(LOCK, 34), "same token, sent again"), 34, 41);
-    accepted(subject.append(&new, "new"));
-    holds(&subject, &["new"]);
+    assert_stale(subject.append(&cluster.exclusive(LOCK, 34), "same token, sent again"), 34, 41);
+    assert_accepted(subject.append(&new, "new"));
+    assert_lines(&subject, &["new"]);
 }
 
 /// Forged sequencers are rejected and change no high-water mark. Otherwise, a very high token would lock out all real holders.
@@ -304,23 +305,24 @@ pub fn forged_sequencer<S: Subject>(make: &impl Fn(Scope) -> S) {
             Err(FenceError::Forged) => assert!(is_forged),
             Err(FenceError::UnknownKey { .. }) => assert!(!is_forged),
             Err(error) => panic!("a forged sequencer caused the wrong error: {error}"),
-            // Pass it to the resource, so that the high-water mark shows the error.
+            // The verifier has wrongly accepted it. The claim raises the high-water mark, so the valid write below fails.
             Ok(held) => drop(subject.claim(&held)),
         }
     }
-    accepted(subject.append(&ours.exclusive(LOCK, 34), "valid"));
-    holds(&subject, &["valid"]);
+    assert_accepted(subject.append(&ours.exclusive(LOCK, 34), "valid"));
+    assert_lines(&subject, &["valid"]);
 }
 
-/// An earlier holder is rejected even if the next one writes exactly the same data. This finds conditions that only compare content.
+/// An earlier holder is rejected even if the next one writes exactly the same data. This finds adapters whose conditional write
+/// only compares the content, and so doesn't notice the newer holder.
 pub fn identical_bytes<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
     let (old, new) = (cluster.exclusive(LOCK, 34), cluster.exclusive(LOCK, 41));
-    accepted(subject.append(&old, "same"));
-    accepted(subject.append(&new, "same"));
-    stale(subject.append(&old, "same"), 34, 41);
-    holds(&subject, &["same", "same"]);
+    assert_accepted(subject.append(&old, "same"));
+    assert_accepted(subject.append(&new, "same"));
+    assert_stale(subject.append(&old, "same"), 34, 41);
+    assert_lines(&subject, &["same", "same"]);
 }
 
 /// Holders with different tokens write at the same time. Once a token is accepted, no lower one may be accepted.

@@ -1,4 +1,5 @@
-//! Checks that the scenarios find errors: a resource with a certain fault must fail certain scenarios.
+//! Tests the conformance tests themselves. `Faulty` is a resource with one deliberate bug, and the scenarios must detect each
+//! bug.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -48,7 +49,7 @@ enum Fault {
 
 struct Faulty {
     fault: Fault,
-    /// Checks only whether a floor belongs to this resource.
+    /// A fence without a store. It only checks that a signed floor is for this resource's cluster, lock and slot.
     fence: Fence<()>,
     marks: Mutex<BTreeMap<(String, Slot), u64>>,
     lines: Mutex<Vec<String>>,

@@ -1,6 +1,8 @@
-//! Runs the checks before a step of the store, and counts and reports its result afterwards.
+//! The private part of `Fence`: decides about one claim or write. Read `Fence::admit` first.
 //!
-//! In one atomic step, the store compares the token with the high-water mark, raises the mark and writes the data.
+//! 1. `check` tests everything except the token: the holder's own view of its lock, the cluster, lock, slot and mode.
+//! 2. In one atomic step, the store compares the token with the high-water mark, raises the mark and writes the data.
+//! 3. `record` counts the result, and notifies the holder if its token was stale.
 
 use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::{LockName, Slot};
@@ -43,8 +45,11 @@ impl<S> Fence<S> {
             }
             Err(error) => Err(error),
         };
-        // An error of the caller's own write doesn't reject this holder, even if it is a rejection by another resource. The
-        // Redis store runs the commands of the write itself. If one fails, it returns `Effect` and doesn't call `write`.
+        // Only errors of the fence and the store count as rejections. If the caller's own write fails, the token was accepted.
+        // That is true even if `write` returns `Stale` because it used another fenced resource.
+        //
+        // With Redis, the caller's write is a list of commands that the store runs. If one of them fails, the store returns
+        // `Effect` without calling `write`, so `write_failed` stays false.
         let rejection = outcome.as_ref().err();
         let rejection = rejection.filter(|error| !write_failed && !matches!(error, FenceError::Effect(_)));
         self.record(held, act, floor, rejection);
@@ -75,12 +80,13 @@ impl<S> Fence<S> {
         // A holder that knows that it lost its lock is stopped without a call to the store.
         held.check()?;
         let lock = held.lock();
-        // A token without a signature names no cluster.
+        // The cluster can only be checked if the holder names it. A verified sequencer does, but a lock guard or a `TrustedToken`
+        // doesn't.
         if let Some(presented) = held.issuer().filter(|presented| *presented != self.issuer) {
             let presented = presented.to_owned();
             return Err(FenceError::WrongCluster { presented, expected: self.issuer.clone() });
         }
-        self.expect_slot(lock, held.slot())?;
+        self.check_lock_and_slot(lock, held.slot())?;
         if act == Act::Write && held.mode() == Mode::Shared && self.scope.writers == Writers::Exclusive {
             return Err(FenceError::WrongMode { lock: lock.clone(), mode: held.mode() });
         }
@@ -98,11 +104,11 @@ impl<S> Fence<S> {
             let presented = issuer(*cluster);
             return Err(FenceError::WrongCluster { presented, expected: self.issuer.clone() });
         }
-        self.expect_slot(lock, *slot)?;
+        self.check_lock_and_slot(lock, *slot)?;
         Ok(self.key(lock, *slot))
     }
 
-    fn expect_slot(&self, lock: &LockName, slot: Slot) -> Result<(), FenceError> {
+    fn check_lock_and_slot(&self, lock: &LockName, slot: Slot) -> Result<(), FenceError> {
         if !self.scope.locks.contains(lock) {
             let expected = self.scope.locks.iter().map(LockName::as_str).collect::<Vec<_>>().join(", ");
             return Err(FenceError::WrongLock { presented: lock.clone(), expected });
@@ -153,7 +159,8 @@ impl<S> Fence<S> {
                 client: held.client().cloned(),
             }),
         };
-        // Callers can name any number of locks, but only those of this resource are counted separately.
+        // All locks outside the scope are counted together, as `None`. Otherwise, callers with many different locks could make
+        // the statistics grow without limit.
         let lock = self.scope.locks.get(held.lock());
         self.stats.count(lock, held.client(), decision);
     }

@@ -119,7 +119,8 @@ fn failed_write_does_not_reject_the_holder() {
     let holder = cluster.exclusive(LOCK, 34);
     let failed = orders.write(&holder, |_| Err::<(), _>(FenceError::effect("the order is malformed")));
     assert!(matches!(failed, Err(FenceError::Effect(_))));
-    // The write may use another resource, which rejects another token.
+    // This write fails with `Stale`, as if it had used a second resource that rejected the token of another lock. The error must
+    // not count as a rejection of `holder`.
     let nested = orders.write(&holder, |_| {
         Err::<(), _>(FenceError::Stale {
             lock: lock(),
@@ -156,6 +157,8 @@ fn trusted_token_is_checked_like_a_sequencer() {
     assert!(matches!(push(&orders, &shared), Err(FenceError::WrongMode { .. })));
 }
 
+/// The fence has a floor of 60 from `with_floors`, which has no signature. `raise_to_floor` must ignore it, and store the signed
+/// floor 41.
 #[test]
 fn only_signed_floors_change_the_high_water_mark() {
     let cluster = SigningCluster::new(1);

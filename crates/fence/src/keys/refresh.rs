@@ -1,7 +1,7 @@
 //! Fetches the cluster's keys again when a sequencer has an unknown key, and at regular intervals.
 //!
-//! There is at most one fetch at a time, and a pause after each one. So an attacker who sends invented key IDs can't cause more
-//! fetches. The caller provides the function that fetches, because this crate has no network code.
+//! There is at most one fetch at a time, and a pause after each one. So an attacker who sends invented key IDs causes at most one
+//! fetch per pause. The caller provides the function that fetches, because this crate has no code that calls the cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,8 +15,8 @@ use crate::verifier::Verifier;
 pub const PAUSE: Duration = Duration::from_secs(2);
 /// Default of [`RefreshTiming::max_age`].
 ///
-/// A key that was removed from the cluster is trusted for at most this time, unless fetches fail. During a rotation,
-/// the admin waits for this time before the new key signs (docs/key-rotation.md).
+/// A key that was removed from the cluster is still trusted for about this time, or longer if fetches fail. During a key
+/// rotation, the admin waits this long before the new key signs, so that all resources have fetched it (docs/key-rotation.md).
 pub const AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Limits how often the keys are fetched.
@@ -64,7 +64,7 @@ impl KeyRefresh {
     /// Fails if the system can't start a thread.
     pub fn start(
         verifier: Arc<Verifier>,
-        pace: RefreshTiming,
+        timing: RefreshTiming,
         fetch: impl FnMut() -> Option<KeySet> + Send + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
@@ -72,7 +72,7 @@ impl KeyRefresh {
         // The thread is never joined. It may be inside `fetch`, and `fetch` may depend on the thread that drops this value.
         thread::Builder::new()
             .name("palisade-keys".to_owned())
-            .spawn(move || in_thread.run(pace, &verifier, fetch))?;
+            .spawn(move || in_thread.run(timing, &verifier, fetch))?;
         Ok(Self { shared })
     }
 
@@ -110,8 +110,8 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, pace: RefreshTiming, verifier: &Verifier, mut fetch: impl FnMut() -> Option<KeySet>) {
-        while self.wait_until_due(pace.max_age) {
+    fn run(&self, timing: RefreshTiming, verifier: &Verifier, mut fetch: impl FnMut() -> Option<KeySet>) {
+        while self.wait_until_due(timing.max_age) {
             // A panic counts as a failed fetch. The next one may succeed.
             let fetched = catch_unwind(AssertUnwindSafe(&mut fetch)).ok().flatten();
             match fetched.filter(|keys| !keys.is_empty()) {
@@ -119,14 +119,14 @@ impl Shared {
                 // Repeat the fetch after the pause.
                 None => self.state().requested = true,
             }
-            self.pause(pace.min_pause);
+            self.pause(timing.min_pause);
         }
     }
 
     /// Waits until a fetch is requested or the keys are too old. Returns false if the refresh was stopped.
-    fn wait_until_due(&self, age_max: Duration) -> bool {
+    fn wait_until_due(&self, max_age: Duration) -> bool {
         let idle = |state: &mut State| !state.requested && !state.stopped;
-        let waited = self.changed.wait_timeout_while(self.state(), age_max, idle);
+        let waited = self.changed.wait_timeout_while(self.state(), max_age, idle);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.requested = false;
         state.fetches += u64::from(!state.stopped);
@@ -149,30 +149,32 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(3_600);
     const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-    const SELDOM: RefreshTiming = RefreshTiming { min_pause: LONG, max_age: LONG };
+    const HOURLY: RefreshTiming = RefreshTiming { min_pause: LONG, max_age: LONG };
 
+    /// Returns one set with the public keys of all these clusters.
     fn keys(clusters: &[&SigningCluster]) -> KeySet {
         let documents = clusters.iter().map(|cluster| cluster.verifier().keys());
         KeySet(documents.flat_map(|keys| keys.0.clone()).collect())
     }
 
-    fn text(cluster: &SigningCluster, token: u64) -> String {
+    fn sequencer(cluster: &SigningCluster, token: u64) -> String {
         let statement = cluster.statement("a", 0, palisade_core::mode::Mode::Exclusive, token);
         cluster.sign(&cluster.header(), &statement)
     }
 
     /// Returns the test cluster with the signing key that is made from the seed `key`.
-    fn node(key: u8) -> SigningCluster {
+    fn cluster_with_key(key: u8) -> SigningCluster {
         SigningCluster::new(1).with_key_of(key)
     }
 
+    /// Each of 4 threads sends 10 sequencers for each of 60 unknown keys, and requests a refresh every time.
     #[test]
     fn flood_of_unknown_keys_causes_one_fetch() {
-        let known = node(1);
+        let known = cluster_with_key(1);
         let verifier = Arc::new(Verifier::new(known.id(), keys(&[&known])));
         let (started, starts) = mpsc::channel();
         let fetched = keys(&[&known]);
-        let refresh = KeyRefresh::start(Arc::clone(&verifier), SELDOM, move || {
+        let refresh = KeyRefresh::start(Arc::clone(&verifier), HOURLY, move || {
             started.send(()).unwrap();
             Some(fetched.clone())
         })
@@ -182,9 +184,9 @@ mod tests {
                 let (verifier, refresh) = (&verifier, &refresh);
                 threads.spawn(move || {
                     for key in 0..60 {
-                        let stranger = node(10 + flooder * 60 + key);
+                        let forger = cluster_with_key(10 + flooder * 60 + key);
                         for token in 1..=10 {
-                            let result = verifier.verify(&text(&stranger, token));
+                            let result = verifier.verify(&sequencer(&forger, token));
                             assert!(matches!(result, Err(FenceError::UnknownKey { .. })), "{result:?}");
                             refresh.request_refresh();
                         }
@@ -195,7 +197,7 @@ mod tests {
         starts.recv_timeout(WAIT_TIMEOUT).unwrap();
         assert_eq!(refresh.fetches(), 1, "2,400 unknown keys must cause only one fetch within an hour");
         assert_eq!((verifier.keys().len(), verifier.cached_count()), (1, 0));
-        assert!(verifier.verify(&text(&known, 34)).is_ok());
+        assert!(verifier.verify(&sequencer(&known, 34)).is_ok());
         drop(refresh);
         assert!(
             starts.recv_timeout(WAIT_TIMEOUT).is_err_and(|end| end == mpsc::RecvTimeoutError::Disconnected)
@@ -204,13 +206,13 @@ mod tests {
 
     #[test]
     fn requests_during_a_fetch_share_the_next_one() {
-        let known = node(1);
+        let known = cluster_with_key(1);
         let (started, starts) = mpsc::channel();
         let (finish, finishes) = mpsc::channel();
         let fetched = keys(&[&known]);
         let verifier = Arc::new(Verifier::new(known.id(), KeySet::default()));
-        let pace = RefreshTiming { min_pause: Duration::ZERO, max_age: LONG };
-        let refresh = KeyRefresh::start(Arc::clone(&verifier), pace, move || {
+        let timing = RefreshTiming { min_pause: Duration::ZERO, max_age: LONG };
+        let refresh = KeyRefresh::start(Arc::clone(&verifier), timing, move || {
             started.send(()).unwrap();
             finishes.recv().unwrap();
             Some(fetched.clone())
@@ -222,7 +224,10 @@ mod tests {
         assert_eq!(refresh.fetches(), 1, "only one fetch may run at a time");
         finish.send(()).unwrap();
         starts.recv_timeout(WAIT_TIMEOUT).unwrap();
-        assert!(verifier.verify(&text(&known, 34)).is_ok(), "the keys of the first fetch must be in use");
+        assert!(
+            verifier.verify(&sequencer(&known, 34)).is_ok(),
+            "the keys of the first fetch must be in use"
+        );
         assert_eq!(refresh.fetches(), 2, "the 1,000 requests must share one fetch");
         finish.send(()).unwrap();
         assert!(
@@ -233,14 +238,14 @@ mod tests {
 
     #[test]
     fn failed_fetch_keeps_the_keys_and_is_repeated() {
-        let (known, new) = (node(1), node(2));
+        let (known, new) = (cluster_with_key(1), cluster_with_key(2));
         let verifier = Arc::new(Verifier::new(known.id(), keys(&[&known])));
         // `pop` takes the results from the end: an empty set, a failure, and then both keys.
         let mut results = vec![Some(keys(&[&known, &new])), None, Some(KeySet::default())];
         let (sender, key_counts) = mpsc::channel();
-        let pace = RefreshTiming { min_pause: Duration::ZERO, max_age: LONG };
+        let timing = RefreshTiming { min_pause: Duration::ZERO, max_age: LONG };
         let in_fetch = Arc::clone(&verifier);
-        let refresh = KeyRefresh::start(Arc::clone(&verifier), pace, move || {
+        let refresh = KeyRefresh::start(Arc::clone(&verifier), timing, move || {
             // The number of keys after the earlier fetches.
             sender.send(in_fetch.keys().len()).unwrap();
             results.pop().unwrap_or_else(|| panic!("the network is gone"))
@@ -264,19 +269,20 @@ mod tests {
         }
     }
 
-    /// A key is added, replaces the old one, and the old one is removed. More than 1,000 sequencers are verified in each step.
+    /// A key rotation has three phases: the new key is published, it starts to sign, and the old key is removed. Meanwhile, four
+    /// threads verify sequencers without a break.
     #[test]
     fn key_rotation_under_load_rejects_no_valid_sequencer() {
-        let (old, new) = (node(1), node(2));
+        let (old, new) = (cluster_with_key(1), cluster_with_key(2));
         // The published keys: first the old one, then both, finally only the new one.
         let published = Arc::new(Mutex::new(keys(&[&old])));
         let verifier = Arc::new(Verifier::new(old.id(), keys(&[&old])));
         let document = Arc::clone(&published);
-        let pace = RefreshTiming { min_pause: Duration::from_millis(1), max_age: Duration::from_millis(1) };
+        let timing = RefreshTiming { min_pause: Duration::from_millis(1), max_age: Duration::from_millis(1) };
         let fetch = move || Some(document.lock().unwrap().clone());
-        let refresh = KeyRefresh::start(Arc::clone(&verifier), pace, fetch).unwrap();
+        let refresh = KeyRefresh::start(Arc::clone(&verifier), timing, fetch).unwrap();
         let texts =
-            |cluster: &SigningCluster| (1..=200).map(|token| text(cluster, token)).collect::<Vec<_>>();
+            |cluster: &SigningCluster| (1..=200).map(|token| sequencer(cluster, token)).collect::<Vec<_>>();
         let (old_texts, new_texts) = (texts(&old), texts(&new));
         let (new_signs, old_removed, done) =
             (AtomicBool::new(false), AtomicBool::new(false), AtomicBool::new(false));

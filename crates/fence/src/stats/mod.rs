@@ -1,7 +1,7 @@
 //! Counts what the fences of a resource accept and reject, by lock and client.
 //!
-//! All fences of a resource, and the layer of its service, share one [`FenceStats`]. Its size is limited, because callers choose
-//! the names of clients.
+//! All fences of a resource can share one [`FenceStats`], also with the `SequencerLayer` of an HTTP or gRPC service. Its size is
+//! limited, because callers choose the names of clients and could otherwise fill the memory.
 
 mod exposition;
 
@@ -23,7 +23,7 @@ pub const CLIENTS_MAX: usize = 1_024;
 pub struct Counts {
     /// Accepted claims.
     pub claimed: u64,
-    /// Accepted writes, including those that failed afterwards.
+    /// Writes whose token was accepted, even if the caller's own write then failed or was rolled back.
     pub written: u64,
     /// Claims and writes that were rejected because their token was stale.
     pub stale: u64,
@@ -31,12 +31,13 @@ pub struct Counts {
     pub other: u64,
 }
 
-/// The distance between a client's stale tokens and the lowest accepted token.
+/// How far the stale tokens of a client were below the lowest accepted token. A token is a fixed base plus a log index, so the
+/// difference is a number of log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The token that was rejected last.
     pub presented: Token,
-    /// The lowest token that was accepted at that time.
+    /// The lowest token that the fence would have accepted at that time.
     pub lowest_accepted: Token,
     /// The largest distance so far, in log entries.
     pub largest: u64,
@@ -66,8 +67,9 @@ pub struct FenceStats {
 struct Inner {
     counted: BTreeMap<Key, (Counts, Option<Gap>)>,
     gaps: Gaps,
+    /// The details of `Counts::other`: the number of failures for each reason.
     reasons: BTreeMap<Reason, u64>,
-    /// The rejections since the last call of `take_rejections`.
+    /// The rejections and accepted writes since the last call of `take_rejections`.
     unreported: Rejections,
 }
 
@@ -130,7 +132,8 @@ impl FenceStats {
         let mut inner = self.inner();
         let mut key = (lock.cloned(), client.cloned());
         if inner.counted.len() >= CLIENTS_MAX && !inner.counted.contains_key(&key) {
-            // This adds at most one entry per lock of the resource, and one for all others.
+            // The map is full, so count the client without its name. This adds at most one entry per lock of the resource, and
+            // one for all other locks.
             key.1 = None;
         }
         let (counts, gap) = inner.counted.entry(key).or_default();
@@ -162,8 +165,10 @@ impl FenceStats {
     }
 }
 
-/// Returns the time of a write, for display only. The time of its report would be wrong: if this process freezes in between, a
-/// timely write would look like a late one.
+/// Returns the current time, which is recorded with an accepted write. It is only used for display.
+///
+/// The cluster can't use the time at which it receives the report instead. If this process freezes between the write and the
+/// report, a write during the lease would look as if it had happened after the lease.
 fn now() -> WallTime {
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     WallTime(u64::try_from(since_1970.as_micros()).unwrap_or(u64::MAX))

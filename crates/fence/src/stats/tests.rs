@@ -1,3 +1,5 @@
+//! Tests the counters of `FenceStats`, the limits of their memory use, and the Prometheus output.
+
 use palisade_core::ids::Slot;
 use palisade_core::limits::REPORTED_HOLDERS_MAX;
 use palisade_core::rejections::RejectedBy;
@@ -35,6 +37,7 @@ fn written(token: u64) -> Decision {
 #[test]
 fn accepted_writes_are_added_up_for_at_most_256_holders() {
     let stats = FenceStats::default();
+    // 999 different holders write once, and then the first one writes again.
     for token in (1..1_000).chain([1]) {
         stats.count(None, None, written(token));
     }
@@ -75,7 +78,11 @@ fn invented_client_names_need_limited_memory() {
     }
     stats.count(Some(&b), Some(&client("late")), written(41));
     let list = stats.list();
-    assert_eq!(list.len(), CLIENTS_MAX + 2, "one more for each lock");
+    assert_eq!(
+        list.len(),
+        CLIENTS_MAX + 2,
+        "each of the two locks must have one more entry, for all further clients"
+    );
     let others = |lock: &LockName| {
         list.iter().find(|entry| entry.lock.as_ref() == Some(lock) && entry.client.is_none())
     };

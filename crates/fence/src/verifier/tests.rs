@@ -1,3 +1,5 @@
+//! Tests which sequencers and signed floors the `Verifier` accepts, and its cache.
+
 use palisade_core::sequencer::FLOOR_TYPE;
 
 use super::*;
@@ -19,7 +21,7 @@ fn known_sequencer_is_still_valid() {
     assert_eq!(
         KNOWN.trim_end(),
         text(&cluster),
-        "the format changed, but deployed resources must still read the old one"
+        "the format of sequencers must not change, because deployed resources rely on it"
     );
     let presented = cluster.verifier().verify(KNOWN.trim_end()).unwrap();
     assert_eq!(presented.statement(), &cluster.statement(LOCK, 0, Mode::Exclusive, 34));
@@ -175,6 +177,7 @@ fn rejection_applies_to_clones_only() {
     assert!(
         matches!(clone.check(), Err(NotHolding::Rejected { lowest_accepted, .. }) if lowest_accepted.get() == 41)
     );
-    // The high-water mark decides again, because an admin may have reset it.
+    // If the same text is verified again, the result doesn't count as rejected. Its token must be compared with the high-water
+    // mark again, because an admin may have reset the mark.
     assert!(cluster.exclusive(LOCK, 34).check().is_ok());
 }

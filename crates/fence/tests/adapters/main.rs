@@ -1,5 +1,5 @@
-//! Runs the scenarios and the random runs for all adapters that need no server. `tests/suites/stores` tests the
-//! others.
+//! Runs the conformance tests (fixed scenarios and random runs, see `palisade_fence::conformance`) for all adapters that need no
+//! server. `tests/suites/stores` tests the other adapters.
 //!
 //! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 1,000.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]

@@ -8,6 +8,7 @@ use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::verifier::SignedFloor;
 
+/// The resource for the conformance tests: a list with one line per write.
 struct Lines(Fence<MemoryResource<Vec<String>>>);
 
 fn lines(scope: Scope) -> Lines {

@@ -45,6 +45,8 @@ async fn all(State(orders): State<Orders>) -> String {
     orders.adapter().read(|lines| lines.join("\n")).unwrap()
 }
 
+/// The resource for the conformance tests: an HTTP service that stores one line per write. Requests go directly to its router,
+/// without a network.
 struct Lines {
     runtime: Runtime,
     service: axum::Router,
@@ -68,6 +70,7 @@ fn lines(scope: Scope) -> Lines {
 }
 
 impl Lines {
+    /// Sends a POST request. Returns the status, the content type, and the body as JSON (`null` if it is empty).
     fn post(&self, path: &str, sequencer: Option<&str>, line: &str) -> (u16, String, serde_json::Value) {
         let mut request = http::Request::post(path);
         if let Some(sequencer) = sequencer {
@@ -107,7 +110,8 @@ impl Lines {
             (403, "WRONG_LOCK") => FenceError::WrongLock { presented: lock, expected: String::new() },
             (403, "WRONG_SLOT") => FenceError::WrongSlot { lock, presented: slot, slots: 0 },
             (403, "WRONG_MODE") => FenceError::WrongMode { lock, mode: held.mode() },
-            // The service doesn't have the key of another cluster.
+            // The scenario `other_cluster` expects `WrongCluster`. But the layer rejects the sequencer of another cluster
+            // earlier, because it doesn't know that cluster's signing key.
             (401, "UNKNOWN_KEY") => {
                 FenceError::WrongCluster { presented: String::new(), expected: String::new() }
             }
@@ -304,6 +308,7 @@ fn services_page_lists_all_errors() {
     ];
     for error in &errors {
         let response = error.response();
+        // Convert the name of the gRPC code, for example from `FailedPrecondition` to `FAILED_PRECONDITION`.
         let mut code = String::new();
         for letter in format!("{:?}", tonic::Code::from(response.grpc)).chars() {
             if letter.is_uppercase() && !code.is_empty() {
@@ -313,6 +318,7 @@ fn services_page_lists_all_errors() {
         }
         let row = format!("| `{}` | {} | `{code}` |", response.name, response.http);
         assert!(page.contains(&row), "the page must contain {row}");
+        // Internal details, such as the "secret path" above, must not reach the caller.
         assert!(!error.problem().to_string().contains("secret"), "{}", error.problem());
     }
     let section = page.split("\n## ").find(|section| section.starts_with("Error responses\n")).unwrap();

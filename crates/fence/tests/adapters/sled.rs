@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use super::{folder, random_runs};
 
+/// The resource for the conformance tests.
 struct Lines {
     /// `None` while it is reopened, because a sled database can be open only once.
     open: Option<Open>,
@@ -58,7 +59,7 @@ impl Open {
     }
 }
 
-/// sled only has the error of the system as text.
+/// Returns whether the database is still open elsewhere. sled has no error kind for this, so only the message shows it.
 fn is_locked(error: &io::Error) -> bool {
     error.to_string().contains("could not acquire lock")
 }
@@ -76,7 +77,7 @@ impl Lines {
     }
 }
 
-fn last(row: Option<sled::IVec>) -> u64 {
+fn last_number(row: Option<sled::IVec>) -> u64 {
     row.map_or(0, |row| u64::from_be_bytes(row[..].try_into().unwrap()))
 }
 
@@ -87,7 +88,7 @@ impl Subject for Lines {
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
         self.open().fence.write(held, |trees| {
-            let next = last(trees[0].get("last")?) + 1;
+            let next = last_number(trees[0].get("last")?) + 1;
             trees[0].insert(&next.to_be_bytes(), line)?;
             trees[0].insert("last", &next.to_be_bytes())?;
             Ok(())
@@ -100,8 +101,8 @@ impl Subject for Lines {
 
     fn lines(&self) -> Vec<String> {
         let orders = self.open().orders();
-        let rows =
-            (1..=last(orders.get("last").unwrap())).map(|at| orders.get(at.to_be_bytes()).unwrap().unwrap());
+        let rows = (1..=last_number(orders.get("last").unwrap()))
+            .map(|at| orders.get(at.to_be_bytes()).unwrap().unwrap());
         rows.map(|row| String::from_utf8(row.to_vec()).unwrap()).collect()
     }
 
@@ -113,7 +114,7 @@ impl Subject for Lines {
 
     fn append_without_fence(&self, line: &str) {
         let orders = self.open().orders();
-        let next = last(orders.get("last").unwrap()) + 1;
+        let next = last_number(orders.get("last").unwrap()) + 1;
         orders.insert(next.to_be_bytes(), line).unwrap();
         orders.insert("last", &next.to_be_bytes()).unwrap();
     }

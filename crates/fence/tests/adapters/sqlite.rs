@@ -22,6 +22,7 @@ use super::{folder, random_runs};
 const TABLE: &str = "CREATE TABLE orders (id INTEGER PRIMARY KEY, line TEXT NOT NULL)";
 const INSERT: &str = "INSERT INTO orders (line) VALUES (?1)";
 
+/// The resource for the conformance tests.
 struct Lines {
     fence: Fence<SqliteResource>,
     scope: Scope,
@@ -106,6 +107,7 @@ fn sqlite_passes_random_runs() {
     random_runs("SQLite", lines);
 }
 
+/// Two fences on the same database: `subject` runs its own transactions, and `fence` uses those of the test.
 struct Setup {
     subject: Lines,
     fence: Fence<SqliteMarks>,
@@ -167,7 +169,9 @@ fn signed_floor_raises_the_mark_only_after_the_commit() {
     assert_eq!(fence.raise_to_floor_in(&transaction, &signed).unwrap().0.get(), 52);
 }
 
-/// The transaction starts as a read-only one, and the high-water mark doesn't change. Still, others must wait.
+/// The old holder starts a deferred transaction, which takes no lock at first. Its token equals the high-water mark, so
+/// `admit_in` has nothing to store. It must still take the write lock. Otherwise, the new holder could claim between the check of
+/// the token and the old holder's write.
 #[test]
 fn other_holders_wait_for_the_commit() {
     let Setup { subject, fence, cluster } = setup();
@@ -256,8 +260,9 @@ fn sql_interface_and_crate_share_their_marks() {
     assert_eq!(subject.lines(), ["by the library", "by SQL", "by SQL", "by SQL"]);
 }
 
-/// A process dies during its transaction. The next one finds neither its high-water mark nor its data. The test
-/// starts its own program again as this process, with the variable `CHILD`.
+/// A process dies during its transaction. Afterwards, the database has neither its raised high-water mark nor its data.
+///
+/// For that process, the test runs itself again as a child, with the path of the database in the environment variable `CHILD`.
 #[test]
 fn transaction_of_a_killed_process_has_no_effect() {
     const CHILD: &str = "PALISADE_TEST_SQLITE_CHILD";

@@ -1,6 +1,7 @@
 //! Changes the members of the cluster, as an admin would: one change after another, while the faults continue.
 //!
-//! After each change, exactly the nodes in service must be members and vote, and removed nodes must have ended.
+//! After each change, the admin waits until the members are exactly the nodes that it wants, all of them vote, and the
+//! removed nodes have shut down. If that doesn't happen in time, the run fails.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use turmoil::Sim;
 
 use super::clients::now;
-use super::nodes::{self, MACHINES, Nodes, Order};
+use super::nodes::{self, MACHINES, MachineAction, Nodes};
 use super::{World, draw, host};
 
 /// A change must be complete within this time after the random faults have ended.
@@ -27,10 +28,14 @@ enum Change {
     ReplaceRunning,
     /// A new node starts, and the admin removes one that is dead.
     ReplaceDead,
-    /// A new node starts, and the admin waits until the leader has given it the vote of a dead one.
+    /// A node dies and a new one starts. The admin waits until the leader has automatically made the new node a voter
+    /// in place of the dead one, and only then removes the dead one.
     AwaitReplacement,
+    /// Two nodes are added, so there are 5 voters instead of 3.
     Grow,
+    /// Two nodes are removed, so there are 3 voters instead of 5.
     Shrink,
+    /// The leader transfers the leadership to a random voter.
     MoveLeader,
 }
 
@@ -41,9 +46,9 @@ struct Admin {
     /// The machines that must vote after the current change.
     voters: Vec<usize>,
     /// The first machine that was never used.
-    unused: usize,
-    /// Counts the random numbers, so that each is different.
-    turn: u64,
+    next_unused: usize,
+    /// The number of random numbers drawn so far. It is an input of the next one.
+    draws: u64,
 }
 
 pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes) {
@@ -55,7 +60,7 @@ pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes) {
         config.ttl = Duration::from_secs(3);
         let client = Client::with_host(config, host(draw(scenario.seed, 800), Arc::default()))?;
         let voters = (0..scenario.nodes).collect();
-        let mut admin = Admin { world, nodes, client, voters, unused: scenario.nodes, turn: 0 };
+        let mut admin = Admin { world, nodes, client, voters, next_unused: scenario.nodes, draws: 0 };
         timeout(scenario.fault_time + CHANGE_TIMEOUT, admin.run()).await.unwrap_or_else(|_| {
             let wanted: Vec<_> = admin.voters.iter().copied().map(nodes::name).collect();
             Err(format!("the last change didn't end with grants and the voters {wanted:?}").into())
@@ -71,7 +76,7 @@ impl Admin {
             self.pause().await;
             let (change, node) = (self.choose_change(), self.choose_voter());
             self.world.note(now(), format!("admin: {change:?}, {}", nodes::name(node)));
-            self.make(change, node).await;
+            self.apply(change, node).await;
             self.wait_until_complete().await;
             self.world.voters.lock().complete_change();
         }
@@ -79,8 +84,8 @@ impl Admin {
     }
 
     fn random(&mut self, below: usize) -> usize {
-        self.turn += 1;
-        (draw(self.world.scenario.seed, 10_000 + self.turn) % below as u64) as usize
+        self.draws += 1;
+        (draw(self.world.scenario.seed, 10_000 + self.draws) % below as u64) as usize
     }
 
     async fn pause(&mut self) {
@@ -93,7 +98,7 @@ impl Admin {
     }
 
     fn choose_change(&mut self) -> Change {
-        let has_machines = self.unused + 2 <= MACHINES;
+        let has_machines = self.next_unused + 2 <= MACHINES;
         match self.random(8) {
             0..=3 if self.voters.len() == 5 => Change::Shrink,
             0..=1 if has_machines => Change::Grow,
@@ -105,10 +110,10 @@ impl Admin {
         }
     }
 
-    async fn make(&mut self, change: Change, node: usize) {
+    async fn apply(&mut self, change: Change, node: usize) {
         match change {
             Change::LoseDisk => {
-                self.nodes.order(node, Order::Destroy);
+                self.nodes.enqueue(node, MachineAction::Destroy);
                 self.pause().await;
                 self.start_node(node);
             }
@@ -117,14 +122,14 @@ impl Admin {
                 self.remove(&[node]).await;
             }
             Change::ReplaceDead => {
-                self.nodes.order(node, Order::Destroy);
+                self.nodes.enqueue(node, MachineAction::Destroy);
                 self.add_node();
                 self.remove(&[node]).await;
             }
             Change::AwaitReplacement => {
-                self.nodes.order(node, Order::Destroy);
+                self.nodes.enqueue(node, MachineAction::Destroy);
                 self.add_node();
-                while self.world.voters.lock().votes(&nodes::name(node)) {
+                while self.world.voters.lock().is_voter(&nodes::name(node)) {
                     sleep(POLL).await;
                 }
                 self.remove(&[node]).await;
@@ -137,6 +142,7 @@ impl Admin {
             Change::Shrink => {
                 self.voters.retain(|voter| *voter != node);
                 let second = self.choose_voter();
+                // In half of the cases, remove one node on its own first. Otherwise, remove both in one request.
                 if self.random(2) == 0 {
                     self.remove(&[node]).await;
                 }
@@ -151,16 +157,17 @@ impl Admin {
     }
 
     fn add_node(&mut self) {
-        self.start_node(self.unused);
-        self.voters.push(self.unused);
-        self.unused += 1;
+        self.start_node(self.next_unused);
+        self.voters.push(self.next_unused);
+        self.next_unused += 1;
     }
 
     fn start_node(&self, node: usize) {
-        // As long as only the initial members exist, their list is enough.
-        let needs_join = node.max(self.unused - 1) >= self.world.scenario.nodes;
+        // Until the first node is added, a node finds the cluster through its list of initial members. Afterwards,
+        // those may be gone, so it joins through the current voters.
+        let needs_join = node.max(self.next_unused - 1) >= self.world.scenario.nodes;
         let join = self.voters.iter().copied().filter(|voter| needs_join && *voter != node).collect();
-        self.nodes.order(node, Order::Start { join });
+        self.nodes.enqueue(node, MachineAction::Start { join });
     }
 
     async fn remove(&mut self, removed: &[usize]) {
@@ -177,13 +184,14 @@ impl Admin {
             sleep(POLL).await;
             let ids = self.voters.iter().map(|node| self.nodes.id(*node)).collect::<Option<_>>();
             if self.nodes.in_service() == self.voters
-                && ids.is_some_and(|ids| self.world.voters.lock().are(&ids))
+                && ids.is_some_and(|ids| self.world.voters.lock().are_exactly(&ids))
             {
                 return;
             }
         }
     }
 
+    /// Retries until the cluster grants a lock, which shows that it works.
     async fn get_grant(&self) -> Result<(), Box<dyn Error>> {
         let lock = LockName::new("admin")?;
         loop {

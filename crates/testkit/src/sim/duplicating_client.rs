@@ -21,7 +21,7 @@ use super::{Skew, World, draw, host};
 
 /// A request without a response is repeated after this time.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The first lock is only for this client. All clients use the second one.
+/// Only this client uses the first lock. It competes with the other clients for the second one.
 const LOCKS: [&str; 2] = ["stutter", "lock-0"];
 
 pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes, client: usize) {
@@ -30,7 +30,7 @@ pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes, client: usi
         let until = world.scenario.fault_time + world.scenario.recovery_time;
         let mut client_state = DuplicatingClient::new(&world, nodes, client);
         while turmoil::sim_elapsed().unwrap_or_default() < until {
-            // Open a new session.
+            // `None` means that the session has ended or could not be opened. The next iteration opens a new one.
             if client_state.run_session(until).await.is_none() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -43,11 +43,11 @@ struct DuplicatingClient {
     world: World,
     nodes: Nodes,
     seed: u64,
-    /// Counts the random numbers, so that each is different.
-    turn: u64,
+    /// The number of random numbers drawn so far. It is an input of the next one.
+    draws: u64,
     host: palisade_host::Host,
     stream: Option<Stream>,
-    /// 0 before the session is open.
+    /// The session ID, or 0 before the session is open.
     session: u64,
     /// The secret that binds a new stream to the session.
     key: String,
@@ -58,7 +58,8 @@ struct DuplicatingClient {
 struct Stream {
     frames: mpsc::Sender<ClientFrame>,
     responses: tonic::Streaming<v1::ServerFrame>,
-    /// The node changes this number when it finds another leader or loses it.
+    /// Identifies the leader that the node knew when the stream was opened. The node increases its number when it finds
+    /// another leader or loses the leader. This client then opens a new stream.
     generation: u64,
     /// Identifies the last request, to find its response.
     tag: u64,
@@ -66,14 +67,14 @@ struct Stream {
 
 impl DuplicatingClient {
     fn new(world: &World, nodes: Nodes, client: usize) -> Self {
-        // The nodes and the other clients use lower numbers, so each host has its own seed.
+        // Each host needs its own seed, so each passes another number to `draw`. All other hosts use numbers below 900.
         let seed = draw(world.scenario.seed, 900 + client as u64);
         let host = host(seed, Arc::<Skew>::default());
         Self {
             world: world.clone(),
             nodes,
             seed,
-            turn: 0,
+            draws: 0,
             host,
             stream: None,
             session: 0,
@@ -84,14 +85,14 @@ impl DuplicatingClient {
 
     /// Returns a random number below `below`.
     fn random(&mut self, below: u64) -> u64 {
-        self.turn += 1;
-        draw(self.seed, self.turn) % below
+        self.draws += 1;
+        draw(self.seed, self.draws) % below
     }
 
     /// Uses one session until it ends or the run is over.
     async fn run_session(&mut self, until: Duration) -> Option<()> {
-        self.turn += 1;
-        self.key = format!("{:032x}", draw(self.seed, self.turn));
+        self.draws += 1;
+        self.key = format!("{:032x}", draw(self.seed, self.draws));
         (self.session, self.number) = (0, 0);
         let open =
             v1::OpenSessionRequest { ttl_ms: 5_000, client: "stutterer".to_owned(), key: self.key.clone() };
@@ -100,12 +101,14 @@ impl DuplicatingClient {
         self.session = opened.session;
         while turmoil::sim_elapsed().unwrap_or_default() < until {
             self.use_lock().await?;
-            let rest = 20 + self.random(200);
-            tokio::time::sleep(Duration::from_millis(rest)).await;
+            let pause_ms = 20 + self.random(200);
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
         Some(())
     }
 
+    /// Acquires and releases a lock, and checks the responses to the repeated requests. Returns `None` if `call` gave
+    /// up.
     async fn use_lock(&mut self) -> Option<()> {
         self.number += 1;
         let lock = LOCKS[self.random(2) as usize];
@@ -153,7 +156,7 @@ impl DuplicatingClient {
         self.world.history.lock().violation(format!("session {}, {error}", self.session));
     }
 
-    /// Repeats a request until there is a result. Returns `None` if the session has ended.
+    /// Repeats a request until there is a result. Returns `None` if the session has ended, or after 60 attempts.
     async fn call(&mut self, op: request::Op) -> Option<response::Result> {
         for _ in 0..60 {
             match self.try_once(&op).await {

@@ -1,6 +1,9 @@
-//! Injects random faults. There is only one fault at a time, so that a majority recovers.
+//! Injects random faults into a simulation. Only one fault is active at a time, and each ends after at most 5 s, so the
+//! cluster can make progress in between.
 //!
-//! A step of a membership change takes a few milliseconds, so random times would rarely hit one. So steps also trigger faults.
+//! A membership change has several *steps*: each time, a leader appends or commits a Raft configuration. A step takes
+//! only a few milliseconds, so a fault at a random time would rarely hit one. Therefore, some steps trigger a fault
+//! themselves.
 
 use std::time::Duration;
 
@@ -13,21 +16,26 @@ use super::{World, draw};
 const FIRST_FAULT: Duration = Duration::from_secs(2);
 /// On average, one of this many steps of a membership change triggers a fault.
 const STEPS_PER_FAULT: u64 = 4;
-/// Maximum number of such faults after the random ones have ended, so that the last change can end.
+/// Maximum number of faults that steps trigger after `Scenario::fault_time`. Without a limit, they could keep the last
+/// membership change from completing.
 const LATE_FAULTS_MAX: u32 = 3;
 
+/// Decides when faults begin and end. All times are simulated times since the start of the run.
 pub(crate) struct Schedule {
     seed: u64,
     world: World,
     clients: usize,
+    /// After this time, only steps of a membership change trigger faults.
     until: Duration,
     /// The start of the next fault.
     next: Duration,
-    count: u64,
+    /// Increases with each decision about a fault, so that each decision gets other random numbers.
+    decisions: u64,
     /// The current fault and its end.
     current: Option<(Fault, Duration)>,
     /// The number of faults so far.
     pub(crate) injected: usize,
+    /// The number of faults that began after `until`.
     late_faults: u32,
 }
 
@@ -43,7 +51,8 @@ enum Fault {
     Crash { node: usize },
     /// All nodes have a power failure at the same time.
     CrashAll,
-    /// A node is paused: all its messages are delayed, and its clock jumps afterwards.
+    /// Imitates a pause of a node. Its code keeps running, but all messages to and from it are held back until the
+    /// fault ends. Then its clock jumps forward by 500 ms.
     Freeze { node: usize },
     /// The messages of a client are delayed.
     FreezeClient { client: usize },
@@ -57,7 +66,7 @@ impl Schedule {
             clients: world.scenario.clients,
             until: world.scenario.fault_time,
             next: FIRST_FAULT,
-            count: 0,
+            decisions: 0,
             current: None,
             injected: 0,
             late_faults: 0,
@@ -65,71 +74,73 @@ impl Schedule {
     }
 
     /// Begins or ends a fault if it is time.
-    pub(crate) fn act(&mut self, sim: &mut Sim<'_>, nodes: &Nodes) {
+    pub(crate) fn tick(&mut self, sim: &mut Sim<'_>, nodes: &Nodes) {
         let now = sim.elapsed();
         if let Some((fault, end)) = self.current {
             if now >= end {
                 self.end(sim, nodes, fault);
                 self.current = None;
-                self.next = now + self.time(200, 1_500);
+                self.next = now + self.random_duration(200, 1_500);
             }
             return;
         }
         if now < self.next || now >= self.until {
             return;
         }
-        self.count += 1;
-        let fault = self.choose(self.choose_node(nodes));
+        self.decisions += 1;
+        let fault = self.choose_fault(self.choose_node(nodes));
         // The last fault ends when the recovery time begins, at the latest.
-        let lasts = self.time(300, 5_000).min(self.until.saturating_sub(now).max(Duration::from_millis(1)));
-        self.inject(sim, nodes, fault, lasts);
+        let duration = self
+            .random_duration(300, 5_000)
+            .min(self.until.saturating_sub(now).max(Duration::from_millis(1)));
+        self.inject(sim, nodes, fault, duration);
     }
 
     /// Sometimes injects a fault, because `leader` has just taken a step of a membership change.
-    pub(crate) fn interrupt(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, leader: usize) {
-        self.count += 1;
-        if self.number(4, STEPS_PER_FAULT) != 0 || self.late_faults >= LATE_FAULTS_MAX {
+    pub(crate) fn on_membership_step(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, leader: usize) {
+        self.decisions += 1;
+        if self.random(4, STEPS_PER_FAULT) != 0 || self.late_faults >= LATE_FAULTS_MAX {
             return;
         }
         self.late_faults += u32::from(sim.elapsed() >= self.until);
-        let fault = match self.number(5, 4) {
+        let fault = match self.random(5, 4) {
             0 => Fault::Crash { node: leader },
             1 => Fault::Crash { node: self.choose_node(nodes) },
-            _ => self.choose(leader),
+            _ => self.choose_fault(leader),
         };
-        self.inject(sim, nodes, fault, self.time(100, 2_000));
+        self.inject(sim, nodes, fault, self.random_duration(100, 2_000));
     }
 
     /// Begins a fault in place of the current one.
-    fn inject(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, fault: Fault, lasts: Duration) {
+    fn inject(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, fault: Fault, duration: Duration) {
         if let Some((current, _)) = self.current {
             self.end(sim, nodes, current);
         }
         let now = sim.elapsed();
         self.injected += 1;
-        self.world.note(now, format!("{fault:?} for {lasts:?}"));
+        self.world.note(now, format!("{fault:?} for {duration:?}"));
         self.begin(sim, nodes, fault);
-        self.current = Some((fault, now + lasts));
+        self.current = Some((fault, now + duration));
     }
 
-    /// Returns a random number below `below`. It depends only on the seed, on the number of this fault and on the
-    /// purpose.
-    fn number(&self, purpose: u64, below: u64) -> u64 {
-        draw(self.seed ^ self.count.wrapping_mul(0x517c_c1b7_2722_0a95), purpose) % below
+    /// Returns a random number below `below`. It depends only on the seed, on `decisions`, and on `purpose`, an
+    /// arbitrary label that gives different numbers within one decision.
+    fn random(&self, purpose: u64, below: u64) -> u64 {
+        draw(self.seed ^ self.decisions.wrapping_mul(0x517c_c1b7_2722_0a95), purpose) % below
     }
 
-    fn time(&self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(least + self.number(3, most - least))
+    fn random_duration(&self, min_ms: u64, max_ms: u64) -> Duration {
+        Duration::from_millis(min_ms + self.random(3, max_ms - min_ms))
     }
 
     fn choose_node(&self, nodes: &Nodes) -> usize {
         let in_service = nodes.in_service();
-        in_service[self.number(1, in_service.len() as u64) as usize]
+        in_service[self.random(1, in_service.len() as u64) as usize]
     }
 
-    fn choose(&self, node: usize) -> Fault {
-        let client = self.number(1, self.clients as u64) as usize;
-        match self.number(2, 12) {
+    fn choose_fault(&self, node: usize) -> Fault {
+        let client = self.random(1, self.clients as u64) as usize;
+        match self.random(2, 12) {
             0..=2 => Fault::CutFromPeers { node },
             3 => Fault::CutOff { node },
             4 => Fault::Muted { node },

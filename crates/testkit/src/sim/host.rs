@@ -11,7 +11,8 @@ use palisade_host::{BoxFuture, BoxedIo, Clock, Entropy, Host, Listener, Moment, 
 /// The start of the simulated wall clock in microseconds since 1970: 2026-01-01.
 const WALL_START_US: u64 = 1_767_225_600_000_000;
 
-/// The time by which a host's monotonic clock is ahead of the simulation. Tests use it to simulate a suspended host.
+/// The time in nanoseconds by which a host's monotonic clock is ahead of the simulation. Tests use it to simulate a
+/// suspended host.
 #[derive(Debug, Default)]
 pub struct Skew(AtomicU64);
 
@@ -31,7 +32,8 @@ struct SimClock {
 impl Clock for SimClock {
     fn now(&self) -> Moment {
         let elapsed = turmoil::sim_elapsed().unwrap_or_default();
-        // The clock doesn't begin at 0, so that there are moments before the start.
+        // The clock begins at 1 s, so that code can subtract a short duration from the current time right after the
+        // start.
         Moment::from_nanos(1_000_000_000 + self.skew.0.load(Ordering::SeqCst)) + elapsed
     }
 

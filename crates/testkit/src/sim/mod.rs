@@ -1,8 +1,9 @@
 //! Simulates a cluster and its clients. The same seed always gives the same run.
 //!
 //! The nodes and the clients run the code of the product. Only the network, the clocks, the random numbers and the
-//! disks are simulated. A random schedule disconnects, crashes and pauses nodes and clients. Meanwhile,
-//! an admin adds, replaces and removes nodes. At the end, the [`History`] is checked. Start with [`run`].
+//! disks are simulated, with the help of the crate `turmoil`. A random schedule disconnects, crashes and pauses nodes,
+//! and delays the messages of clients. Meanwhile, a simulated admin adds, replaces and removes nodes. At the end, the
+//! [`History`] is checked. Start with [`run`].
 
 mod admin;
 mod clients;
@@ -35,7 +36,7 @@ pub struct Scenario {
     pub seed: u64,
     /// The number of initial members.
     pub nodes: usize,
-    /// Whether an admin changes the members. The run then continues until the last change is complete.
+    /// Whether an admin adds, replaces and removes nodes. The run then continues until the last change is complete.
     pub changes_members: bool,
     pub clients: usize,
     /// Faults are injected for this time.
@@ -69,15 +70,16 @@ pub struct Report {
     pub entries: usize,
     /// The number of grants that clients received.
     pub grants: usize,
-    /// The number of these grants after the last fault.
+    /// The number of grants after `Scenario::fault_time`, including the admin's. 0 is a violation: the cluster didn't
+    /// recover.
     pub grants_after_recovery: usize,
     /// The number of writes that the protected resources rejected.
     pub rejected: usize,
     /// The number of injected faults.
     pub faults: usize,
-    /// The number of changes that the admin has completed.
+    /// The number of membership changes and leadership transfers that the admin has completed.
     pub changes: usize,
-    /// All faults and steps of changes, with their times.
+    /// All faults, actions of the admin and new Raft configurations, each with its simulated time.
     pub timeline: Vec<String>,
     /// All errors. Empty if the run was correct.
     pub violations: Vec<String>,
@@ -145,11 +147,11 @@ pub fn run(scenario: Scenario) -> Report {
     }
     duplicating_client::start(&mut sim, &world, &nodes, last);
     let mut schedule = Schedule::new(&world);
-    let played = play(&mut sim, &nodes, &mut schedule);
+    let outcome = run_to_end(&mut sim, &nodes, &mut schedule);
     (0..nodes::MACHINES).for_each(|node| nodes.crash(&mut sim, node));
     let voters = world.voters.lock();
     let mut errors = voters.violations.clone();
-    errors.extend(played.err().map(|why| format!("the simulation ended: {why}")));
+    errors.extend(outcome.err().map(|why| format!("the simulation ended: {why}")));
     let history = world.history.lock();
     errors.extend(history.check());
     let recovered = scenario.fault_time;
@@ -172,24 +174,25 @@ pub fn run(scenario: Scenario) -> Report {
 }
 
 /// Advances the simulation until all clients have finished.
-fn play(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut Schedule) -> turmoil::Result {
+fn run_to_end(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut Schedule) -> turmoil::Result {
     loop {
         nodes.supervise(sim)?;
-        schedule.act(sim, nodes);
+        schedule.tick(sim, nodes);
         if sim.step()? {
             return Ok(());
         }
-        if let Some(leader) = nodes.observe(sim.elapsed()) {
-            schedule.interrupt(sim, nodes, leader);
+        if let Some(leader) = nodes.check_membership(sim.elapsed()) {
+            schedule.on_membership_step(sim, nodes, leader);
         }
     }
 }
 
 /// Makes runs in the same process repeatable.
 ///
-/// tokio distributes the tasks of a host over shards by their IDs. When the host crashes, it ends them shard by shard.
-/// The IDs count up in the whole process, so the order would differ in each run. This function skips IDs until the next
-/// task belongs to the same shard as in every other run.
+/// tokio distributes the tasks of a simulated host over shards by their IDs. When the host crashes, tokio drops its
+/// tasks shard by shard. The IDs come from one counter for the whole process, so a second run with the same seed would
+/// drop them in another order. This function spawns empty tasks until the counter is a multiple of `SHARDS`, so that
+/// each run starts with the same shard.
 fn align_task_ids() {
     const SHARDS: u64 = 1 << 10;
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() else { return };
@@ -197,7 +200,8 @@ fn align_task_ids() {
     while !next().is_multiple_of(SHARDS) {}
 }
 
-/// Returns a random number that depends only on the seed and the purpose.
+/// Returns a random number that depends only on its arguments. `purpose` is an arbitrary label: callers pass different
+/// values to get independent numbers from the same seed.
 pub(crate) fn draw(seed: u64, purpose: u64) -> u64 {
     host::mix(host::mix(seed) ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d))
 }

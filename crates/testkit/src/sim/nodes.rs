@@ -1,4 +1,6 @@
-//! Runs the nodes of a simulation. Their storage survives a crash.
+//! Runs the nodes of a simulation. There is a fixed number of simulated machines, and each can run one node. A
+//! machine's storage survives a crash, except for data without fsync. Functions identify a machine and its node by an
+//! index from 0.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +33,9 @@ pub(crate) struct Nodes {
     machines: Arc<[Mutex<Machine>; MACHINES]>,
 }
 
-/// An admin's action on a machine. It can only run between two steps of the simulation.
-pub(crate) enum Order {
+/// An action of the admin on a machine. The admin runs inside the simulation, and can't start or stop hosts from there.
+/// So it queues the action, and `Nodes::supervise` executes it between two steps of the simulation.
+pub(crate) enum MachineAction {
     /// Starts a node that joins through these machines.
     Start { join: Vec<usize> },
     /// Turns the machine off, and erases its disk.
@@ -47,8 +50,8 @@ struct Machine {
     /// The number of starts so far. After each start, the node gets other random numbers.
     starts: u64,
     join: Vec<usize>,
-    orders: Vec<Order>,
-    /// The node runs, or starts again after a power failure.
+    actions: Vec<MachineAction>,
+    /// The node should run: it was started and not destroyed since. This stays true during a power failure.
     is_in_service: bool,
     has_power: bool,
     /// `None` while the node doesn't run.
@@ -65,7 +68,7 @@ impl Machine {
             skew: Arc::default(),
             starts,
             join: Vec::new(),
-            orders: Vec::new(),
+            actions: Vec::new(),
             is_in_service: false,
             has_power: false,
             replica: None,
@@ -98,7 +101,8 @@ impl Nodes {
             sim.host(name(node), move || shared.clone().run(node));
             sim.crash(name(node));
         }
-        (0..world.scenario.nodes).for_each(|node| nodes.order(node, Order::Start { join: Vec::new() }));
+        (0..world.scenario.nodes)
+            .for_each(|node| nodes.enqueue(node, MachineAction::Start { join: Vec::new() }));
         nodes
     }
 
@@ -113,19 +117,20 @@ impl Nodes {
                 NodeStorage { engine: machine.engine.clone(), snapshots: machine.snapshots.clone() };
             (host(seed, machine.skew.clone()), storage)
         };
-        let tap = Tap { node: name(number), history: self.world.history.clone() };
-        let mut node = Node::start_tapped(config, host, storage, Box::new(tap)).await?;
+        let recorder = HistoryRecorder { node: name(number), history: self.world.history.clone() };
+        let mut node = Node::start_tapped(config, host, storage, Box::new(recorder)).await?;
         self.machines[number].lock().replica = Some(node.replica().clone());
         let failure = node.failed().await;
         self.machines[number].lock().failure = Some(failure);
         std::future::pending().await
     }
 
-    pub(crate) fn order(&self, node: usize, order: Order) {
-        self.machines[node].lock().orders.push(order);
+    pub(crate) fn enqueue(&self, node: usize, action: MachineAction) {
+        self.machines[node].lock().actions.push(action);
     }
 
-    /// Carries out the orders, and turns off nodes that have ended. Fails if a node has ended that wasn't removed.
+    /// Executes the queued actions, and turns off nodes that have shut down. A node may only shut down because the
+    /// admin has removed it from the cluster. For any other reason, this returns an error.
     pub(crate) fn supervise(&self, sim: &mut Sim<'_>) -> Result<(), String> {
         for (node, machine) in self.machines.iter().enumerate() {
             let failure = machine.lock().failure.take();
@@ -135,17 +140,17 @@ impl Nodes {
                     return Err(format!("{} has ended: {failure}", name(node)));
                 }
                 self.world.note(sim.elapsed(), format!("{} has ended", name(node)));
-                self.order(node, Order::Destroy);
+                self.enqueue(node, MachineAction::Destroy);
             }
-            let orders = std::mem::take(&mut machine.lock().orders);
-            for order in orders {
-                match order {
-                    Order::Start { join } => {
+            let actions = std::mem::take(&mut machine.lock().actions);
+            for action in actions {
+                match action {
+                    MachineAction::Start { join } => {
                         machine.lock().join = join;
                         machine.lock().is_in_service = true;
                         self.restart(sim, node);
                     }
-                    Order::Destroy => {
+                    MachineAction::Destroy => {
                         self.crash(sim, node);
                         let mut machine = machine.lock();
                         *machine = Machine::new(machine.starts);
@@ -156,8 +161,9 @@ impl Nodes {
         Ok(())
     }
 
-    /// Checks the configurations of all leaders. Returns a leader that has just taken a step of a change.
-    pub(crate) fn observe(&self, now: Duration) -> Option<usize> {
+    /// Checks the Raft configuration of each node that considers itself the leader. Returns a leader that has just
+    /// appended or committed a new configuration, if there is one.
+    pub(crate) fn check_membership(&self, now: Duration) -> Option<usize> {
         let mut changing = None;
         for (node, machine) in self.machines.iter().enumerate() {
             if let Some(replica) = &machine.lock().replica
@@ -224,15 +230,15 @@ fn config(node: usize, count: usize) -> Result<ServerConfig, Box<dyn std::error:
 }
 
 /// Reports all entries to the history, and sometimes the whole lock table.
-struct Tap {
+struct HistoryRecorder {
     node: String,
     history: Arc<Mutex<History>>,
 }
 
-/// The tables are compared at multiples of this index.
+/// The lock tables of the nodes are compared whenever the log index is a multiple of this number.
 const COMPARE_EVERY: u64 = 64;
 
-impl Observer for Tap {
+impl Observer for HistoryRecorder {
     fn applied(&mut self, at: EntryMeta, _: &Envelope, applied: &Applied, table: &LockTable) {
         let mut history = self.history.lock();
         history.applied(&self.node, at.index, &applied.events);

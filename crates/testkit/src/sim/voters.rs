@@ -1,4 +1,5 @@
-//! Checks each configuration that a leader writes against the rules for voters (`docs/spec.md`, section 11).
+//! Checks each Raft configuration (the voters and learners) that a leader writes during a simulation against the rules
+//! for voters (`docs/spec.md`, section 11).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use palisade_raft::{Members, Replica};
 /// The configurations of a run, and what the admin has asked for.
 #[derive(Default)]
 pub(crate) struct Voters {
-    /// Each configuration is in this list up to twice: before and after its commit.
+    /// All configurations that were checked so far. Each is in this list up to twice: before and after its commit.
     seen: Vec<Members>,
     /// The newest committed configuration, and the commit index of the leader that had it.
     committed: (Members, LogIndex),
@@ -36,17 +37,18 @@ impl Voters {
         self.removed.contains(name)
     }
 
-    pub(crate) fn votes(&self, name: &str) -> bool {
+    pub(crate) fn is_voter(&self, name: &str) -> bool {
         names(&self.committed.0, true).contains(&name)
     }
 
     /// Returns whether exactly these nodes are members, all of them vote, and no change is under way.
-    pub(crate) fn are(&self, ids: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn are_exactly(&self, ids: &BTreeSet<NodeId>) -> bool {
         let members = &self.committed.0;
         !members.is_joint && members.voters == *ids && members.nodes.keys().eq(ids)
     }
 
-    /// Checks the configuration of a leader. Returns its description if it is a new step of a change.
+    /// Checks the configuration of a leader. Returns its description if it is new. Returns `None` for a configuration
+    /// that was seen before, and until the first one is committed.
     pub(crate) fn observe(&mut self, leader: &Replica) -> Option<String> {
         let members = leader.membership();
         if self.seen.iter().rev().any(|seen| *seen == members) {
@@ -72,7 +74,9 @@ impl Voters {
         if BTreeSet::from_iter(names(members, true)).len() < voters.len() {
             return Err("each voter must have its own name");
         }
-        // Only the leader that chose these voters knew the reasons. A later one just finishes the change.
+        // The remaining rules apply when a leader chooses new voters. So skip them for the initial members, and for a
+        // configuration that isn't joint and has voters that were checked before, such as the one that completes a
+        // change.
         if before.is_empty() || self.seen.iter().any(|seen| seen.voters == *voters && !members.is_joint) {
             return Ok(());
         }
@@ -91,7 +95,7 @@ impl Voters {
     }
 }
 
-/// Returns the sorted names of the voters, or of the learners.
+/// Returns the sorted names of the voters if `votes` is true, and otherwise those of the learners.
 fn names(members: &Members, votes: bool) -> Vec<&str> {
     let nodes = members.nodes.iter().filter(|(id, _)| members.voters.contains(id) == votes);
     let mut names: Vec<_> = nodes.map(|(_, node)| node.name.as_str()).collect();

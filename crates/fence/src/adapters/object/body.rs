@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 use crate::adapters::marks::Marks;
 
 const VERSION: &str = "palisade-object 1 ";
-/// Enough for some thousand marks.
+/// Maximum length of the first line. It is enough for several thousand high-water marks.
 const HEADER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Body {
-    /// The number of writes. Because of it, each write changes the body.
+    /// The number of writes so far. It makes each write change the content, and so the ETag, even if the data stays the same.
     pub(super) writes: u64,
     /// A random number below 2^53 that identifies the last write, or 0 if its writer set none.
     #[serde(default)]

@@ -1,5 +1,5 @@
-//! A model of the cluster with one lock, its queue, and leases. It uses the simulated time of the run. It has no
-//! lock-delay, so late writes of earlier holders are frequent.
+//! A model of the cluster for the randomized tests. It has one lock with a queue, and sessions whose leases expire in simulated
+//! time. It has no lock-delay, so late writes of earlier holders are frequent.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,9 +10,10 @@ pub(super) const TTL: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Coordinator {
-    /// The number of the last session or grant: both count up together, like the entries of a log.
-    last: u64,
-    /// Sessions with the time of their last keepalive in ms. The first one holds the lock.
+    /// The last number that was used as a session ID or as a token. Both come from this counter, like log indexes in a real
+    /// cluster.
+    last_number: u64,
+    /// The live sessions in queue order, each with the time of its last keepalive in ms. The first one holds the lock.
     queue: VecDeque<(u64, u64)>,
     /// The tokens of all grants, including those of ended sessions. Their holders may not know yet that the session has ended.
     granted: BTreeMap<u64, Token>,
@@ -21,8 +22,8 @@ pub(super) struct Coordinator {
 impl Coordinator {
     /// Opens a session that waits for the lock, and returns its number.
     pub(super) fn open_session(&mut self, now: u64) -> u64 {
-        self.last += 1;
-        let session = self.last;
+        self.last_number += 1;
+        let session = self.last_number;
         self.queue.push_back((session, now));
         self.grant();
         session
@@ -55,8 +56,8 @@ impl Coordinator {
         if let Some((first, _)) = self.queue.front()
             && !self.granted.contains_key(first)
         {
-            self.last += 1;
-            self.granted.insert(*first, Token::new(self.last).expect("a number above 0 is a token"));
+            self.last_number += 1;
+            self.granted.insert(*first, Token::new(self.last_number).expect("a number above 0 is a token"));
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Plays random histories: holders of one lock write to a real resource while they are paused or disconnected, and while their
-//! clocks change.
+//! Randomized tests of an adapter. In each *run*, three holders compete for one lock and write to the real resource. Meanwhile,
+//! they are paused or disconnected at random, and their clocks jump. Read `check` first, then `Run::simulate`.
 //!
-//! The cluster is a model, and the seed determines the whole history. In each step, one holder does one thing. So a pause can
-//! happen anywhere, for example between the grant and the claim, between the check of the local lease and the write, or while the
-//! write is on its way.
+//! The cluster and the time are simulated, so a seed determines the whole run. In each step, one holder does one thing: it opens
+//! a session, claims, sends a write, or closes its session. It can be paused between any two steps. Writes can also arrive late,
+//! which has the same effect as a pause between the check of the local lease and the write.
 //!
 //! A run finds two kinds of errors. It looks only at the accepted writes, and doesn't rely on the high-water marks:
 //!
@@ -22,7 +22,7 @@ use super::{SigningCluster, Subject};
 use crate::error::FenceError;
 use crate::fence::Scope;
 
-/// Number of runs that share a resource. Each run reads all its lines in the end, so the resource must stay small.
+/// Number of consecutive runs that use the same resource. Each run ends by reading all lines, so the resource must stay small.
 const RUNS_PER_SUBJECT: u64 = 20;
 const HOLDERS: usize = 3;
 /// Number of steps in a run.
@@ -35,7 +35,7 @@ const LOCK: &str = "runs/one";
 /// The results of the runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunStats {
-    /// Number of histories.
+    /// Number of completed runs.
     pub runs: u64,
     /// Accepted writes.
     pub accepted: u64,
@@ -62,7 +62,7 @@ pub enum Path {
     Unfenced,
 }
 
-/// Plays `count` runs with the fence and up to 100 without it. Returns the results of both.
+/// Executes `count` runs with the fence and up to 100 without it. Returns the results of both.
 ///
 /// Panics if a stale write or a lost update happens with the fence, or if one of the two never happens without it.
 pub fn check<S: Subject>(make: impl Fn(Scope) -> S, count: u64) -> (RunStats, RunStats) {
@@ -81,7 +81,7 @@ pub fn check<S: Subject>(make: impl Fn(Scope) -> S, count: u64) -> (RunStats, Ru
     (fenced, unfenced)
 }
 
-/// Plays one run per seed. `make` creates an empty resource.
+/// Executes one run per seed. `make` creates an empty resource.
 pub fn play<S: Subject>(
     make: impl Fn(Scope) -> S,
     path: Path,
@@ -92,12 +92,13 @@ pub fn play<S: Subject>(
     while seeds.peek().is_some() {
         let mut run = Run::new(&make, path);
         for seed in seeds.by_ref().take(usize::try_from(RUNS_PER_SUBJECT).unwrap_or(1)) {
-            run.play(seed, &mut stats);
+            run.simulate(seed, &mut stats);
         }
     }
     stats
 }
 
+/// The state of the simulation. Up to `RUNS_PER_SUBJECT` runs use it one after another.
 struct Run<S> {
     cluster: SigningCluster,
     coordinator: Coordinator,
@@ -106,7 +107,7 @@ struct Run<S> {
     /// The simulated time in ms.
     now: u64,
     /// The highest token of all accepted claims and writes. Without the fence, each claim counts as accepted.
-    newest: u64,
+    highest_token: u64,
     /// The accepted lines, in order.
     expected: Vec<String>,
     holders: Vec<Holder>,
@@ -157,14 +158,15 @@ impl<S: Subject> Run<S> {
             cluster,
             path,
             now: 0,
-            newest: 0,
+            highest_token: 0,
             expected: Vec::new(),
             holders: Vec::new(),
             in_flight: Vec::new(),
         }
     }
 
-    fn play(&mut self, seed: u64, stats: &mut RunStats) {
+    /// Executes one run, and checks at the end that the resource contains exactly the accepted writes.
+    fn simulate(&mut self, seed: u64, stats: &mut RunStats) {
         let mut random = Random::new(seed);
         // The holders of the previous run are gone, but their writes may still arrive.
         self.holders =
@@ -173,10 +175,10 @@ impl<S: Subject> Run<S> {
             self.now += 1 + random.below(STEP_MAX);
             self.coordinator.expire(self.now);
             self.deliver(stats);
-            let at = usize::try_from(random.below(HOLDERS as u64)).unwrap_or(0);
-            self.disturb(at, &mut random, stats);
-            if self.holders[at].paused_until <= self.now {
-                self.step(at, &mut random, stats);
+            let index = usize::try_from(random.below(HOLDERS as u64)).unwrap_or(0);
+            self.inject_faults(index, &mut random, stats);
+            if self.holders[index].paused_until <= self.now {
+                self.step(index, &mut random, stats);
             }
         }
         stats.runs += 1;
@@ -188,8 +190,8 @@ impl<S: Subject> Run<S> {
     }
 
     /// Sometimes pauses the holder, disconnects it, or changes its clock.
-    fn disturb(&mut self, at: usize, random: &mut Random, stats: &mut RunStats) {
-        let (now, holder) = (self.now, &mut self.holders[at]);
+    fn inject_faults(&mut self, index: usize, random: &mut Random, stats: &mut RunStats) {
+        let (now, holder) = (self.now, &mut self.holders[index]);
         if random.once_in(10) {
             holder.paused_until = now + random.below(3 * TTL);
             stats.pauses += u64::from(holder.paused_until > now + TTL);
@@ -205,9 +207,9 @@ impl<S: Subject> Run<S> {
     }
 
     /// Lets the holder do the next thing: open a session, claim, write, or close the session.
-    fn step(&mut self, at: usize, random: &mut Random, stats: &mut RunStats) {
+    fn step(&mut self, index: usize, random: &mut Random, stats: &mut RunStats) {
         let now = self.now;
-        let holder = &mut self.holders[at];
+        let holder = &mut self.holders[index];
         let reachable = holder.disconnected_until <= now;
         let clock = now.cast_signed() + holder.clock_offset;
         let Some(session) = holder.session else {
@@ -218,7 +220,8 @@ impl<S: Subject> Run<S> {
             return;
         };
         if reachable && now >= holder.last_keepalive + TTL / 4 {
-            // If the session has ended, the holder still works until its local lease ends. So more writes are stale.
+            // If the session has ended, this holder ignores it and works until its local lease ends. That is deliberate, because
+            // it causes more stale writes.
             holder.last_keepalive = now;
             if self.coordinator.keep_alive(session, now) {
                 holder.local_lease_end = clock + TTL.cast_signed();
@@ -226,50 +229,50 @@ impl<S: Subject> Run<S> {
         }
         // The holder uses its own clock, which may be wrong.
         if clock >= holder.local_lease_end {
-            return self.start_over(at);
+            return self.start_over(index);
         }
         let Some(token) = self.coordinator.granted(session) else { return };
-        let Some(claimed) = holder.claimed else { return self.claim(at, token, stats) };
+        let Some(claimed) = holder.claimed else { return self.claim(index, token, stats) };
         if holder.written == WRITES_PER_GRANT {
             if reachable {
                 self.coordinator.close_session(session);
             }
-            return self.start_over(at);
+            return self.start_over(index);
         }
         holder.written += 1;
         holder.claimed = Some(Claim { lines: claimed.lines + 1, ..claimed });
         // Half of the writes arrive immediately. The others are late, and even later if the holder is disconnected.
-        let late = if reachable { random.below(TTL / 8) } else { random.below(3 * TTL) };
+        let delay = if reachable { random.below(TTL / 8) } else { random.below(3 * TTL) };
         let text = format!("{}.{}", token, holder.written);
-        let arrives = now + if random.once_in(2) { 0 } else { late };
-        self.in_flight.push(Message { holder: at, arrives, token, lines: claimed.lines, text });
+        let arrives = now + if random.once_in(2) { 0 } else { delay };
+        self.in_flight.push(Message { holder: index, arrives, token, lines: claimed.lines, text });
         self.deliver(stats);
     }
 
     /// Forgets session and claim. The holder opens a new session in its next step.
-    fn start_over(&mut self, at: usize) {
-        let holder = &mut self.holders[at];
+    fn start_over(&mut self, index: usize) {
+        let holder = &mut self.holders[index];
         (holder.session, holder.claimed, holder.written) = (None, None, 0);
     }
 
-    fn claim(&mut self, at: usize, token: Token, stats: &mut RunStats) {
+    fn claim(&mut self, index: usize, token: Token, stats: &mut RunStats) {
         let outcome = match self.path {
             Path::Fenced => self.subject.claim(&self.cluster.exclusive(LOCK, token.get())),
             Path::Unfenced => Ok(()),
         };
         match outcome {
             Ok(()) => {
-                self.newest = self.newest.max(token.get());
-                self.holders[at].claimed = Some(Claim { token, lines: self.expected.len() });
+                self.highest_token = self.highest_token.max(token.get());
+                self.holders[index].claimed = Some(Claim { token, lines: self.expected.len() });
             }
-            Err(error) => self.handle_rejection(at, &error, stats),
+            Err(error) => self.handle_rejection(index, &error, stats),
         }
     }
 
-    fn handle_rejection(&mut self, at: usize, error: &FenceError, stats: &mut RunStats) {
+    fn handle_rejection(&mut self, index: usize, error: &FenceError, stats: &mut RunStats) {
         assert!(error.is_stale(), "the resource failed: {error}");
         stats.rejected += 1;
-        self.start_over(at);
+        self.start_over(index);
     }
 
     /// Delivers all writes whose time has come, in order.
@@ -293,12 +296,13 @@ impl<S: Subject> Run<S> {
         match outcome {
             Ok(()) => {
                 stats.accepted += 1;
-                stats.stale_accepted += u64::from(token.get() < self.newest);
-                // Lines that the holder doesn't know must be its own writes, which may arrive out of order.
+                stats.stale_accepted += u64::from(token.get() < self.highest_token);
+                // The holder expected the resource to have `lines` lines. Any further line from another holder means a lost
+                // update. Further lines with its own token are harmless: its own writes can arrive out of order.
                 let others =
                     self.expected.iter().skip(lines).any(|line| !line.starts_with(&format!("{token}.")));
                 stats.lost_updates += u64::from(others);
-                self.newest = self.newest.max(token.get());
+                self.highest_token = self.highest_token.max(token.get());
                 self.expected.push(text);
             }
             Err(error) => {

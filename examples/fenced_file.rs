@@ -26,7 +26,7 @@ async fn append(client: &Client, file: FileResource) -> Result<(), Box<dyn Error
     let held = session.lock(lock).timeout(Duration::from_secs(30)).acquire().await?;
     let seen = orders.claim_and_read(&held, |file| file.read())?; // from now on, older holders are rejected
     let line = format!("line after {} bytes, token {}\n", seen.len(), held.token());
-    orders.write(&held, |file| file.append(line.as_bytes()))?; // fails if a newer holder has been here
+    orders.write(&held, |file| file.append(line.as_bytes()))?; // fails if a newer holder has claimed or written
     held.release().await?;
     Ok(session.close().await?)
 }

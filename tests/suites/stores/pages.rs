@@ -54,7 +54,7 @@ async fn pay(
     order: i64,
 ) -> Result<(), Failure> {
     let transaction = db.transaction().await?;
-    orders.admit_in(&transaction, held).await?; // fails if a newer holder has been here
+    orders.admit_in(&transaction, held).await?; // fails if a newer holder has claimed or written
     transaction.execute("UPDATE orders SET paid = true WHERE id = $1", &[&order]).await?;
     Ok(transaction.commit().await?)
 }
@@ -139,7 +139,7 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for TableMarks {
         let current: i64 = db.query_one(select, &[&key]).await.map_err(failed)?.get(0);
         let current = Token::new(current.cast_unsigned()).map(HighWaterMark);
 
-        let mark = step.next(current)?; // fails if a newer holder has been here
+        let mark = step.next(current)?; // fails if a newer holder has claimed or written
         let number = mark.map_or(0, |HighWaterMark(token)| token.get().cast_signed());
         db.execute("UPDATE marks SET mark = $2 WHERE lock = $1", &[&key, &number]).await.map_err(failed)?;
         write(mark, &mut ())
@@ -174,7 +174,7 @@ fn push(
     order: &str,
 ) -> Result<(), FenceError> {
     let push = redis::cmd("RPUSH").arg("{orders}:queue").arg(order).to_owned();
-    orders.run(redis, held, &["{orders}:queue"], &[push])?; // fails if a newer holder has been here
+    orders.run(redis, held, &["{orders}:queue"], &[push])?; // fails if a newer holder has claimed or written
     Ok(())
 }
 
@@ -205,7 +205,7 @@ async fn publish(
     segment: &str,
 ) -> Result<(), FenceError> {
     let named = |data: &Bytes| Ok(Bytes::from([data, segment.as_bytes(), b"\n"].concat()));
-    manifest.update(held, named).await // fails if a newer holder has been here
+    manifest.update(held, named).await // fails if a newer holder has claimed or written
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn pay(
     order: i64,
 ) -> Result<(), FenceError> {
     let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    orders.admit_in(&transaction, held)?; // fails if a newer holder has been here
+    orders.admit_in(&transaction, held)?; // fails if a newer holder has claimed or written
     transaction.execute("UPDATE orders SET paid = TRUE WHERE id = ?1", [order])?;
     transaction.commit()?;
     Ok(())
@@ -65,7 +65,7 @@ fn sell(
 ) -> Result<(), TransactionError<FenceError>> {
     let marks = orders.adapter();
     (marks.tree(), &trees.0, &trees.1).transaction(|(marks, orders_tree, stock)| {
-        orders.admit_in(marks, held).or_else(abort)?; // fails if a newer holder has been here
+        orders.admit_in(marks, held).or_else(abort)?; // fails if a newer holder has claimed or written
         orders_tree.insert(id, "sold")?;
         stock.remove(id)?;
         Ok(())
@@ -90,7 +90,7 @@ fn code_in_sled_page_works() {
 // docs/adapters/files.md shows this.
 fn add(orders: &Fence<FileResource>, held: &impl HeldLock, line: &str) -> Result<(), FenceError> {
     orders.claim_and_read(held, |file| file.read())?; // from now on, older holders are rejected
-    orders.write(held, |file| file.append(line.as_bytes())) // fails if a newer holder has been here
+    orders.write(held, |file| file.append(line.as_bytes())) // fails if a newer holder has claimed or written
 }
 
 #[test]

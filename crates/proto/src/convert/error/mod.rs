@@ -109,18 +109,6 @@ pub fn unauthenticated(message: impl Into<String>) -> v1::Error {
     ErrorName::Unauthenticated.error(message)
 }
 
-/// Returns the error for a sequencer whose signing key this node doesn't know. `key` is the ID of that key.
-pub fn unknown_key(key: &str) -> v1::Error {
-    ErrorName::UnknownKey.error(format!(
-        "the signing key {key:?} is unknown; fetch the public keys again, or let the holder get a new sequencer"
-    ))
-}
-
-/// Returns the error for a sequencer that this cluster didn't sign.
-pub fn forged(why: &str) -> v1::Error {
-    ErrorName::InvalidSignature.error(format!("the sequencer was not signed by this cluster: {why}"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

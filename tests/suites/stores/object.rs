@@ -296,8 +296,11 @@ fn write_with_a_lost_response_is_done_once() {
 
 #[test]
 fn store_that_ignores_conditions_is_rejected() {
-    let made = run(ObjectResource::create(Store::new(Kind::IgnoresConditions), path()));
+    let store: Arc<dyn ObjectStore> = Store::new(Kind::IgnoresConditions);
+    let made = run(ObjectResource::create(Arc::clone(&store), path()));
     assert!(matches!(made, Err(FenceError::Unfit { .. })), "{made:?}");
+    let opened = run(ObjectResource::open(store, path()));
+    assert!(matches!(opened, Err(FenceError::NoMarks { .. })), "{opened:?}");
 }
 
 #[test]

@@ -57,7 +57,13 @@ impl ObjectResource {
                 body.writes += 1;
                 let stale = object.put(&body, PutMode::Update(first)).await?;
                 if again.is_some() || second.is_none() || stale.is_some() {
-                    let reason = "it ignores the conditions of a write".to_owned();
+                    // If the object stayed, `open` would accept it later, and the fence would protect nothing.
+                    let reason = match object.store.delete(&object.path).await {
+                        Ok(()) => "it ignores the conditions of a write".to_owned(),
+                        Err(error) => {
+                            format!("it ignores the conditions of a write; delete the object ({error})")
+                        }
+                    };
                     return Err(FenceError::Unfit { store: object.description(), reason });
                 }
             }

@@ -17,7 +17,8 @@ async fn send(live: &Live, request: &str, headers: &str) -> Http {
     eventually("the node responds", async || live.http_as(0, None).send(&request).await).await
 }
 
-async fn read(live: &Live, operation: &str, body: Value) -> Value {
+/// Calls the HTTP API as root, and returns the JSON body of the response.
+async fn call_as_root(live: &Live, operation: &str, body: Value) -> Value {
     call(live, 0, Some(&live.root_token()), operation, body).await.json()
 }
 
@@ -57,6 +58,8 @@ async fn every_file_of_the_console_is_served_without_a_token() {
     }
 }
 
+/// A browser says in the `Sec-Fetch-*` headers which site caused a request. The node returns 403 for a request from another
+/// site, unless the user follows a link. 401 means that the request passed this check and only lacks an access token.
 #[tokio::test]
 async fn other_sites_can_only_link_to_the_console() {
     let live = Live::start_secure(1).await;
@@ -85,6 +88,8 @@ async fn the_metrics_port_has_no_console() {
     }
 }
 
+/// `palisade context token` prints an access token, with which a user signs in to the console. The call `me` returns its
+/// principal and the verbs that it may use on a lock.
 #[tokio::test]
 async fn a_printed_token_tells_what_its_principal_may_do() {
     let live = Live::start_secure(1).await;
@@ -112,26 +117,32 @@ async fn the_busiest_locks_have_the_longest_queues() {
         }
     }
     eventually("all clients wait", async || (live.status(0).await?.waiters == 13).then_some(())).await;
-    let list = read(&live, "list_locks", json!({ "busiest": true })).await;
+    // Each row has the name, the number of waiters, and the number of listed waiters, which is at most 10. Lock `b` has no
+    // waiters, so it is left out.
+    let list = call_as_root(&live, "list_locks", json!({ "busiest": true })).await;
     let row = |lock: &Value| json!([lock["name"], lock["waiting"], lock["queue"].as_array().unwrap().len()]);
     let rows: Value = list["locks"].as_array().unwrap().iter().map(row).collect();
     assert_eq!(rows, json!([["c", 12, 10], ["a", 1, 1]]));
 }
 
+/// A holder never renews its lease, and a second client waits for the lock. The history must have the times that the console
+/// needs to show both: when the first holder was last heard from, and when the second one began to wait.
 #[tokio::test]
 async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
     let live = Live::start_secure(1).await;
-    let silent =
+    let silent_holder =
         || json!({ "key": new_key(), "lock": "l", "ttl_ms": 2_000, "lock_delay_ms": 700, "wait": true });
+    // On a slow machine, the lock can be free before the second client asks for it. Then the attempt is repeated.
     let holds = eventually("a client has waited for a silent holder", async || {
-        read(&live, "lock", silent()).await["token"].as_u64()?;
+        call_as_root(&live, "lock", silent_holder()).await["token"].as_u64()?;
         let key = new_key();
-        read(&live, "lock", json!({ "key": key, "lock": "l", "wait": true })).await;
-        read(&live, "unlock", json!({ "key": key })).await;
-        let holds = read(&live, "get_history", json!({ "lock": "l" })).await["holds"].take();
+        call_as_root(&live, "lock", json!({ "key": key, "lock": "l", "wait": true })).await;
+        call_as_root(&live, "unlock", json!({ "key": key })).await;
+        let holds = call_as_root(&live, "get_history", json!({ "lock": "l" })).await["holds"].take();
         (holds[0]["queued_at_us"].as_u64() > Some(0)).then_some(holds)
     })
     .await;
+    // The history lists the newest hold first. `next` and `lost` each read a field of one hold.
     let [next, lost] = [0, 1].map(|hold| {
         let hold = &holds[hold];
         move |field: &str| hold[field].as_u64().unwrap()
@@ -139,6 +150,7 @@ async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
     assert_eq!(["ttl_ms", "lock_delay_ms"].map(lost), [2_000, 700], "{holds}");
     assert!((2_000_000..60_000_000).contains(&(lost("ended_at_us") - lost("last_heard_at_us"))), "{holds}");
     assert!((lost("granted_at_us")..next("granted_at_us")).contains(&next("queued_at_us")), "{holds}");
+    // The second hold was released normally, so it lacks the fields that explain a loss.
     assert_eq!(["ttl_ms", "lock_delay_ms", "last_heard_at_us"].map(next), [0; 3], "{holds}");
 }
 

@@ -1,4 +1,5 @@
-// Stops the real clocks of a process that loads this library. tests/simulation.rs says why.
+// Makes `clock_gettime` return a constant time in a process that loads this library with LD_PRELOAD. The simulation needs this
+// to be repeatable, because a dependency reads the real clock. See `build_frozen_clock` in tests/simulation.rs.
 
 #include <time.h>
 

@@ -11,7 +11,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::live::{Live, eventually, get, hold, name};
 
 /// Returns the metrics that `docs/metrics.md` lists.
-fn documented() -> Vec<String> {
+fn documented_metrics() -> Vec<String> {
     let page = include_str!("../docs/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `palisade_"));
     rows.filter_map(|row| Some(format!("palisade_{}", row.split_once('`')?.0))).collect()
@@ -25,8 +25,8 @@ async fn health(live: &Live, node: usize) -> Option<ServingStatus> {
 }
 
 async fn wait_for_health(live: &Live, node: usize, status: ServingStatus) {
-    let look = async || (health(live, node).await? == status).then_some(());
-    eventually("gRPC's health service has the status", look).await;
+    let has_status = async || (health(live, node).await? == status).then_some(());
+    eventually("gRPC's health service has the status", has_status).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +44,7 @@ async fn a_node_serves_health_metrics_and_public_keys() {
         assert_eq!(metrics.status, 200);
         assert!(metrics.head.contains("content-type: application/openmetrics-text"), "{}", metrics.head);
         assert!(metrics.body.ends_with("# EOF\n"));
-        let names = documented();
+        let names = documented_metrics();
         assert!(names.len() > 15, "the page names {names:?}");
         for metric in names {
             assert!(metrics.body.contains(&metric), "{metric} is not exposed:\n{}", metrics.body);
@@ -74,7 +74,7 @@ async fn a_node_serves_health_metrics_and_public_keys() {
     // A node without the others is alive, but not ready.
     let [other, _] = live.followers().await;
     let leader = live.leader().await;
-    // In the opposite order, the two followers could elect the remaining node.
+    // Kill the follower first. If the leader died first, the two followers could elect the remaining node in the meantime.
     live.cluster.kill(other);
     live.cluster.kill(leader);
     let last = (0..3).find(|node| live.cluster.pid(*node).is_some()).unwrap();

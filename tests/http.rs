@@ -1,4 +1,4 @@
-//! Tests the HTTP API. The suite `docs` runs the commands in `docs/http.md`.
+//! Tests the HTTP API. The test suite `docs` also runs the commands in `docs/http.md`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::live::{Http, Live, Script, eventually, get, hold, holder, name, new_key, post, post_as, soon};
 
 /// Returns the status and the name of an error.
-fn title(response: &Http) -> (u16, String) {
+fn status_and_error(response: &Http) -> (u16, String) {
     (response.status, response.json()["title"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -47,7 +47,7 @@ async fn a_script_uses_every_node() {
         assert_eq!(state().await, "ended");
         assert_eq!(script.call("close_session", json!({})).await.status, 200);
         let late = script.release(&grant).await;
-        assert_eq!(title(&late), (410, "SESSION_CLOSED".to_owned()));
+        assert_eq!(status_and_error(&late), (410, "SESSION_CLOSED".to_owned()));
         assert!(late.head.contains("content-type: application/problem+json"), "{}", late.head);
     }
     let status = get(live.address(0), "/v1/get_status").await.unwrap().json();
@@ -60,8 +60,8 @@ async fn a_polling_client_keeps_its_queue_position() {
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders").await;
-    let [stays, _] = live.followers().await;
-    let address = live.address(stays).to_owned();
+    let [follower, _] = live.followers().await;
+    let address = live.address(follower).to_owned();
 
     let call = async |body: Value| {
         eventually("a response", async || {
@@ -72,10 +72,11 @@ async fn a_polling_client_keeps_its_queue_position() {
     };
     let refused = call(json!({ "key": new_key(), "lock": "orders" })).await;
     let problem = refused.json();
-    assert_eq!(title(&refused), (409, "LOCK_HELD".to_owned()));
+    assert_eq!(status_and_error(&refused), (409, "LOCK_HELD".to_owned()));
     assert_eq!(problem["holder"]["token"], guard.token().get());
 
-    // The node answers after a third of the TTL.
+    // With `poll`, a waiting call returns 202 after a third of the TTL. The request stays in the queue, and the client repeats
+    // the call.
     let key = new_key();
     let poll = json!({ "key": key, "lock": "orders", "wait": true, "poll": true, "ttl_ms": 6_000 });
     let queued = call(poll.clone()).await;
@@ -101,7 +102,8 @@ async fn a_polling_client_keeps_its_queue_position() {
     client.close().await;
 }
 
-/// In the simple API (`lock`, `renew` and `unlock`), each key belongs to a single acquisition of a lock.
+/// In the simple API (`lock`, `renew` and `unlock`), the client chooses a new key for each acquisition. After the acquisition
+/// has ended, `lock` and `renew` with that key return 410.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_invalid_after_unlock_and_after_a_loss() {
     let live = Live::start(3).await;
@@ -119,7 +121,7 @@ async fn a_key_is_invalid_after_unlock_and_after_a_loss() {
         "a repeated call must return the same token"
     );
     let other = call(1, "lock", json!({ "key": key, "lock": "another" })).await;
-    assert_eq!(title(&other), (400, "BAD_ARGUMENT".to_owned()));
+    assert_eq!(status_and_error(&other), (400, "BAD_ARGUMENT".to_owned()));
     assert_eq!(call(2, "renew", json!({ "key": key })).await.json()["safe_ms"], 26_700);
     for node in 0..3 {
         assert_eq!(call(node, "unlock", json!({ "key": key })).await.status, 200, "unlock can be repeated");
@@ -148,14 +150,14 @@ async fn waits_end_at_their_limit_and_when_cancelled() {
     let guard = hold(&session, "orders/shard-7").await;
     let script = Script::open(live.address(0)).await;
     let timed_out = script.acquire(1, json!({}), json!({ "wait_ms": 200 })).await;
-    assert_eq!(title(&timed_out), (409, "WAIT_TIMED_OUT".to_owned()));
+    assert_eq!(status_and_error(&timed_out), (409, "WAIT_TIMED_OUT".to_owned()));
     let cancelling = async {
         let queued = async || (client.get_lock(guard.lock()).await.ok()?.queue.len() == 1).then_some(());
         eventually("the request waits", queued).await;
         script.call("cancel", json!({ "number": 2 })).await.json()
     };
     let (waited, cancelled) = tokio::join!(script.acquire(2, json!({}), json!({ "wait": true })), cancelling);
-    assert_eq!(title(&waited), (409, "CANCELLED".to_owned()));
+    assert_eq!(status_and_error(&waited), (409, "CANCELLED".to_owned()));
     assert_eq!((&cancelled["state"], &cancelled["ended"]), (&json!("waiting"), &Value::Null));
     assert_eq!(client.get_lock(guard.lock()).await.unwrap().queue.len(), 0);
     let sessions = get(live.address(0), "/v1/list_sessions?client=a%20script").await.unwrap().json();
@@ -171,19 +173,22 @@ async fn errors_are_problem_documents() {
     let script = Script::open(address).await;
     let bad = (400, "BAD_ARGUMENT".to_owned());
     let unknown = script.acquire(1, json!({}), json!({ "wait_s": 5 })).await;
-    assert_eq!(title(&unknown), bad);
+    assert_eq!(status_and_error(&unknown), bad);
     assert!(unknown.json()["detail"].as_str().unwrap().contains("did you mean \"wait"), "{unknown:?}");
-    assert_eq!(title(&script.acquire(1, json!({ "lock": "a\u{1}" }), json!({})).await), bad);
+    assert_eq!(status_and_error(&script.acquire(1, json!({ "lock": "a\u{1}" }), json!({})).await), bad);
     let form = post_as(address, "/v1/open_session", "text/plain", "{}").await.unwrap();
-    assert_eq!(title(&form), bad, "a web page can send a form to any address");
-    assert_eq!(title(&post_as(address, "/v1/open_session", "application/json", "{").await.unwrap()), bad);
-    assert_eq!(title(&get(address, "/v1/get_lock?nam=x").await.unwrap()), bad);
+    assert_eq!(status_and_error(&form), bad, "text/plain must be refused, because any web page can send it");
+    assert_eq!(
+        status_and_error(&post_as(address, "/v1/open_session", "application/json", "{").await.unwrap()),
+        bad
+    );
+    assert_eq!(status_and_error(&get(address, "/v1/get_lock?nam=x").await.unwrap()), bad);
     let nobody = post(address, "/v1/keep_alive", &json!({ "key": new_key() })).await.unwrap();
-    assert_eq!(title(&nobody), (410, "SESSION_UNKNOWN".to_owned()));
+    assert_eq!(status_and_error(&nobody), (410, "SESSION_UNKNOWN".to_owned()));
     for (path, with_body) in [("/nothing", false), ("/v1/nothing", true), ("/v1/acquire", false)] {
         let response =
             if with_body { post(address, path, &json!({})).await } else { get(address, path).await };
-        assert_eq!(title(&response.unwrap()), (404, "UNKNOWN_CALL".to_owned()), "{path}");
+        assert_eq!(status_and_error(&response.unwrap()), (404, "UNKNOWN_CALL".to_owned()), "{path}");
     }
     // This path is a gRPC method, which accepts only gRPC requests.
     let grpc = post(address, "/palisade.v1.LockService/BreakLock", &json!({})).await.unwrap();

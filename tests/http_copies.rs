@@ -1,4 +1,5 @@
-//! Tests copies of one `lock` call that run at the same time. A client sends them if a node responds slowly.
+//! Tests identical `lock` calls of the HTTP API that run at the same time. A client repeats its call with the same key if a
+//! node responds slowly, so several copies of the call can be in flight. Together, they must act as one request.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -6,7 +7,8 @@ use tokio::task::JoinHandle;
 
 use crate::live::{Http, Live, eventually, get, merged, new_key, post};
 
-/// No lease ends, and no poll returns, while a test runs.
+/// The TTL is so long that no lease ends during a test. A call with `poll` returns after a third of the TTL, which is also too
+/// late.
 const TTL_MS: u64 = 3_600_000;
 
 /// Repeats a call until its result is final.
@@ -29,7 +31,7 @@ async fn hold(address: &str) -> Value {
     json!({ "key": key })
 }
 
-/// Sends one copy, and waits until the only node of the cluster has received its acquire request.
+/// Sends one copy, and waits until the metrics of the node show that it has arrived. The cluster must have a single node.
 async fn start_copy(address: &str, body: &Value) -> JoinHandle<Option<Http>> {
     let requests = async || {
         let metrics = get(address, "/metrics").await.unwrap().body;
@@ -51,6 +53,7 @@ async fn all_waiting_copies_get_the_grant() {
         let (holder, key) = (hold(address).await, new_key());
         let body = request(&key, json!({ "wait": true, "poll": poll }));
         let copies = [start_copy(address, &body).await, start_copy(address, &body).await];
+        // The client gives up on a third copy. That must not end the wait of the other two.
         start_copy(address, &body).await.abort();
         call(address, "unlock", &holder).await;
         for copy in copies {
@@ -91,7 +94,8 @@ async fn copies_that_time_out_leave_no_session() {
     }
 }
 
-/// The lock becomes free while the copies run, so some are refused and later ones are granted.
+/// The lock becomes free while six copies run, so some are refused and later ones are granted. All copies share one session. A
+/// refused copy closes that session to clean up, but it must not do so if another copy has got the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_copies_keep_the_grant_of_another_copy() {
     let live = Live::start(3).await;

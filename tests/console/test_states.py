@@ -1,4 +1,7 @@
-"""The console while nodes fail, and after they have forgotten their events."""
+"""Tests the web console with an empty cluster, while nodes fail, and after the nodes have dropped old lock events.
+
+`self.tab.sees` waits until the page shows a text. `self.inspect` checks the layout and the accessibility of the current page.
+"""
 
 import re
 
@@ -31,9 +34,11 @@ class EmptyCluster(ConsoleTest):
 
 
 class Failures(ConsoleTest):
+    # Each node keeps only the last 16 lock events for watches that reconnect.
     node_options = ("--watch-history", "16")
 
-    def forget_events(self, lock):
+    def push_out_old_events(self, lock):
+        """Acquires and releases a lock 25 times, so that the nodes drop all earlier events."""
         for number in range(25):
             self.cluster.call("unlock", key=scenes.hold(self.cluster, lock, f"job-{number}", wait=True)["key"])
 
@@ -60,6 +65,7 @@ class Failures(ConsoleTest):
         self.tab.sees("early")
         with self.cluster.frozen(0):
             self.tab.sees("Disconnected", ".top")
+            # The console stops its clock while it is disconnected. Otherwise, the holds on the page would seem to continue.
             now = "import('/ui/api.js').then((api) => api.now())"
             stopped_at = self.page.evaluate(now)
             expect(self.page.get_by_role("link", name="n2")).to_have_attribute("href", f"//{self.cluster.endpoints[1]}/ui/locks")
@@ -82,14 +88,16 @@ class Failures(ConsoleTest):
         wait_until(lambda: self.page.evaluate("document.hidden") and not watches, "the watch is closed")
         self.cluster.call("unlock", key=grant["key"])
         scenes.hold(self.cluster, "hidden/new", "b")
-        self.forget_events("noise")
+        # The watch can't resume where it stopped, so the tab must load the current locks again.
+        self.push_out_old_events("noise")
         self.page.evaluate(SET_HIDDEN, False)
         expect(self.page.locator("tbody th")).to_have_text(["hidden/new"])
 
     def test_incident_outlives_its_events_and_its_leader(self):
+        """The console still explains a broken lock after the nodes have dropped its events and the leader has changed."""
         token = scenes.hold(self.cluster, "old", "sleeper")["token"]
         scenes.break_lock(self.cluster, "old", token, lock_delay_ms=500)
-        self.forget_events("old")
+        self.push_out_old_events("old")
         stale = {"lock": "old", "token": token, "lowest_accepted": token + 1, "count": 1}
         scenes.report(self.cluster, "old", resource="archive", stale=[stale])
         with self.cluster.killed(self.cluster.leader()):
@@ -100,5 +108,6 @@ class Failures(ConsoleTest):
         self.tab.click("link", "old")
         for text in ("A lock-delay of", "job-0 got the lock", "archive rejected"):
             self.tab.sees(text, ".steps")
+        # The timeline has too many clients, so it combines 15 of them in one row.
         self.tab.sees("15 others", ".timeline")
         self.inspect("forgotten")

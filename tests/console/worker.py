@@ -1,6 +1,9 @@
-"""A holder that never checks whether it still has its lock: worker.py LOCK CLIENT TTL_MS DATABASE
+"""Acquires a lock and then writes without checking whether it still holds the lock.
 
-For each line of input, it writes to a SQLite database that checks tokens, and reports the outcome to the cluster.
+Usage: worker.py LOCK CLIENT TTL_MS DATABASE
+
+For each line on stdin, the worker writes to a SQLite database that keeps the highest token (the high-water mark). It reports to
+the cluster whether the write was accepted or rejected, and prints the same.
 """
 
 import contextlib
@@ -22,6 +25,7 @@ key = secrets.token_hex(16)
 
 
 def call(operation, **fields):
+    """Calls the HTTP API. Repeats the call while the node is unreachable, unavailable or overloaded."""
     headers = {"Authorization": f"Bearer {context['token']}", "Content-Type": "application/json"}
     for _ in range(300):
         connection = http.client.HTTPSConnection(context["endpoints"][0], context=tls, timeout=120)
@@ -35,6 +39,7 @@ def call(operation, **fields):
 
 
 def renew():
+    """Renews the lease until the cluster returns an error. Only a successful response has `safe_ms`."""
     while "safe_ms" in call("renew", key=key):
         time.sleep(0.5)
 

@@ -1,4 +1,4 @@
-"""Runs the pods of the Kubernetes manifest as Docker containers.
+"""Runs the pods of the Kubernetes manifest as Docker containers, so that tests need no Kubernetes cluster.
 
 Arguments, variables, user, mounts, probes and DNS names come from the manifest. Volumes get the owner and mode that Kubernetes
 gives them. Scheduling, the NetworkPolicy, DNS caches and the delays of probes are left out.
@@ -25,14 +25,16 @@ def pod_name(index):
 
 
 def expand(text, variables):
+    """Replaces each `$(NAME)` by the value of the variable, as Kubernetes does."""
     return re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], text)
 
 
 class StatefulSet:
     def __init__(self, sandbox, image, namespace, secrets):
-        """`secrets` has a folder with the files of each secret."""
+        """`secrets` maps the name of each Kubernetes Secret to a folder with its files."""
         self.sandbox, self.image, self.namespace, self.secrets = sandbox, image, namespace, secrets
         self.config_maps = {}
+        # The container of each running pod, by the index of the pod.
         self.containers = {}
         self._volumes = set()
 
@@ -53,7 +55,7 @@ class StatefulSet:
             )
 
     def delete(self, index):
-        """Stops a pod within its grace period, and returns its exit code. Its claim stays."""
+        """Stops a pod within its grace period, and returns its exit code. Its persistent volume stays."""
         container = self.containers.pop(index)
         docker("stop", "-t", POD["terminationGracePeriodSeconds"], container)
         code = int(docker("wait", container))
@@ -61,12 +63,14 @@ class StatefulSet:
         return code
 
     def delete_claim(self, index):
+        """Deletes the persistent volume of a pod, as deleting its PersistentVolumeClaim does."""
         (claim,) = SET["volumeClaimTemplates"]
         volume = f"{self.sandbox.name}-{claim['metadata']['name']}-{pod_name(index)}"
         docker("volume", "rm", volume)
         self._volumes.remove(volume)
 
     def passes(self, index, probe):
+        """Returns whether a probe of a pod succeeds, for example "readinessProbe". Fails if the pod has exited."""
         request = CONTAINER[probe]["httpGet"]
         address = str(self.sandbox.addresses[self.containers[index]])
         connection = http.client.HTTPConnection(address, PORTS[request["port"]], CONTAINER[probe]["timeoutSeconds"])
@@ -99,6 +103,7 @@ class StatefulSet:
         return variables
 
     def _restrictions(self):
+        """Returns the Docker options for the pod's security context and memory limit."""
         security = POD["securityContext"] | CONTAINER["securityContext"]
         return [
             f"--user={security['runAsUser']}:{security['runAsGroup']}",
@@ -110,6 +115,7 @@ class StatefulSet:
         ]
 
     def _mount(self, pod, mount):
+        """Returns the Docker option for one entry of `volumeMounts`."""
         sources = {volume["name"]: volume for volume in POD["volumes"]}
         sources |= {claim["metadata"]["name"]: "claim" for claim in SET["volumeClaimTemplates"]}
         match sources[mount["name"]]:
@@ -126,7 +132,7 @@ class StatefulSet:
         return f"--volume={volume}:{mount['mountPath']}:nocopy,{'ro' if mount.get('readOnly') else 'rw'}"
 
     def _volume(self, name, fill, *options):
-        """Returns a volume that belongs to root and to the pod's fsGroup. The script `fill` runs in it if it is new."""
+        """Returns a volume that belongs to root and to the pod's fsGroup. The script `fill` initializes a new one."""
         volume = f"{self.sandbox.name}-{name}"
         if volume not in self._volumes:
             script = f"cd /volume; chgrp {POD['securityContext']['fsGroup']} .; chmod 2775 .; {fill}"

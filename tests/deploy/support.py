@@ -47,7 +47,7 @@ def retry(check):
 
 
 def code_blocks(page, language):
-    """Returns the code of a page in this language, by the heading of its section."""
+    """Maps each section heading of a Markdown page to the joined code blocks of that section in this language."""
     sections = (section.split("\n", 1) for section in page.read_text().split("\n## "))
     blocks = {heading: re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL) for heading, text in sections}
     return {heading: "".join(code) for heading, code in blocks.items() if code}
@@ -59,7 +59,10 @@ def unique_name():
 
 @functools.cache
 def base_image():
-    """Returns an image with this machine's base packages and their libraries. Nothing is added for Palisade."""
+    """Builds a minimal Debian image from the host's own files, so that no image registry is needed. Returns its name.
+
+    It has only BASE_PACKAGES and their libraries. So a test fails if Palisade needs anything else.
+    """
     processor = run("dpkg", "--print-architecture")
     listed = map(Path, run("dpkg-query", "--listfiles", *(f"{name}:{processor}" for name in BASE_PACKAGES)).splitlines())
     files = [path for path in listed if re.match(r"(/usr)?/(s?bin|lib)/", str(path)) and path.is_file()]
@@ -91,7 +94,8 @@ class Sandbox(contextlib.AbstractContextManager):
 
     def __init__(self):
         self.name = unique_name()
-        # Docker chooses a free subnet, but accepts fixed addresses only in a subnet that the caller has named.
+        # Docker accepts fixed addresses only if the network was created with --subnet. So let Docker choose a free subnet
+        # first, and then create the network again with that subnet.
         docker("network", "create", "--internal", self.name)
         subnet = docker("network", "inspect", "--format={{(index .IPAM.Config 0).Subnet}}", self.name)
         docker("network", "rm", self.name)

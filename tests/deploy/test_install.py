@@ -1,4 +1,4 @@
-"""Checks the systemd unit, and follows the install page of the archive in three containers."""
+"""Checks the systemd unit, and runs the commands of docs/install.md from the release archive in three containers."""
 
 import re
 import subprocess

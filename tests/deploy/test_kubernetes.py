@@ -1,4 +1,4 @@
-"""Checks the Kubernetes manifest against the schemas, and plays the procedures of docs/kubernetes.md with its pods."""
+"""Checks the Kubernetes manifest against the schemas, and runs the procedures of docs/kubernetes.md on its pods in Docker."""
 
 import copy
 import re
@@ -72,7 +72,8 @@ class Pods(unittest.TestCase):
             for step in [self.restart_pods, self.replace_volume, self.scale_up, self.scale_down, self.scale_up]:
                 step()
                 self.wait_until_all_pods_vote()
-                # This succeeds only while the cluster confirms the sequencer of the first grant.
+                # /tmp/grant has the variables that `palisade lock` gave to the job. `palisade check` succeeds only if the
+                # sequencer in them is still current, so the lock was never lost.
                 retry(lambda: docker("exec", holder, "bash", "-c", "source /tmp/grant && palisade check"))
             docker("exec", holder, "touch", "/tmp/done")
             self.assertEqual(docker("wait", holder), "0")
@@ -109,7 +110,7 @@ class Pods(unittest.TestCase):
             self.pods.wait_for("readinessProbe")
 
     def replace_volume(self):
-        # Pod 0 is the hardest case: it has created the cluster, and the ConfigMap has its own address.
+        # Pod 0 is the hardest case: it has created the cluster, and the address to join in the ConfigMap is its own.
         self.delete_with_claims(0)
         self.pods.start(0)
 
@@ -121,6 +122,7 @@ class Pods(unittest.TestCase):
         self.delete_with_claims(3, 4)
 
     def check_that_empty_pods_create_no_second_cluster(self):
+        """Pods 0 to 2 lose their data while pods 3 and 4 still have theirs. The empty pods must wait, and not bootstrap."""
         self.delete_with_claims(0, 1, 2)
         self.pods.start(0, 1, 2)
         # Kubernetes must not restart pods that wait for a quorum.

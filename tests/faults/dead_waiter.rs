@@ -65,6 +65,7 @@ async fn a_grant_to_a_killed_waiter_causes_no_lock_delay() {
     let guard = hold(&first, "orders").await;
 
     let dying = open_session(live.channel(node), Duration::from_secs(5), "dying").await;
+    // The leader has one stream, that of `client`, before `raw` connects and after it is closed.
     let only_client_is_connected = async || {
         let metrics = get(live.address(node), "/metrics").await?.body;
         metrics.contains("\npalisade_streams 1\n").then_some(())
@@ -85,8 +86,9 @@ async fn a_grant_to_a_killed_waiter_causes_no_lock_delay() {
     })
     .await;
 
-    // The lease of the killed waiter hasn't ended yet, so the cluster grants it the lock first. Nobody
-    // receives this grant, so nobody can have used the lock.
+    // Closing the stream stands for killing the waiter. Its lease hasn't ended yet, so the cluster grants it the lock first.
+    // The leader knows that it couldn't deliver this grant. So nobody can have used the lock, and the leader skips the
+    // lock-delay when the session expires.
     drop(raw);
     eventually("the stream is closed", only_client_is_connected).await;
     guard.release().await.unwrap();

@@ -1,5 +1,8 @@
-//! Tests an election while candidates and the leader of the cluster are killed, and while the observer changes its node. There
-//! is at most one elected leader at a time, and the observer returns each of them once and in order.
+//! Tests the leader election that the client library offers to applications. Candidates are killed or resign, the Raft leader
+//! is killed, and an observer keeps switching to another node.
+//!
+//! There must be at most one elected leader at a time, and the observer must return each of them once and in order. In this
+//! file, "leader" and "term" refer to the elected candidate, unless they are called those of the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,7 +19,7 @@ const CANDIDATES: usize = 5;
 const SECONDS: u64 = 15;
 /// The shortest possible lease, so that a killed candidate is replaced soon.
 const TTL: Duration = Duration::from_secs(2);
-/// The observer changes its node this often, and after each change of the leader.
+/// The observer switches to another node this often, and also after each result that it returns.
 const MOVE_INTERVAL: Duration = Duration::from_millis(700);
 /// How long a candidate is the leader before it is killed.
 const LEAD_FOR: Duration = Duration::from_millis(300);
@@ -57,7 +60,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Starts a candidate. It resigns when `resigns` has the token of its own leadership.
+    /// Starts a candidate. The test makes it resign by sending the token of its current term on `resigns`.
     fn start(endpoints: Vec<String>, value: String, terms: Terms, mut resigns: watch::Receiver<u64>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         runtime.spawn(async move {
@@ -74,13 +77,13 @@ impl Candidate {
                     let term = LeaderTerm { token, value: value.clone(), start, end: None };
                     terms.lock().unwrap().push(term);
                     resigns.mark_unchanged();
-                    let resigns = tokio::select! {
-                        _ = resigns.wait_for(|of| *of == token) => true,
+                    let must_resign = tokio::select! {
+                        _ = resigns.wait_for(|requested| *requested == token) => true,
                         _ = leadership.suspended() => false,
                     };
                     let now = Instant::now();
-                    end_term(&terms, token, if resigns { TermEnd::At(now) } else { TermEnd::Unknown });
-                    if resigns {
+                    end_term(&terms, token, if must_resign { TermEnd::At(now) } else { TermEnd::Unknown });
+                    if must_resign {
                         let _ = leadership.resign().await;
                     }
                 }
@@ -101,8 +104,8 @@ impl Drop for Candidate {
 fn end_term(terms: &Terms, token: u64, end: TermEnd) {
     let mut terms = terms.lock().unwrap();
     if let Some(term) = terms.iter_mut().find(|term| term.token == token) {
-        // Keep the first end. A candidate can lose its lease before it is killed. Then the next leader may start
-        // before the kill.
+        // Keep the end that was recorded first. A candidate can lose its lease before the test kills it, and the next leader
+        // may then start before the kill. With the time of the kill as the end, the two terms would seem to overlap.
         term.end.get_or_insert(end);
     }
 }
@@ -135,6 +138,7 @@ async fn observe(client: Client, observed: Observed) {
     }
 }
 
+/// Checks that the terms never overlap, and that the observer has returned each leader once and in order.
 fn check(observed: &[Option<Leader>], mut terms: Vec<LeaderTerm>) {
     let leaders: Vec<&Leader> = observed.iter().flatten().collect();
     assert!(leaders.windows(2).all(|pair| pair[0].token < pair[1].token), "the order is wrong: {leaders:#?}");
@@ -163,6 +167,7 @@ async fn an_election_has_one_leader_at_a_time_for_all_observers() {
     let endpoints = live.cluster.endpoints();
     let terms = Terms::default();
     let (resign, resigns) = watch::channel(0);
+    // `life` makes the value of a restarted candidate differ from its earlier ones.
     let start = |candidate: usize, life: usize| {
         let value = format!("candidate {candidate}, life {life}");
         Candidate::start(endpoints.clone(), value, terms.clone(), resigns.clone())
@@ -174,8 +179,7 @@ async fn an_election_has_one_leader_at_a_time_for_all_observers() {
 
     let (mut last, mut killed_cluster_leader) = (0, false);
     for round in 1.. {
-        // The first six rounds run even on a slow machine. They include the resignations and the end of the cluster's
-        // leader.
+        // The first six rounds run even on a slow machine. They include resignations and the kill of the cluster's leader.
         if Instant::now() >= until && round > 6 {
             break;
         }

@@ -1,4 +1,5 @@
-//! Kills a holder and then the leader, and checks that the lock stays unavailable for the lock-delay.
+//! Lets a holder die and then kills the leader during the lock-delay. The new leader must neither shorten the lock-delay nor
+//! start it again.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -32,7 +33,8 @@ async fn a_leader_change_does_not_shorten_the_lock_delay() {
     process.kill().unwrap();
     process.wait().unwrap();
 
-    // The lock-delay starts after the last request that fails because the lock is still held.
+    // The test can't see exactly when the lock-delay starts. But it starts after `last_held`, which is when the test sent the
+    // last request that still found the lock held.
     let mut last_held = Instant::now();
     let lock_delay = eventually("the session expires", async || {
         let sent = Instant::now();
@@ -94,8 +96,8 @@ async fn a_leader_change_does_not_restart_the_lock_delay() {
     live.cluster.kill(node);
     live.leader_after(term).await;
     let left = eventually("the new leader shows the lock-delay", remaining).await;
-    // If the new leader had restarted the lock-delay, about 60 s would be left. It counts from when it applied the expiry
-    // as a follower, which was a little after the old leader.
+    // If the new leader had restarted the lock-delay, about 60 s would be left. Instead, it counts from the time when it
+    // applied the expiry as a follower. That was a little later than at the old leader, so slightly more than 57 s may be left.
     assert!(left < 58_500, "{left} ms are left");
     client.close().await;
 }

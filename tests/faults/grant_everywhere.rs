@@ -1,4 +1,5 @@
-//! Acquires locks through each node, and checks that the token belongs to the log entry of the grant.
+//! Acquires a lock through each node. Checks that all nodes show the same token, and that it is the log index of the grant plus
+//! the token base.
 
 use std::process::Command;
 

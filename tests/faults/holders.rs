@@ -1,4 +1,5 @@
-//! Tests what holders can do with their locks, with the Rust client and real nodes.
+//! Tests features of the Rust client against real nodes: checkpoints, progress timeouts, broken locks, several locks at once,
+//! semaphores and deadlock detection.
 
 use std::time::{Duration, Instant};
 

@@ -16,23 +16,23 @@ struct Misconfigured {
 }
 
 impl Misconfigured {
-    /// Starts a node with the addresses of `node`. `group` is the name of its cluster, and `members` are the initial
-    /// members.
+    /// Starts a node that listens on the addresses of `node`. `members` are the indexes of its initial members, and `data` is
+    /// its data directory.
     fn start(
         cluster: &ProcessCluster,
         node: usize,
         name: &str,
-        group: &str,
+        cluster_name: &str,
         members: &[usize],
         data: &Path,
     ) -> Self {
         let nodes = cluster.nodes();
         let members: Vec<_> =
             members.iter().map(|at| format!("{}={}", nodes[*at].name, nodes[*at].peer_address)).collect();
-        let log = cluster.directory().join(format!("misconfigured-{name}-{group}.log"));
+        let log = cluster.directory().join(format!("misconfigured-{name}-{cluster_name}.log"));
         let file = fs::File::create(&log).unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_palisade"))
-            .args(["serve", "--name", name, "--cluster", group, "--members", &members.join(",")])
+            .args(["serve", "--name", name, "--cluster", cluster_name, "--members", &members.join(",")])
             .args(["--listen", &nodes[node].client_address, "--peer-listen", &nodes[node].peer_address])
             .args(["--insecure", "--data-dir"])
             .arg(data)
@@ -66,8 +66,8 @@ async fn a_node_exits_if_its_data_belongs_to_another_node() {
     live.cluster.kill(1);
     let data = live.cluster.data_directory(1);
     // The first start has the wrong name, and the second one the wrong cluster.
-    for (name, group) in [("n1", "test"), ("n2", "another")] {
-        let mut node = Misconfigured::start(&live.cluster, 1, name, group, &[0, 1, 2], &data);
+    for (name, cluster_name) in [("n1", "test"), ("n2", "another")] {
+        let mut node = Misconfigured::start(&live.cluster, 1, name, cluster_name, &[0, 1, 2], &data);
         let log = eventually("the node exits", async || node.failure()).await;
         assert!(log.contains("belongs to node n2 of cluster test"), "{log}");
     }
@@ -81,7 +81,8 @@ async fn nodes_with_different_members_do_not_bootstrap() {
     let data = live.cluster.directory().join("lists");
     let mut one = Misconfigured::start(&live.cluster, 0, "n1", "lists", &[0, 1, 2], &data.join("n1"));
     let mut two = Misconfigured::start(&live.cluster, 1, "n2", "lists", &[0, 1, 3], &data.join("n2"));
-    // The node that notices it first exits. The other one waits for it.
+    // The first node that notices the different lists exits. The other one may never notice, and then keeps waiting for its
+    // peers.
     let log = eventually("one node exits", async || one.failure().or_else(|| two.failure())).await;
     assert!(log.contains("another list of initial members"), "{log}");
 }

@@ -1,4 +1,5 @@
-//! Stops both followers. The leader can't know whether they have elected another leader, so it must not acknowledge anything.
+//! Pauses both followers with SIGSTOP. The leader can't know whether they have elected another leader, so it must not
+//! acknowledge any request or keepalive.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::live::{
     Live, Received, TRY, acknowledges, acquire, error_name, eventually, get, open_session, soon,
 };
 
-/// Several election timeouts.
+/// How long the test sends keepalives to the isolated leader. This is several election timeouts.
 const ISOLATED: Duration = Duration::from_secs(3);
 /// A request must fail within this time: an election timeout, plus slack for a busy machine.
 const FAILS_WITHIN: Duration = Duration::from_secs(3);
@@ -28,11 +29,11 @@ async fn an_isolated_leader_acknowledges_nothing() {
     for follower in followers {
         live.pause(follower).await;
     }
-    let cut = Instant::now();
+    let isolated_at = Instant::now();
     let tag = raw.send_op(session.id, Op::Acquire(acquire(1, "orders", TRY))).await;
     let mut number = 1;
     let mut answered = false;
-    while cut.elapsed() < ISOLATED {
+    while isolated_at.elapsed() < ISOLATED {
         number += 1;
         raw.send_renew(number, &[session.id]).await;
         while let Some(received) = raw.next(Duration::from_millis(50)).await {
@@ -41,7 +42,7 @@ async fn an_isolated_leader_acknowledges_nothing() {
                 Received::Response(response) if response.tag == tag => {
                     let name = error_name(&response);
                     assert!(["OUTCOME_UNKNOWN", "NO_QUORUM"].contains(&name), "{response:?}");
-                    assert!(cut.elapsed() < FAILS_WITHIN, "failed after {:?}", cut.elapsed());
+                    assert!(isolated_at.elapsed() < FAILS_WITHIN, "failed after {:?}", isolated_at.elapsed());
                     answered = true;
                 }
                 // The node has given up its leadership, so the client must repeat the request.
@@ -80,7 +81,8 @@ async fn an_isolated_leader_acknowledges_nothing() {
     })
     .await;
     assert_eq!(renewed.error, None);
-    // The first request had effect once or not at all. Repeating it returns one grant.
+    // The acquire request from the time of the isolation may or may not have been committed. In both cases, all repetitions of
+    // it must return the same grant.
     raw.bind(&session).await;
     let first = raw.granted(session.id, acquire(1, "orders", TRY)).await;
     let again = raw.granted(session.id, acquire(1, "orders", TRY)).await;

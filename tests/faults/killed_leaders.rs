@@ -16,7 +16,7 @@ async fn killing_leaders_loses_nothing_acknowledged() {
         live.cluster.kill(leader);
         let next = live.leader_after(term).await;
         assert_ne!(next, leader, "the killed node can't lead");
-        load.progress().await;
+        load.wait_for_progress().await;
         load.check().await;
         live.cluster.start_node(leader).unwrap();
         live.node_ready(leader).await;
@@ -31,7 +31,7 @@ async fn a_leader_that_gets_sigterm_transfers_its_leadership() {
     let (leader, term) = live.leader_and_term().await;
     assert_eq!(live.cluster.terminate(leader, Duration::from_secs(10)), Some(0));
     assert_ne!(live.leader_after(term).await, leader);
-    load.progress().await;
+    load.wait_for_progress().await;
     load.check().await;
     load.finish().await;
 }

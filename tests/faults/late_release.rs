@@ -16,7 +16,7 @@ async fn a_late_release_fails_and_names_the_new_holder() {
     raw.bind(&stale).await;
     let grant = raw.granted(stale.id, acquire(1, "orders", WAIT)).await;
 
-    // The stale session gets no keepalives. The next client gets the lock when it expires.
+    // The stale session gets no keepalives, so it expires after 2 s. Then the next client gets the lock.
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders").await;

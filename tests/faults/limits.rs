@@ -1,4 +1,6 @@
-//! Exceeds each limit of a node by one. The request fails with the name of the limit, and the node continues to serve.
+//! Exceeds the limits that a node's flags set. The node must refuse the excess requests or connections, and continue to serve.
+//!
+//! `replicated_limits.rs` tests the limits of the whole cluster.
 
 use std::time::Duration;
 
@@ -25,14 +27,14 @@ async fn assert_unharmed(live: &Live, what: &str) {
 }
 
 /// Starts a cluster of one node with these flags.
-async fn node(flags: &[&str]) -> Live {
+async fn start_node(flags: &[&str]) -> Live {
     Live::start_with(1, flags).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_requests_per_frame_and_per_stream() {
     for flag in ["--frame-requests-max", "--stream-requests-max"] {
-        let live = node(&[flag, "4"]).await;
+        let live = start_node(&[flag, "4"]).await;
         for count in [4, 5] {
             let mut raw = live.raw(0).await;
             let get = || Op::GetLock(v1::GetLockRequest { lock: "orders".to_owned() });
@@ -53,17 +55,17 @@ async fn limits_requests_per_frame_and_per_stream() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_streams_and_unary_calls() {
-    let live = node(&["--streams-max", "2", "--calls-max", "1"]).await;
-    let script = open_session(live.channel(0), Duration::from_secs(60), "a test").await;
+    let live = start_node(&["--streams-max", "2", "--calls-max", "1"]).await;
+    let unary_session = open_session(live.channel(0), Duration::from_secs(60), "a test").await;
     // This client reads over a stream, which doesn't count as a unary call.
     let client = live.client(Duration::from_secs(60));
     let call = |number, lock: &str, wait| v1::AcquireRequest {
-        key: script.key.clone(),
+        key: unary_session.key.clone(),
         ..acquire(number, lock, wait)
     };
     let mut locks = LockServiceClient::new(live.channel(0));
     locks.acquire(call(1, "orders", TRY)).await.unwrap();
-    // One call waits for the lock, which reaches the limit.
+    // The second call waits for the lock. As long as it waits, it is the one call that `--calls-max` allows.
     let mut waiting = locks.clone();
     let request = call(2, "orders", WAIT);
     let waiting = tokio::spawn(async move { waiting.acquire(request).await });
@@ -83,7 +85,7 @@ async fn limits_streams_and_unary_calls() {
     let free = async || locks.get_lock(v1::GetLockRequest { lock: "orders".to_owned() }).await.ok();
     eventually("calls are accepted again", free).await;
 
-    // Unary calls also count as streams, so the last one must have ended first.
+    // Unary calls also count toward `--streams-max`. `live.raw` retries until the last call has ended and a stream is accepted.
     let (first, second) = (live.raw(0).await, live.raw(0).await);
     assert!(Raw::connect(live.channel(0)).await.is_none(), "the third stream must fail");
     drop((first, second));
@@ -94,7 +96,8 @@ async fn limits_streams_and_unary_calls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_message_size_body_size_and_sequencers() {
     let live =
-        node(&["--message-bytes-max", "4096", "--body-bytes-max", "1000", "--check-items-max", "3"]).await;
+        start_node(&["--message-bytes-max", "4096", "--body-bytes-max", "1000", "--check-items-max", "3"])
+            .await;
     let mut service = LockServiceClient::new(live.channel(0));
     let items = |count: usize, bytes: usize| {
         let item = v1::CheckItem { sequencer: "x".repeat(bytes), ..v1::CheckItem::default() };
@@ -120,7 +123,7 @@ async fn limits_message_size_body_size_and_sequencers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_connections() {
-    let live = node(&["--connections-max", "12"]).await;
+    let live = start_node(&["--connections-max", "12"]).await;
     // The test has other connections as well, so it opens many more than the limit.
     let mut open = Vec::new();
     for _ in 0..24 {
@@ -147,7 +150,7 @@ async fn limits_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_requests_per_client() {
-    let live = node(&["--client-requests-per-second", "2"]).await;
+    let live = start_node(&["--client-requests-per-second", "2"]).await;
     let address = live.address(0);
     let limited = eventually("the next request fails", async || {
         let mut asking = tokio::task::JoinSet::new();
@@ -193,9 +196,9 @@ async fn limits_requests_per_client() {
     let renewed = soon("the session is renewed", raw.renew(1, &[session])).await;
     assert!(renewed.error.is_none() && renewed.ended.is_empty(), "{renewed:?}");
     let client = live.client(Duration::from_secs(10));
-    let patient = client.open_session().await.unwrap();
+    let retrying = client.open_session().await.unwrap();
     let guard =
-        soon("the client repeats its request until it succeeds", patient.lock(name("another")).acquire())
+        soon("the client repeats its request until it succeeds", retrying.lock(name("another")).acquire())
             .await
             .unwrap();
     guard.release().await.unwrap();

@@ -1,4 +1,7 @@
-//! Runs clients that acquire and release locks, and checks that the cluster keeps what it has acknowledged.
+//! Keeps a cluster busy with clients that acquire and release locks, while a test injects faults.
+//!
+//! `Load` records every grant and release that the cluster acknowledges. After a fault, the test calls `Load::check` to verify
+//! that the cluster hasn't lost any of them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,28 +22,30 @@ const SHARED: &str = "load/shared";
 /// What the cluster has acknowledged to the clients.
 #[derive(Debug, Default)]
 struct Acknowledged {
+    /// The lock and the token of each grant.
     grants: Vec<(String, u64)>,
     /// The last token of each lock.
     tokens: BTreeMap<String, u64>,
-    /// The last releases of each lock.
+    /// The last 64 released acquisitions of each lock.
     released: BTreeMap<String, Vec<AcquisitionId>>,
-    /// Errors that must not happen.
-    wrong: Vec<String>,
+    /// Descriptions of unexpected errors and of tokens that did not increase. The test fails if there are any.
+    violations: Vec<String>,
 }
 
 impl Acknowledged {
-    fn granted(&mut self, guard: &LockGuard) {
+    fn record_grant(&mut self, guard: &LockGuard) {
         let (lock, token) = (guard.lock().as_str().to_owned(), guard.token().get());
         self.grants.push((lock.clone(), token));
         if let Some(before) = self.tokens.insert(lock.clone(), token)
             && token <= before
         {
-            self.wrong.push(format!("{lock}: token {token} after {before}"));
+            self.violations.push(format!("{lock}: token {token} after {before}"));
         }
     }
 }
 
-/// Workers acquire and release locks all the time. Keepers hold theirs until the end.
+/// The running clients. A *worker* acquires and releases locks all the time. A *keeper* acquires one lock and holds it until
+/// the end of the test.
 pub(crate) struct Load {
     client: Client,
     acknowledged: Arc<Mutex<Acknowledged>>,
@@ -50,7 +55,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Starts the sessions. Workers use their own lock and the shared one in turn.
+    /// Starts this many workers and keepers, each with its own session. A worker acquires its own lock twice, then the lock
+    /// `SHARED` once, and so on.
     pub(crate) async fn start(live: &Live, workers: usize, keepers: usize) -> Self {
         let client = live.client(TTL);
         let mut load = Self {
@@ -63,7 +69,7 @@ impl Load {
         for keeper in 0..keepers {
             let session = load.client.open_session().await.unwrap();
             let guard = session.lock(name(&format!("load/kept/{keeper}"))).acquire().await.unwrap();
-            load.acknowledged.lock().unwrap().granted(&guard);
+            load.acknowledged.lock().unwrap().record_grant(&guard);
             load.kept.push(guard);
         }
         for worker in 0..workers {
@@ -71,11 +77,11 @@ impl Load {
                 (load.client.clone(), load.acknowledged.clone(), load.stop.clone());
             load.workers.spawn(async move { work(&client, worker, &acknowledged, &stop).await });
         }
-        load.progress().await;
+        load.wait_for_progress().await;
         load
     }
 
-    pub(crate) fn grants(&self) -> usize {
+    pub(crate) fn grant_count(&self) -> usize {
         self.acknowledged.lock().unwrap().grants.len()
     }
 
@@ -85,10 +91,11 @@ impl Load {
     }
 
     /// Waits until the cluster has granted locks that were requested after this call.
-    pub(crate) async fn progress(&self) {
-        // Each worker has at most one request under way now. All further grants belong to later requests.
-        let enough = self.grants() + 2 * self.workers.len() + 10;
-        eventually("the workers make progress", async || (self.grants() >= enough).then_some(())).await;
+    pub(crate) async fn wait_for_progress(&self) {
+        // Each worker has at most one request in flight now. So if there are more new grants than workers, some of them belong
+        // to requests that were sent after this point.
+        let enough = self.grant_count() + 2 * self.workers.len() + 10;
+        eventually("the workers make progress", async || (self.grant_count() >= enough).then_some(())).await;
     }
 
     /// Checks that keepers hold their locks under the same token, and that released locks have stayed released.
@@ -112,7 +119,7 @@ impl Load {
             }
         }
         let acknowledged = self.acknowledged.lock().unwrap();
-        assert!(acknowledged.wrong.is_empty(), "{:?}", acknowledged.wrong);
+        assert!(acknowledged.violations.is_empty(), "{:?}", acknowledged.violations);
     }
 
     /// Stops the workers, checks that their locks are free, and releases the locks of the keepers.
@@ -146,11 +153,11 @@ async fn work(client: &Client, worker: usize, acknowledged: &Mutex<Acknowledged>
             // The client didn't learn the outcome in time, so it cancels the request in the background.
             Err(AcquireError::Unavailable { .. }) => continue,
             Err(error) => {
-                acknowledged.lock().unwrap().wrong.push(format!("{lock}: {error}"));
+                acknowledged.lock().unwrap().violations.push(format!("{lock}: {error}"));
                 return;
             }
         };
-        acknowledged.lock().unwrap().granted(&guard);
+        acknowledged.lock().unwrap().record_grant(&guard);
         let acquisition = guard.acquisition();
         match guard.release().await {
             Ok(_) => {
@@ -164,7 +171,7 @@ async fn work(client: &Client, worker: usize, acknowledged: &Mutex<Acknowledged>
             }
             Err(ReleaseError::Unavailable) => {}
             Err(error) => {
-                acknowledged.lock().unwrap().wrong.push(format!("{lock}: {error}"));
+                acknowledged.lock().unwrap().violations.push(format!("{lock}: {error}"));
                 return;
             }
         }

@@ -40,7 +40,7 @@ async fn next_events(watch: &mut Watch) -> Vec<v1::LockEvent> {
     }
 }
 
-/// Collects `count` events of one kind. Returns the acquisition and the token of each.
+/// Collects at least `count` events of one kind. Returns `((session, request number), token)` for each.
 async fn collect(watch: &mut Watch, kind: Kind, count: usize) -> Vec<((u64, u64), u64)> {
     let mut found = Vec::new();
     while found.len() < count {

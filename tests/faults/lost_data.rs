@@ -1,4 +1,5 @@
-//! All nodes lose their data while a command runs under a lock.
+//! Deletes the data of all nodes while a command runs under a lock, so that they bootstrap a new cluster. The command must be
+//! stopped, and the new tokens must be higher than the old ones.
 
 use std::fs;
 use std::path::Path;
@@ -15,6 +16,7 @@ fn lock(live: &Live, script: &str) -> Job {
     Job::start(Path::new(env!("CARGO_BIN_EXE_palisade")), &arguments)
 }
 
+/// Returns the token that the command has printed.
 async fn token(job: &mut Job) -> u64 {
     job.wait_for_line("token ").await.trim_start_matches("token ").parse().unwrap()
 }
@@ -41,7 +43,7 @@ async fn losing_all_data_stops_holders_and_raises_tokens() {
     assert!(ready.elapsed() < Duration::from_secs(15), "the command ran on for {:?}", ready.elapsed());
     // This exit code means that the lock was lost.
     assert_eq!(code, Some(123));
-    // Over HTTP, a key names the session. The old one is as unknown as one that was never used.
+    // HTTP calls identify a session by its key. The new cluster must answer the old key like a key that was never used.
     for key in [script.key.clone(), new_key()] {
         let response = script.insist("keep_alive", json!({ "key": key })).await;
         assert_eq!((response.status, &response.json()["title"]), (410, &json!("SESSION_UNKNOWN")));

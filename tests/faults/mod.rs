@@ -1,6 +1,8 @@
-//! Kills and stops real nodes and clients, and checks that everything that the cluster acknowledged is still true.
+//! Kills and pauses real nodes and clients, and checks that the cluster keeps everything that it has acknowledged. Some files
+//! test limits and overload instead.
 //!
-//! Each file is one scenario. A test first checks that its fault really happened, because it would prove nothing otherwise.
+//! Each file covers one topic, and `load.rs` has the background clients that several of them use. A test first checks that its
+//! fault really happened, because it would prove nothing otherwise.
 
 mod dead_waiter;
 mod different_state;

@@ -1,7 +1,7 @@
-//! Tests how fast a client at the leader continues with the next leader, after the old one is stopped, killed or shut down.
+//! Tests how fast a client that is connected to the leader continues with the next leader. The old one is paused with SIGSTOP
+//! ("stopped"), killed, or shut down with SIGTERM.
 //!
-//! The time limits are far longer than the normal times, because other tests run at the same time. They are far shorter than
-//! the times without the tested feature.
+//! The time limits are far longer than the normal times, because other tests run at the same time.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,14 @@ use rustix::process::Signal;
 
 use crate::live::{Live, eventually, hold, name, soon};
 
-/// Long enough that keepalives (every 20 s) and connection probes (10 s) don't find the stopped leader first.
+/// With this TTL, the client sends a keepalive only every 20 s, and it probes its connection after 10 s. Both come too late for
+/// these tests, so the client must notice the stopped leader in another way.
 const TTL: Duration = Duration::from_secs(60);
-/// Another node becomes the leader within 0.6 s, and the client moves to it within 0.1 s.
-const STOPPED_MAX: Duration = Duration::from_secs(3);
-/// A leader that shuts down transfers its leadership within 0.1 s.
-const HANDOVER_MAX: Duration = Duration::from_secs(1);
+/// The time limit after the leader was stopped or killed. Normally, another node becomes the leader within 0.6 s, and the
+/// client moves to it within 0.1 s.
+const FAILOVER_MAX: Duration = Duration::from_secs(3);
+/// The time limit while the leader shuts down. Normally, it transfers its leadership within 0.1 s.
+const TRANSFER_MAX: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 3;
 
 /// Acquires and releases a lock, and returns the time for both.
@@ -35,7 +37,7 @@ async fn a_client_leaves_a_stopped_leader_before_its_lease_ends() {
         time_to_acquire(&session).await;
         live.pause(leader).await;
         let took = time_to_acquire(&session).await;
-        assert!(took < STOPPED_MAX, "acquiring the lock took {took:?}");
+        assert!(took < FAILOVER_MAX, "acquiring the lock took {took:?}");
         assert_ne!(live.leader_after(term).await, leader);
         live.cluster.wake(leader);
         live.ready().await;
@@ -61,9 +63,11 @@ async fn a_waiter_at_a_stopped_leader_gets_the_next_grant() {
     guard.release().await.unwrap();
     let released = Instant::now();
     soon("the waiter gets the lock", waiting).await.unwrap().unwrap().release().await.unwrap();
-    assert!(released.elapsed() < STOPPED_MAX, "the lock was idle for {:?}", released.elapsed());
+    assert!(released.elapsed() < FAILOVER_MAX, "the lock was idle for {:?}", released.elapsed());
 }
 
+/// The lease in this name is Raft's leader lease. If a leader is only silent, the followers wait for its end before an
+/// election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_before_its_lease_ends() {
     let mut live = Live::start(3).await;
@@ -74,7 +78,7 @@ async fn a_killed_leader_is_replaced_before_its_lease_ends() {
         time_to_acquire(&session).await;
         live.cluster.kill(leader);
         let took = time_to_acquire(&session).await;
-        assert!(took < STOPPED_MAX, "acquiring the lock took {took:?}");
+        assert!(took < FAILOVER_MAX, "acquiring the lock took {took:?}");
         let next = live.leader_after(term).await;
         // The followers notice that the leader's port is closed. So they don't wait for the election timeout.
         let reason = format!("the leader's process has ended; starting an election term={term}");
@@ -101,7 +105,7 @@ async fn a_leader_that_shuts_down_hands_over_within_1_s() {
         while live.cluster.ended(leader).is_none() {
             longest = longest.max(time_to_acquire(&session).await);
         }
-        assert!(longest < HANDOVER_MAX, "acquiring the lock took {longest:?}");
+        assert!(longest < TRANSFER_MAX, "acquiring the lock took {longest:?}");
         assert_ne!(live.leader_after(term).await, leader);
         live.cluster.start_node(leader).unwrap();
         live.ready().await;

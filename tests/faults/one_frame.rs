@@ -1,4 +1,5 @@
-//! Uses many sessions on one stream. One keepalive renews all of them, and all responses and events arrive in log order.
+//! Uses many sessions on one gRPC stream. A single frame (one message of the stream) renews all of them, and all responses and
+//! events arrive in log order.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const SESSIONS: usize = 333;
 /// Number of sessions that are opened at the same time.
 const AT_ONCE: usize = 37;
 
-async fn sessions(live: &Live, node: usize, count: usize) -> Vec<RawSession> {
+async fn open_sessions(live: &Live, node: usize, count: usize) -> Vec<RawSession> {
     let mut sessions = Vec::with_capacity(count);
     while sessions.len() < count {
         let opening = (sessions.len()..count).take(AT_ONCE).map(|_| {
@@ -33,7 +34,7 @@ async fn one_frame_renews_every_session_of_a_stream() {
     let live = Live::start(3).await;
     // A follower passes the frame on to the leader.
     let node = live.followers().await[0];
-    let sessions = sessions(&live, node, SESSIONS).await;
+    let sessions = open_sessions(&live, node, SESSIONS).await;
     let mut raw = live.raw(node).await;
     let bind = |session: &RawSession| Op::Bind(v1::BindRequest { key: session.key.clone() });
     let requests: Vec<_> = sessions.iter().map(|session| raw.request(session.id, bind(session))).collect();
@@ -54,7 +55,7 @@ async fn one_frame_renews_every_session_of_a_stream() {
     assert_eq!((renewed.error, renewed.ended), (None, Vec::new()));
     let closed = raw.ask(ids[100], Op::CloseSession(v1::CloseSessionRequest::default())).await;
     assert!(matches!(closed.result, Some(ResponseBody::CloseSession(_))), "{closed:?}");
-    // The next response must belong to the second keepalive. Otherwise, the first one has got two responses.
+    // The next keepalive response must belong to the second keepalive. Otherwise, the node has answered the first one twice.
     raw.send_renew(2, &ids).await;
     let renewed = raw
         .find("the second answer", |seen| match seen {
@@ -71,7 +72,8 @@ async fn one_frame_renews_every_session_of_a_stream() {
 async fn responses_and_events_arrive_in_log_order() {
     let live = Live::start(3).await;
     for node in [live.leader().await, live.followers().await[0]] {
-        let [holding, waiting, third]: [RawSession; 3] = sessions(&live, node, 3).await.try_into().unwrap();
+        let [holding, waiting, third]: [RawSession; 3] =
+            open_sessions(&live, node, 3).await.try_into().unwrap();
         let mut raw = live.raw(node).await;
         for session in [&holding, &waiting, &third] {
             raw.bind(session).await;
@@ -79,7 +81,7 @@ async fn responses_and_events_arrive_in_log_order() {
         let (first, second) = (format!("first/{node}"), format!("second/{node}"));
         let grant = raw.granted(holding.id, acquire(1, &first, WAIT)).await;
 
-        // In one frame, one session waits for a lock, another one releases it, and a third one acquires a free lock.
+        // One frame has three requests: `waiting` asks for the held lock, `holding` releases it, and `third` takes a free lock.
         let requests = vec![
             raw.request(waiting.id, Op::Acquire(acquire(1, &first, WAIT))),
             raw.request(holding.id, Op::Release(release(&grant))),
@@ -102,7 +104,7 @@ async fn responses_and_events_arrive_in_log_order() {
                 Received::Event(v1::Event { event: Some(Kind::Granted(grant)), session, index }) => {
                     assert_eq!((session, grant.grant_index), (waiting.id, index));
                     indexes.push(index);
-                    seen.push("granted late");
+                    seen.push("granted after waiting");
                 }
                 Received::Event(_) | Received::Renewed(_) | Received::Leader(_) => {}
             }
@@ -115,6 +117,6 @@ async fn responses_and_events_arrive_in_log_order() {
         assert_eq!((seen[0], seen[3]), ("queued", "granted"), "{seen:?}");
         let mut both = [seen[1], seen[2]];
         both.sort_unstable();
-        assert_eq!(both, ["granted late", "released"]);
+        assert_eq!(both, ["granted after waiting", "released"]);
     }
 }

@@ -10,55 +10,57 @@ use tokio::task::JoinSet;
 use crate::live::{Live, get, hold, name};
 
 /// Number of clients that flood the cluster, distributed over the nodes.
-const FLOODS: usize = 9;
+const FLOOD_CLIENTS: usize = 9;
 /// Number of tasks of each client.
 const TASKS: usize = 1_000;
 /// Number of locks that each task acquires and releases.
 const CYCLES: usize = 3;
-/// Number of idle sessions at each node.
-const IDLE: usize = 20;
+/// Number of sessions at each node that only send keepalives. They must survive the flood.
+const IDLE_SESSIONS: usize = 20;
 const IDLE_TTL: Duration = Duration::from_secs(10);
 /// The longest time for one request. It may be rejected many times, and the machine may be busy with other tests.
-const FLOOD_PATIENCE: Duration = Duration::from_secs(60);
-/// The flood has worked if this many bytes wait for the log, which is about 200 commands.
-const QUEUE_BYTES: u64 = 128 << 10;
+const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
+/// At some point, at least this many bytes (about 200 commands) must wait for the log. Otherwise, the flood was too weak to
+/// prove anything.
+const PENDING_BYTES_MIN: u64 = 128 << 10;
 /// The limit of a node for bytes that wait for the log.
-const UNDECIDED_BYTES_MAX: u64 = 64 << 20;
+const PENDING_BYTES_MAX: u64 = 64 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_expires_no_session_and_fills_no_queue() {
     let live = Live::start(3).await;
-    let at = |node: usize, ttl| {
+    let client_at = |node: usize, ttl| {
         let mut settings = ClientConfig::new(live.cluster.endpoints());
         settings.endpoints.rotate_left(node);
         settings.follow_leader = false;
         settings.ttl = ttl;
-        settings.request_timeout = FLOOD_PATIENCE;
+        settings.request_timeout = FLOOD_TIMEOUT;
         Client::new(settings).unwrap()
     };
-    let clients: Vec<Client> = (0..3).map(|node| at(node, IDLE_TTL)).collect();
+    let clients: Vec<Client> = (0..3).map(|node| client_at(node, IDLE_TTL)).collect();
     let mut idle: Vec<Session> = Vec::new();
     for client in &clients {
-        for _ in 0..IDLE {
+        for _ in 0..IDLE_SESSIONS {
             idle.push(client.open_session().await.unwrap());
         }
     }
 
     let ended = AtomicBool::new(false);
     let mut floods = JoinSet::new();
-    for number in 0..FLOODS {
-        floods.spawn(flood(at(number % 3, FLOOD_PATIENCE), number));
+    for number in 0..FLOOD_CLIENTS {
+        floods.spawn(flood(client_at(number % 3, FLOOD_TIMEOUT), number));
     }
     let watched = async {
-        let mut most = 0;
+        let mut pending_peak = 0;
         while !ended.load(Ordering::Relaxed) {
             for node in 0..3 {
-                most = most.max(metric(&live, node, "palisade_proposals_pending_bytes").await);
+                pending_peak =
+                    pending_peak.max(metric(&live, node, "palisade_proposals_pending_bytes").await);
             }
             let lost = idle.iter().filter(|one| matches!(one.state(), SessionState::Lost(_))).count();
             assert_eq!(lost, 0, "idle sessions must not expire");
         }
-        most
+        pending_peak
     };
     let flooded = async {
         while let Some(flood) = floods.join_next().await {
@@ -66,9 +68,12 @@ async fn a_flood_expires_no_session_and_fills_no_queue() {
         }
         ended.store(true, Ordering::Relaxed);
     };
-    let (most, ()) = tokio::join!(watched, flooded);
+    let (pending_peak, ()) = tokio::join!(watched, flooded);
 
-    assert!((QUEUE_BYTES..UNDECIDED_BYTES_MAX).contains(&most), "{most} bytes waited at most");
+    assert!(
+        (PENDING_BYTES_MIN..PENDING_BYTES_MAX).contains(&pending_peak),
+        "the peak was {pending_peak} pending bytes"
+    );
     for node in 0..3 {
         assert_eq!(metric(&live, node, "palisade_session_expirations_total").await, 0);
     }

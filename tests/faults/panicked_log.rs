@@ -1,4 +1,4 @@
-//! Makes the replicated log of a node panic under load, as a bug of openraft can do (issue 2116). The node must
+//! Makes the replicated log of a node panic under load, as a bug of openraft can do (openraft issue 2116). The node must
 //! restart from its disk in the same process, and nothing that was acknowledged may be lost.
 
 use std::io;
@@ -24,8 +24,9 @@ use tokio::task::JoinHandle;
 use super::load::Load;
 use crate::live::{Live, WAIT_TIMEOUT, eventually};
 
-/// The node that panics runs in this process. The others are separate processes.
-const OURS: usize = 2;
+/// The index of the node that panics. It runs in the process of the test, so that the test can wrap its storage engine. The
+/// other nodes are separate processes.
+const IN_PROCESS: usize = 2;
 /// The node must be healthy again within this time. An election takes at most 0.6 s, and reading a small log takes less. The
 /// rest is slack for a busy machine.
 const BACK_WITHIN: Duration = Duration::from_secs(5);
@@ -33,55 +34,58 @@ const BACK_WITHIN: Duration = Duration::from_secs(5);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_restarts_after_its_log_panicked() {
     let mut live = Live::prepare(3);
-    let ours = Ours::start(&mut live).await;
-    if live.leader().await == OURS {
+    let in_process = InProcessNode::start(&mut live).await;
+    if live.leader().await == IN_PROCESS {
         assert!(
-            ours.replica.transfer_leadership(WAIT_TIMEOUT).await,
+            in_process.replica.transfer_leadership(WAIT_TIMEOUT).await,
             "another node must accept the leadership"
         );
     }
-    panics_under_load(&live, ours).await;
+    panics_under_load(&live, in_process).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_restarts_after_its_log_panicked() {
     let mut live = Live::prepare(3);
-    let ours = Ours::start(&mut live).await;
+    let in_process = InProcessNode::start(&mut live).await;
+    // Kill leaders until the in-process node is elected.
     loop {
         let (leader, term) = live.leader_and_term().await;
-        if leader == OURS {
+        if leader == IN_PROCESS {
             break;
         }
-        // SIGTERM would make the leader choose its successor, so this is SIGKILL.
+        // Use SIGKILL. After SIGTERM, the leader would choose its successor itself, and there would be no open election.
         live.cluster.kill(leader);
         live.leader_after(term).await;
         live.cluster.start_node(leader).unwrap();
         live.node_ready(leader).await;
     }
-    panics_under_load(&live, ours).await;
+    panics_under_load(&live, in_process).await;
 }
 
-async fn panics_under_load(live: &Live, ours: Ours) {
+async fn panics_under_load(live: &Live, in_process: InProcessNode) {
     let load = Load::start(live, 6, 3).await;
-    let children = Children::start();
-    ours.panics.store(true, Ordering::Relaxed);
+    let spawner = ChildSpawner::start();
+    in_process.panics.store(true, Ordering::Relaxed);
     wait_for_restart(live).await;
-    children.stop();
-    load.progress().await;
+    spawner.stop();
+    load.wait_for_progress().await;
     load.check().await;
     load.finish().await;
-    ours.stop().await;
+    in_process.stop().await;
 }
 
 /// The node in this process, run in the same way as `palisade serve` runs one.
-struct Ours {
+struct InProcessNode {
     replica: Replica,
+    /// Setting this makes the next append to the log panic.
     panics: Arc<AtomicBool>,
+    /// Shuts the node down.
     stop: oneshot::Sender<()>,
     running: JoinHandle<Result<Node, Failure>>,
 }
 
-impl Ours {
+impl InProcessNode {
     /// Starts the cluster: this node and two processes.
     async fn start(live: &mut Live) -> Self {
         live.cluster.start_node(0).unwrap();
@@ -96,8 +100,8 @@ impl Ours {
         storage.engine = Arc::new(Panicking { engine: storage.engine, panics: panics.clone() });
         let node = Node::start_tapped(config, Host::system(), storage, Box::new(IgnoreAll)).await.unwrap();
         let replica = node.replica().clone();
-        let (stop, told) = oneshot::channel::<()>();
-        let running = tokio::spawn(async move { Ok(keep_running(node, told).await?.0) });
+        let (stop, stop_requested) = oneshot::channel::<()>();
+        let running = tokio::spawn(async move { Ok(keep_running(node, stop_requested).await?.0) });
         live.ready().await;
         Self { replica, panics, stop, running }
     }
@@ -113,13 +117,13 @@ fn config(live: &Live) -> ServerConfig {
         name: NodeName::new(&node.name).unwrap(),
         peer_address: node.peer_address.clone(),
     });
-    let ours = &live.cluster.nodes()[OURS];
-    let name = NodeName::new(&ours.name).unwrap();
+    let in_process = &live.cluster.nodes()[IN_PROCESS];
+    let name = NodeName::new(&in_process.name).unwrap();
     let mut config = ServerConfig::new(name, ClusterName::new("test").unwrap(), members.collect());
     (config.key, config.insecure) = (Some(KeySource::File(live.cluster.key_file())), true);
-    config.listen = ours.client_address.clone();
-    config.peer_listen = ours.peer_address.clone();
-    config.storage = Storage::Disk { directory: live.cluster.data_directory(OURS), engine: None };
+    config.listen = in_process.client_address.clone();
+    config.peer_listen = in_process.peer_address.clone();
+    config.storage = Storage::Disk { directory: live.cluster.data_directory(IN_PROCESS), engine: None };
     config
 }
 
@@ -127,7 +131,7 @@ fn config(live: &Live) -> ServerConfig {
 async fn wait_for_restart(live: &Live) {
     let began = Instant::now();
     eventually("the node is back", async || {
-        let status = live.status(OURS).await?;
+        let status = live.status(IN_PROCESS).await?;
         let own = status.nodes.first()?;
         (own.log_restarts == 1 && status.serving).then_some(())
     })
@@ -135,19 +139,19 @@ async fn wait_for_restart(live: &Live) {
     assert!(began.elapsed() < BACK_WITHIN, "{:?}", began.elapsed());
 }
 
-/// Starts child processes all the time. Each holds the node's ports and locked files from its fork until its `exec`, also
-/// while the node restarts.
-struct Children {
+/// Starts child processes all the time, to make the restart harder. From its fork until its `exec`, a child shares the open
+/// ports and locked files of the in-process node. So the restarting node can find them still in use, and must cope with that.
+struct ChildSpawner {
     stop: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<()>,
 }
 
-impl Children {
+impl ChildSpawner {
     fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = stop.clone();
+        let stop_requested = stop.clone();
         let thread = std::thread::spawn(move || {
-            while !told.load(Ordering::Relaxed) {
+            while !stop_requested.load(Ordering::Relaxed) {
                 std::process::Command::new("true").status().unwrap();
             }
         });
@@ -178,7 +182,7 @@ struct Panicking {
 
 impl Engine for Panicking {
     fn append(&self, first: u64, records: Vec<Record>, done: Done) {
-        assert!(!self.panics.load(Ordering::Relaxed), "planted");
+        assert!(!self.panics.load(Ordering::Relaxed), "the test makes the log panic");
         self.engine.append(first, records, done);
     }
 

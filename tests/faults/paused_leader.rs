@@ -1,4 +1,7 @@
-//! Suspends the leader until another node leads, and wakes it up. It must neither renew nor expire sessions.
+//! Pauses the leader with SIGSTOP until another node leads, and then lets it continue.
+//!
+//! At first, the old leader may still believe that it leads. It must not acknowledge the keepalive that waited in its socket.
+//! It also must not expire a session that it hasn't heard from, because that session was renewed at the new leader.
 
 use std::time::{Duration, Instant};
 
@@ -10,17 +13,18 @@ use crate::live::{
 };
 
 /// The TTL of the session that looks expired to the old leader.
-const SHORT: Duration = Duration::from_secs(4);
+const SHORT_TTL: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspended_leader_neither_renews_nor_expires() {
     let live = Live::start(3).await;
     let (leader, term) = live.leader_and_term().await;
+    // This session uses a raw stream, so it stays with the old leader. The session of `client` moves to the new one.
     let pinned = open_session(live.channel(leader), Duration::from_secs(60), "pinned").await;
     let mut raw = live.raw(leader).await;
     raw.bind(&pinned).await;
     assert!(acknowledges(&raw.renew(1, &[pinned.id]).await, pinned.id));
-    let client = live.client(SHORT);
+    let client = live.client(SHORT_TTL);
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders").await;
 
@@ -32,7 +36,7 @@ async fn a_suspended_leader_neither_renews_nor_expires() {
     let next = live.leader_after(term).await;
     assert_ne!(next, leader);
     session.renew_now().await.unwrap();
-    eventually("twice the TTL has passed", async || (paused.elapsed() > SHORT * 2).then_some(())).await;
+    eventually("twice the TTL has passed", async || (paused.elapsed() > SHORT_TTL * 2).then_some(())).await;
 
     live.cluster.wake(leader);
     loop {

@@ -1,7 +1,7 @@
-//! Kills all nodes at the same time, as a power failure does.
+//! Kills all nodes at the same time, as a power failure does. No acknowledged grant or release may be lost.
 //!
-//! But a power failure also loses what was written and not yet flushed to the disk. Here, the operating system still has it. So
-//! the suite `durability` checks the flushes.
+//! A real power failure also loses data that was written but not yet flushed to the disk. This test doesn't, because the
+//! operating system keeps running. The test suite `durability` checks the flushes.
 
 use super::load::Load;
 use crate::live::Live;
@@ -15,7 +15,7 @@ async fn killing_all_nodes_loses_nothing_acknowledged() {
         assert!(live.leader_now().await.is_none(), "no node is running");
         live.cluster.start_all().unwrap();
         live.ready().await;
-        load.progress().await;
+        load.wait_for_progress().await;
         load.check().await;
     }
     load.finish().await;

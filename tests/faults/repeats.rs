@@ -51,6 +51,8 @@ async fn a_repeated_acquire_returns_the_same_grant_until_it_ended() {
     client.close().await;
 }
 
+/// Two unary calls wait with the same acquire request. The client aborts the first call. That must not cancel the request, so
+/// the second call still gets the grant.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_call_is_granted_after_the_first_one_ends() {
     let live = Live::start(1).await;
@@ -68,7 +70,8 @@ async fn a_repeated_call_is_granted_after_the_first_one_ends() {
     let (first, second) = (calls.remove(0), calls.remove(0));
     first.abort();
     let _ = first.await;
-    // This request follows the end of the first call on the same connection.
+    // This call uses the same connection as the aborted one. Waiting for its response gives the node time to see the abort
+    // before the lock is released.
     live.status(0).await;
     guard.release().await.unwrap();
     soon("the second call is granted", second).await.unwrap().unwrap();

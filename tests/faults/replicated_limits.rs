@@ -1,5 +1,7 @@
-//! Lowers each limit of the whole cluster while it serves requests, and exceeds it by one. Also exceeds each limit of a single
-//! request. The request fails and names the limit, and everything else continues.
+//! Tests the limits that are settings of the whole cluster, and the fixed limits on the fields of a request.
+//!
+//! The tests lower each setting while the cluster runs, and exceed it by one. The request must fail with an error that has the
+//! limit, and other requests must still work. `limits.rs` tests the limits of a single node.
 
 use serde_json::{Value, json};
 
@@ -14,10 +16,11 @@ async fn set_limit(live: &Live, limit: &str, to: u64) {
     assert_eq!(response.status, 200, "{response:?}");
 }
 
+/// Checks that a request failed because it reached a limit with the value `max`.
 fn assert_limit(response: &Http, max: u64) {
-    let said = response.json();
-    assert_eq!((response.status, &said["title"]), (409, &json!("LIMIT_REACHED")), "{said}");
-    assert_eq!(said["limit"], max, "{said}");
+    let problem = response.json();
+    assert_eq!((response.status, &problem["title"]), (409, &json!("LIMIT_REACHED")), "{problem}");
+    assert_eq!(problem["limit"], max, "{problem}");
 }
 
 async fn lock_of(live: &Live, lock: &str) -> Value {
@@ -29,7 +32,7 @@ async fn acquire(script: &Script, number: u64, lock: &str) -> Http {
     script.acquire(number, json!({ "lock": lock }), json!({})).await
 }
 
-/// Runs `work` while a script waits for the lock `first`.
+/// Lets `script` wait for the lock "first", runs `work` in the meantime, and then cancels the wait.
 async fn while_waiting<T>(live: &Live, script: &Script, number: u64, work: impl Future<Output = T>) -> T {
     let before = lock_of(live, "first").await["queue"].as_array().unwrap().len();
     let queued = async {
@@ -62,10 +65,10 @@ async fn exceeding_a_cluster_limit_fails_without_side_effects() {
     let second = Script::open(live.address(0)).await;
 
     // Invalid settings are refused as a whole.
-    let nothing = json!({ "settings": { "sessions_max": 0, "locks_max": 1 } });
-    let nothing = call(&live, "set_settings", nothing).await;
-    assert_eq!((nothing.status, &nothing.json()["title"]), (400, &json!("BAD_ARGUMENT")), "{nothing:?}");
-    // A limit below the current number ends nothing.
+    let invalid = json!({ "settings": { "sessions_max": 0, "locks_max": 1 } });
+    let invalid = call(&live, "set_settings", invalid).await;
+    assert_eq!((invalid.status, &invalid.json()["title"]), (400, &json!("BAD_ARGUMENT")), "{invalid:?}");
+    // Two sessions exist. A limit at or below this number refuses new sessions, but ends no existing one.
     for sessions in [2, 1] {
         set_limit(&live, "sessions_max", sessions).await;
         assert_limit(&call(&live, "open_session", json!({ "key": new_key() })).await, sessions);
@@ -96,12 +99,14 @@ async fn exceeding_a_cluster_limit_fails_without_side_effects() {
     while_waiting(&live, &second, 5, one_more).await;
     assert_unharmed(&live, &first, 5).await;
 
-    // The cluster remembers four results of the first session.
+    // The cluster remembers the results of a session's requests, in case the client repeats them. The first session has four
+    // such results by now (requests 2 to 5), so a limit of 4 refuses its next request. With `first_incomplete`, the client
+    // allows the cluster to forget the earlier results.
     set_limit(&live, "outcomes_per_session_max", 4).await;
     assert_limit(&acquire(&first, 6, "another").await, 4);
-    let forgets = first.acquire(6, json!({ "lock": "another" }), json!({ "first_incomplete": 6 })).await;
-    assert_eq!(forgets.status, 200, "the cluster may forget earlier results: {forgets:?}");
-    assert_eq!(first.release(&forgets.json()).await.status, 200);
+    let accepted = first.acquire(6, json!({ "lock": "another" }), json!({ "first_incomplete": 6 })).await;
+    assert_eq!(accepted.status, 200, "the cluster may forget earlier results: {accepted:?}");
+    assert_eq!(first.release(&accepted.json()).await.status, 200);
     assert_unharmed(&live, &first, 7).await;
 
     set_limit(&live, "delay_rules_max", 1).await;
@@ -133,7 +138,8 @@ async fn limits_checkpoints_and_deadlock_searches() {
     let metrics = get(live.address(0), "/metrics").await.unwrap().body;
     assert!(metrics.contains("\npalisade_checkpoint_bytes 4000\n"), "{metrics}");
 
-    // A deadlock that is longer than the limit of the search isn't found. The request waits, and a metric counts it.
+    // Three tasks each hold one lock and wait for the next one, which is a deadlock. The search for it gives up at its limit.
+    // So all requests keep waiting, and a metric counts the aborted search.
     set_limit(&live, "deadlock_search_max", 1).await;
     let mut scripts = Vec::new();
     for at in 0..3 {

@@ -32,8 +32,8 @@ impl Drop for Process {
     }
 }
 
-/// Opens a session in place of the one in the state file, and acquires a lock.
-async fn begin(config: ClientConfig) -> (Client, Session, LockGuard) {
+/// Ends the session whose key is in the state file, if there is one. Then opens a new session and acquires a lock.
+async fn start_and_acquire(config: ClientConfig) -> (Client, Session, LockGuard) {
     let client = Client::new(config).unwrap();
     let session = client.replace_session().await.unwrap();
     let guard = hold(&session, "nightly").await;
@@ -48,7 +48,7 @@ async fn a_restarted_process_gets_its_lock_back_immediately() {
     // Much longer than this test, so the lock can't become free because the lease expires.
     config.ttl = Duration::from_secs(3_600);
     let first = Process::start();
-    let (client, session, guard) = first.run(begin(config.clone())).await;
+    let (client, session, guard) = first.run(start_and_acquire(config.clone())).await;
     let (old, token) = (session.id(), guard.token());
     // The process must end first. Otherwise, dropping the guard would release the lock.
     drop(first);
@@ -56,7 +56,7 @@ async fn a_restarted_process_gets_its_lock_back_immediately() {
     eventually("the state file is unlocked", async || LockedFile::take(&path).ok().map(drop)).await;
 
     let second = Process::start();
-    let (_client, session, guard) = second.run(begin(config)).await;
+    let (_client, session, guard) = second.run(start_and_acquire(config)).await;
     assert!(session.id() > old && guard.token() > token);
     assert!(guard.check().is_ok());
 }

@@ -1,4 +1,5 @@
-//! Runs the example `scheduler`. Its leader is stopped until its lease has expired, and then tries to write.
+//! Tests `examples/scheduler.rs`, in which several processes elect a leader that appends a line to a file for each scheduled
+//! run. The elected scheduler is paused until its lease has expired, and then tries to write.
 
 use std::path::Path;
 
@@ -24,8 +25,9 @@ fn runs(file: &Path) -> Vec<(u64, u64, String)> {
     text.lines().map(run).collect()
 }
 
-/// Starts two schedulers. The first one stops right before it writes, so the second one becomes the leader and writes.
-async fn overtaken(live: &Live, file: &Path, more: &[&str]) -> (Job, Job) {
+/// Starts two schedulers. The first one pauses itself with SIGSTOP right before its first write. Returns both when the second
+/// one has become the leader and has written.
+async fn pause_first_until_second_leads(live: &Live, file: &Path, more: &[&str]) -> (Job, Job) {
     let mut first = start(live, "first", file, &[&["--new", "--stop"], more].concat());
     first.stopped().await;
     let mut second = start(live, "second", file, more);
@@ -38,7 +40,7 @@ async fn a_paused_leader_writes_nothing() {
     let mut live = Live::start_secure(3).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("runs.txt");
-    let (mut first, mut second) = overtaken(&live, &file, &[]).await;
+    let (mut first, mut second) = pause_first_until_second_leads(&live, &file, &[]).await;
     first.signal(Signal::CONT);
     let rejected = first.wait_for_line("rejected").await;
     assert!(rejected.contains("stale"), "{rejected}");
@@ -46,8 +48,8 @@ async fn a_paused_leader_writes_nothing() {
     // The second scheduler resigns, and the first one is elected again.
     second.wait_for_line("ran").await;
     second.signal(Signal::TERM);
-    let (code, said) = second.end().await;
-    assert_eq!((code, said.lines().last()), (Some(0), Some("second resigned")));
+    let (code, output) = second.end().await;
+    assert_eq!((code, output.lines().last()), (Some(0), Some("second resigned")));
     first.wait_for_line("first is the leader").await;
     first.wait_for_line("ran").await;
 
@@ -73,7 +75,7 @@ async fn without_a_fence_a_paused_leader_overwrites() {
     let live = Live::start_secure(1).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("runs.txt");
-    let (mut first, _second) = overtaken(&live, &file, &["--unfenced"]).await;
+    let (mut first, _second) = pause_first_until_second_leads(&live, &file, &["--unfenced"]).await;
     first.signal(Signal::CONT);
     first.wait_for_line("ran").await;
     let runs = runs(&file);

@@ -1,4 +1,4 @@
-//! Checks sequencers at every node, also at a node that has lost the others.
+//! Tests the `Check` call, which says whether a sequencer is current. It runs at every node, and at a node without a majority.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::live::{Live, eventually, name, soon};
 /// Number of sequencers in one call.
 const BATCH: usize = 32;
 
+/// Checks sequencers at one node. Each item is a sequencer and the lock that it must be for, or "" for any lock.
 async fn check(
     live: &Live,
     node: usize,
@@ -30,7 +31,7 @@ async fn check(
     Ok(results)
 }
 
-async fn one(
+async fn check_one(
     live: &Live,
     node: usize,
     sequencer: &str,
@@ -39,7 +40,7 @@ async fn one(
     Ok(check(live, node, &[(sequencer.to_owned(), lock)]).await?.remove(0))
 }
 
-/// Returns all texts that differ from this one in one character.
+/// Returns one copy of the text for each of its characters, in which that character is changed.
 fn altered(text: &str) -> impl Iterator<Item = String> {
     (0..text.len()).map(|at| {
         let mut bytes = text.as_bytes().to_vec();
@@ -57,18 +58,18 @@ async fn forged_sequencers_are_invalid_at_every_node() {
     let other = session.lock(name("another")).with_sequencer().acquire().await.unwrap();
     let genuine = guard.sequencer().await.unwrap();
     let others = other.sequencer().await.unwrap();
-    // This sequencer combines the statement of one with the signature of another one.
+    // This forgery has the header and payload of one sequencer, and the signature of another.
     let spliced = format!("{}.{}", genuine.rsplit_once('.').unwrap().0, others.rsplit_once('.').unwrap().1);
     let mut forged: Vec<_> = altered(&genuine).map(|text| (text, "")).collect();
     forged.push((spliced, ""));
     for node in 0..3 {
-        assert_eq!(one(&live, node, &genuine, "orders").await.unwrap().state(), State::Current);
-        let wrong = one(&live, node, &genuine, "another").await.unwrap();
+        assert_eq!(check_one(&live, node, &genuine, "orders").await.unwrap().state(), State::Current);
+        let wrong = check_one(&live, node, &genuine, "another").await.unwrap();
         assert_eq!(wrong.state(), State::WrongLock, "{wrong:?}");
         let results = check(&live, node, &forged).await.unwrap();
         assert_eq!(results.len(), forged.len());
         for (verdict, (text, _)) in results.iter().zip(&forged) {
-            // A changed key ID belongs to no key.
+            // If the changed character is in the key ID, the node finds no key for it.
             let refused = matches!(verdict.state(), State::InvalidSignature | State::UnknownKey);
             assert!(refused && verdict.token == 0, "{verdict:?}\n{text}");
         }
@@ -87,30 +88,30 @@ async fn a_node_without_majority_rejects_superseded_sequencers() {
     let stale = first.sequencer().await.unwrap();
     first.release().await.unwrap();
     let second = take().await;
-    let present = second.sequencer().await.unwrap();
+    let current = second.sequencer().await.unwrap();
 
     let leader = live.leader().await;
-    let [last, other] = live.followers().await;
+    let [survivor, other] = live.followers().await;
     eventually("the follower has applied the grant", async || {
-        let status = live.status(last).await?;
+        let status = live.status(survivor).await?;
         (status.token_base + status.nodes[0].applied >= second.grant_index()).then_some(())
     })
     .await;
-    // In the opposite order, the two followers could elect the remaining node.
+    // Kill the follower first. If the leader died first, the two followers could elect the remaining node in the meantime.
     live.cluster.kill(other);
     live.cluster.kill(leader);
     eventually("the node has no leader", async || {
-        let status = live.status(last).await?;
+        let status = live.status(survivor).await?;
         (!status.serving).then_some(())
     })
     .await;
 
-    let verdict = one(&live, last, &stale, "orders").await.unwrap();
+    let verdict = check_one(&live, survivor, &stale, "orders").await.unwrap();
     assert_eq!(verdict.state(), State::Superseded, "{verdict:?}");
     assert_eq!(verdict.superseded_by, second.token().get());
-    let unproved = one(&live, last, &present, "orders").await;
+    let unconfirmed = check_one(&live, survivor, &current, "orders").await;
     assert_eq!(
-        unproved.unwrap_err().code(),
+        unconfirmed.unwrap_err().code(),
         tonic::Code::Unavailable,
         "only a majority can confirm a current sequencer"
     );
@@ -129,7 +130,7 @@ async fn known_sequencers_are_checked_also_under_load() {
     for node in 0..3 {
         // The node remembers the signature that it verifies here. So the limit of concurrent verifications doesn't
         // affect the calls below.
-        one(&live, node, &sequencer, "orders").await.unwrap();
+        check_one(&live, node, &sequencer, "orders").await.unwrap();
         let channel = live.channel(node);
         let checks = (0..AT_ONCE).map(|_| {
             let item = v1::CheckItem {

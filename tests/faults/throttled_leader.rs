@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::live::{Live, WAIT_TIMEOUT};
 
-const RUNS: Duration = Duration::from_millis(40);
-/// Shorter than an election timeout. The followers hear the leader often enough, so they don't replace it.
-const STOPS: Duration = Duration::from_millis(200);
+/// How long the leader runs between two pauses.
+const RUN_TIME: Duration = Duration::from_millis(40);
+/// How long each pause takes. It is shorter than an election timeout, so the followers still get heartbeats often enough and
+/// start no election.
+const PAUSE_TIME: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_throttled_leader_transfers_the_leadership() {
-    // These are the longest allowed election timeouts, so the followers tolerate the stops.
+    // These are the longest allowed election timeouts, so the followers tolerate the pauses.
     let live = Live::start_with(3, &["--election-min", "320ms", "--election-max", "333ms"]).await;
     let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let (mut leader, mut term) = live.leader_and_term().await;
@@ -18,9 +20,9 @@ async fn a_throttled_leader_transfers_the_leadership() {
         assert!(Instant::now() < deadline, "node {leader} still leads:\n{}", live.cluster.log(leader));
         for _ in 0..20 {
             live.cluster.pause(leader);
-            tokio::time::sleep(STOPS).await;
+            tokio::time::sleep(PAUSE_TIME).await;
             live.cluster.wake(leader);
-            tokio::time::sleep(RUNS).await;
+            tokio::time::sleep(RUN_TIME).await;
         }
         // On a busy machine, the followers may elect a new leader before the transfer. Then throttle that one.
         if let Some((now, newer)) = live.leader_now().await

@@ -18,62 +18,64 @@ use tokio::sync::watch;
 use super::prefix;
 use crate::live::{Live, WAIT, acquire, eventually, name, open_session, soon};
 
-/// The documentation promises that the next holder gets the lock within this time after the TTL.
+/// The documentation promises that, with early fencing, the next holder gets the lock within this time after the lease has
+/// expired.
 const PROMISED: Duration = Duration::from_secs(1);
 /// Slack for a busy machine. The confirmation needs three flushes to disk and two new connections.
 const SLACK: Duration = Duration::from_secs(3);
 /// The TTL of the holder's session.
 const TTL: Duration = Duration::from_secs(2);
 /// A lock-delay that is long enough to notice whether a confirmation ends it early.
-const LONG: Duration = Duration::from_secs(15);
+const LONG_DELAY: Duration = Duration::from_secs(15);
 const LOCK: &str = "ahead/orders";
 
 /// A resource that stores its high-water marks in a file.
 struct Database {
-    guard: Fence<FileResource>,
+    fence: Fence<FileResource>,
     verifier: Verifier,
 }
 
 impl Database {
-    async fn over(client: &Client, resource: FileResource) -> Arc<Self> {
+    async fn new(client: &Client, resource: FileResource) -> Arc<Self> {
         let cluster: ClusterId = client.status(false).await.unwrap().cluster_id.parse().unwrap();
         let keys = KeySet::from_jwks(&client.keys().await.unwrap()).unwrap();
-        let guard = Fence::new(resource, Scope::new(cluster, name(LOCK)));
-        Arc::new(Self { guard, verifier: Verifier::new(cluster, keys) })
+        let fence = Fence::new(resource, Scope::new(cluster, name(LOCK)));
+        Arc::new(Self { fence, verifier: Verifier::new(cluster, keys) })
     }
 
     fn raise_to_floor(&self, floor: &FloorToRaise) -> Result<(), FenceError> {
         let signed = self.verifier.floor(&floor.signed)?;
         assert!(signed.statement().floor >= floor.floor);
-        self.guard.raise_to_floor(&signed).map(drop)
+        self.fence.raise_to_floor(&signed).map(drop)
     }
 
     fn rejects(&self, token: u64) -> bool {
         let late = TrustedToken::exclusive(name(LOCK), Token::new(token).unwrap());
-        self.guard.claim(&late).is_err_and(|error| error.is_stale())
+        self.fence.claim(&late).is_err_and(|error| error.is_stale())
     }
 }
 
 /// Starts early fencing: the database raises its high-water marks to the floors of the watch, and the client confirms that.
-fn guards(database: &Arc<Database>, client: &Client, feed: &FloorWatch) -> EarlyFencing {
+fn start_early_fencing(database: &Arc<Database>, client: &Client, floor_watch: &FloorWatch) -> EarlyFencing {
     let database = database.clone();
-    client.early_fencing(ResourceName::new("orders-db").unwrap(), feed, move |floor| {
+    client.early_fencing(ResourceName::new("orders-db").unwrap(), floor_watch, move |floor| {
         let raised = database.raise_to_floor(&floor);
         async move { raised }
     })
 }
 
-/// Acquires the lock and crashes. Returns the token, and the time of the last contact.
-async fn crash(live: &Live, node: usize, delay: Duration) -> (u64, Instant) {
+/// Acquires the lock with this lock-delay, and then sends no keepalives, like a crashed holder. Returns the token, and the time
+/// at which the acquire request was sent.
+async fn acquire_and_crash(live: &Live, node: usize, delay: Duration) -> (u64, Instant) {
     let mut raw = live.raw(node).await;
     let session = open_session(live.channel(node), TTL, "crashed").await;
     raw.bind(&session).await;
-    let mut asked = acquire(1, LOCK, WAIT);
-    asked.locks[0].lock_delay_ms = Some(u64::try_from(delay.as_millis()).unwrap());
-    asked.locks[0].fenced_by = vec!["orders-db".to_owned()];
+    let mut request = acquire(1, LOCK, WAIT);
+    request.locks[0].lock_delay_ms = Some(u64::try_from(delay.as_millis()).unwrap());
+    request.locks[0].fenced_by = vec!["orders-db".to_owned()];
     // The lease counts from the arrival of the request. The response can be much later.
     let sent = Instant::now();
-    (raw.granted(session.id, asked).await.parts[0].token, sent)
+    (raw.granted(session.id, request).await.parts[0].token, sent)
 }
 
 /// Waits for the lock, and returns the time from `since` to the grant.
@@ -89,11 +91,11 @@ async fn granted_after(client: &Client, since: Instant) -> Duration {
 async fn a_confirmed_floor_ends_the_lock_delay_early() {
     let live = Live::start(3).await;
     let (client, directory) = (live.client(Duration::from_secs(60)), TempDir::new().unwrap());
-    let feed = client.watch_floors(&prefix("ahead/"));
+    let floor_watch = client.watch_floors(&prefix("ahead/"));
     let database =
-        Database::over(&client, FileResource::create(directory.path().join("orders")).unwrap()).await;
-    let _ahead = guards(&database, &client, &feed);
-    let (stale, crashed) = crash(&live, live.leader().await, LONG).await;
+        Database::new(&client, FileResource::create(directory.path().join("orders")).unwrap()).await;
+    let _early_fencing = start_early_fencing(&database, &client, &floor_watch);
+    let (stale, crashed) = acquire_and_crash(&live, live.leader().await, LONG_DELAY).await;
     let took = granted_after(&client, crashed).await;
     assert!(took <= TTL + PROMISED + SLACK, "granted {took:?} after the last contact with the old holder");
     assert!(database.rejects(stale), "the resource must reject the old token before the grant");
@@ -105,7 +107,7 @@ async fn without_confirmation_the_full_lock_delay_applies() {
     let live = Live::start(3).await;
     let client = live.client(Duration::from_secs(60));
     let delay = Duration::from_secs(3);
-    let (_, crashed) = crash(&live, live.leader().await, delay).await;
+    let (_, crashed) = acquire_and_crash(&live, live.leader().await, delay).await;
     let took = granted_after(&client, crashed).await;
     assert!(took >= TTL + delay, "granted {took:?} after the last contact with the old holder");
     client.close().await;
@@ -115,40 +117,47 @@ async fn without_confirmation_the_full_lock_delay_applies() {
 async fn confirmation_works_after_restart_and_leader_change() {
     let mut live = Live::start(3).await;
     let (client, directory) = (live.client(Duration::from_secs(60)), TempDir::new().unwrap());
-    let feed = client.watch_floors(&prefix("ahead/"));
+    let floor_watch = client.watch_floors(&prefix("ahead/"));
     let path = directory.path().join("orders");
-    let database = Database::over(&client, FileResource::create(&path).unwrap()).await;
-    // The first process stores the floor, and ends before it can confirm it.
+    let database = Database::new(&client, FileResource::create(&path).unwrap()).await;
+    // The resource crashes and restarts. Its first process stores the floor, and ends before it can confirm the floor to the
+    // cluster.
     let (raised, was_raised) = watch::channel(0_u32);
     let (first, raised) = (database.clone(), Arc::new(raised));
-    let ahead = client.early_fencing(ResourceName::new("orders-db").unwrap(), &feed, move |floor| {
-        let outcome = first.raise_to_floor(&floor);
-        raised.send_modify(|count| *count += 1);
-        async move {
-            outcome?;
-            std::future::pending::<Result<(), FenceError>>().await
-        }
-    });
+    let early_fencing =
+        client.early_fencing(ResourceName::new("orders-db").unwrap(), &floor_watch, move |floor| {
+            let outcome = first.raise_to_floor(&floor);
+            raised.send_modify(|count| *count += 1);
+            async move {
+                outcome?;
+                std::future::pending::<Result<(), FenceError>>().await
+            }
+        });
     let (leader, term) = live.leader_and_term().await;
-    let (stale, crashed) = crash(&live, leader, LONG).await;
+    let (stale, crashed) = acquire_and_crash(&live, leader, LONG_DELAY).await;
     eventually("the floor is stored", async || (*was_raised.borrow() > 0).then_some(())).await;
-    drop(ahead);
-    drop((feed, database));
+    drop(early_fencing);
+    drop((floor_watch, database));
     live.cluster.kill(leader);
     live.leader_after(term).await;
     // The second process learns from the snapshot of its watch which floors need a confirmation.
-    let feed = client.watch_floors(&prefix("ahead/"));
-    let database = Database::over(&client, FileResource::open(&path).unwrap()).await;
+    let floor_watch = client.watch_floors(&prefix("ahead/"));
+    let database = Database::new(&client, FileResource::open(&path).unwrap()).await;
     assert!(database.rejects(stale), "the stored floor must still apply");
-    let _ahead = guards(&database, &client, &feed);
+    let _early_fencing = start_early_fencing(&database, &client, &floor_watch);
     let took = granted_after(&client, crashed).await;
-    assert!(took < TTL + LONG, "granted {took:?} after the last contact with the old holder");
+    assert!(took < TTL + LONG_DELAY, "granted {took:?} after the last contact with the old holder");
     // A late or repeated confirmation has no effect.
-    let guard = ResourceName::new("orders-db").unwrap();
+    let resource = ResourceName::new("orders-db").unwrap();
     for _ in 0..2 {
-        client.confirm_floor(&guard, &name(LOCK), Slot(0), Token::new(stale + 1_000).unwrap()).await.unwrap();
+        client
+            .confirm_floor(&resource, &name(LOCK), Slot(0), Token::new(stale + 1_000).unwrap())
+            .await
+            .unwrap();
     }
-    eventually("no confirmation is pending", async || feed.pending_for(&guard).is_empty().then_some(()))
-        .await;
+    eventually("no confirmation is pending", async || {
+        floor_watch.pending_for(&resource).is_empty().then_some(())
+    })
+    .await;
     client.close().await;
 }

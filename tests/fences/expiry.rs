@@ -12,7 +12,7 @@ use crate::live::{Live, WAIT_TIMEOUT, name, soon};
 
 /// The documentation promises that writes are rejected within this time after the node has applied the expiry.
 const PROMISED: Duration = Duration::from_millis(100);
-/// Slack for a busy machine. The floor passes through four tasks and one connection.
+/// Slack for a busy machine. On its way to the resource, the floor passes through four async tasks and one connection.
 const SLACK: Duration = Duration::from_millis(400);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,17 +20,18 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
     let live = Live::start(3).await;
     let [node, other] = live.followers().await;
     let client = live.client_of(node);
-    let feed = client.watch_floors(&prefix("feed/"));
+    let floor_watch = client.watch_floors(&prefix("feed/"));
     let mut raw = live.raw(other).await;
+    // The event watch only tells the test when each lease expires. The resources use the floor watch.
     let mut watch = client.watch(Filter::Prefix("feed/".to_owned()), From::Now);
     assert_eq!(soon("the watch starts", watch.next()).await.unwrap(), WatchUpdate::Progress);
     let mut holders = Vec::new();
     for at in 0..5 {
         let lock = format!("feed/{at}");
         let token = hold_and_forget(&live, &mut raw, other, &lock).await;
-        soon("the watch has the grant", feed.reached(token)).await.unwrap();
-        assert_eq!(feed.floor(&name("elsewhere"), Slot(0)), WatchedFloor::Unknown);
-        let orders = Orders::new(&lock, feed.clone());
+        soon("the watch has the grant", floor_watch.reached(token)).await.unwrap();
+        assert_eq!(floor_watch.floor(&name("elsewhere"), Slot(0)), WatchedFloor::Unknown);
+        let orders = Orders::new(&lock, floor_watch.clone());
         orders.write(token).unwrap();
         holders.push((lock, token, orders));
     }
@@ -39,18 +40,18 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
         std::thread::spawn(move || {
             let until = Instant::now() + WAIT_TIMEOUT;
             while orders.write(token).is_ok() {
-                assert!(Instant::now() < until, "{lock} is written to for ever");
+                assert!(Instant::now() < until, "the writes under {lock} are never rejected");
                 std::thread::sleep(Duration::from_millis(1));
             }
-            let refused = Instant::now();
+            let rejected_at = Instant::now();
             assert!(orders.rejects(token));
-            let counts = orders.guard.stats().counts();
+            let counts = orders.fence.stats().counts();
             assert_eq!(
                 (counts.claimed, counts.other),
                 (0, 0),
                 "there is no newer holder, so only the floor can reject the write"
             );
-            (lock, refused)
+            (lock, rejected_at)
         })
     });
     let writers: Vec<_> = writers.collect();
@@ -67,10 +68,10 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
         }
     }
     for writer in writers {
-        let (lock, refused) = tokio::task::spawn_blocking(|| writer.join().unwrap()).await.unwrap();
+        let (lock, rejected_at) = tokio::task::spawn_blocking(|| writer.join().unwrap()).await.unwrap();
         let (_, seen) = expired.iter().find(|(ended, _)| *ended == lock).unwrap();
-        let took = refused.saturating_duration_since(*seen);
-        assert!(took <= PROMISED + SLACK, "{lock} was refused {took:?} after its expiry was seen");
+        let took = rejected_at.saturating_duration_since(*seen);
+        assert!(took <= PROMISED + SLACK, "{lock} was rejected {took:?} after its expiry was seen");
     }
     client.close().await;
 }

@@ -1,5 +1,7 @@
-//! Verifies sequencers with keys that are fetched over HTTP. Meanwhile, the leader changes, and an attacker sends sequencers that
-//! name unknown keys.
+//! Tests a resource that verifies sequencers with public keys that it fetches from the nodes over HTTP.
+//!
+//! A sequencer with an unknown key ID makes the resource fetch the keys again. An attacker sends many such sequencers, and the
+//! leader changes meanwhile. The resource must limit its fetches, and keep accepting valid sequencers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,11 +21,11 @@ use palisade_fence::verifier::Verifier;
 use crate::live::{Live, eventually, get, name, soon};
 
 /// How often the resource fetches the keys: at most every 500 ms, and at least every 2 s.
-const PACE: RefreshTiming =
+const REFRESH_TIMING: RefreshTiming =
     RefreshTiming { min_pause: Duration::from_millis(500), max_age: Duration::from_secs(2) };
 const NODES: usize = 3;
 /// Each thread sleeps for this time after each sequencer, so that the nodes get enough CPU time.
-const STEP: Duration = Duration::from_millis(1);
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// A resource that gets valid and forged sequencers all the time.
 struct Resource {
@@ -32,29 +34,29 @@ struct Resource {
     sequencers: Mutex<Vec<String>>,
     verified: AtomicU64,
     forged: AtomicU64,
-    over: AtomicBool,
+    is_done: AtomicBool,
 }
 
 impl Resource {
     /// Creates a resource that fetches keys from the nodes in turn, since some of them may be down.
-    fn of(live: &Live, cluster: ClusterId) -> Self {
+    fn new(live: &Live, cluster: ClusterId) -> Self {
         let verifier = Arc::new(Verifier::new(cluster, KeySet::default()));
         let (runtime, endpoints) = (tokio::runtime::Handle::current(), live.cluster.endpoints());
-        let mut asked = 0;
+        let mut attempts = 0;
         let fetch = move || {
-            asked += 1;
-            let node: &str = &endpoints[asked % NODES];
+            attempts += 1;
+            let node: &str = &endpoints[attempts % NODES];
             let answer = runtime.block_on(get(node, "/.well-known/jwks.json"))?;
             KeySet::from_jwks(&answer.body).ok()
         };
-        let refresh = KeyRefresh::start(Arc::clone(&verifier), PACE, fetch).unwrap();
+        let refresh = KeyRefresh::start(Arc::clone(&verifier), REFRESH_TIMING, fetch).unwrap();
         Self {
             verifier,
             refresh,
             sequencers: Mutex::default(),
             verified: AtomicU64::new(0),
             forged: AtomicU64::new(0),
-            over: AtomicBool::new(false),
+            is_done: AtomicBool::new(false),
         }
     }
 
@@ -68,23 +70,23 @@ impl Resource {
     }
 
     /// Verifies valid sequencers until the test ends.
-    fn verify_until_over(&self) {
-        while !self.over.load(Ordering::Acquire) {
+    fn verify_until_done(&self) {
+        while !self.is_done.load(Ordering::Acquire) {
             let sequencers = self.sequencers.lock().unwrap().clone();
             for sequencer in &sequencers {
                 self.serve(sequencer).unwrap();
                 self.verified.fetch_add(1, Ordering::Relaxed);
-                thread::sleep(STEP);
+                thread::sleep(PAUSE);
             }
         }
     }
 
     /// Sends forged sequencers until the test ends. Each one names another unknown key.
-    fn forge_until_over(&self, cluster: ClusterId) {
+    fn forge_until_done(&self, cluster: ClusterId) {
         let attacker = SigningCluster::new(9);
         let mut statement = attacker.statement("orders", 0, Mode::Exclusive, 90);
         statement.cluster = cluster;
-        while !self.over.load(Ordering::Acquire) {
+        while !self.is_done.load(Ordering::Acquire) {
             let count = self.forged.fetch_add(1, Ordering::Relaxed);
             let mut header = attacker.header();
             header.kid = format!("forged-{count}");
@@ -93,7 +95,7 @@ impl Resource {
                 matches!(&refused, Err(FenceError::UnknownKey { kid }) if *kid == header.kid),
                 "{refused:?}"
             );
-            thread::sleep(STEP);
+            thread::sleep(PAUSE);
         }
     }
 }
@@ -114,7 +116,7 @@ async fn forged_keys_cause_few_fetches_and_no_wrong_rejections() {
     let session = live.client(Duration::from_secs(60)).open_session().await.unwrap();
     let (first, _) = new_sequencer(&session).await;
     // The resource starts without keys, and fetches them when the first sequencer arrives.
-    let resource = Arc::new(Resource::of(&live, cluster));
+    let resource = Arc::new(Resource::new(&live, cluster));
     assert!(matches!(resource.serve(&first), Err(FenceError::UnknownKey { .. })));
     eventually("the resource has the key", async || (resource.verifier.keys().len() == 1).then_some(()))
         .await;
@@ -125,15 +127,15 @@ async fn forged_keys_cause_few_fetches_and_no_wrong_rejections() {
         .map(|at| {
             let resource = Arc::clone(&resource);
             thread::spawn(move || match at {
-                0 => resource.forge_until_over(cluster),
-                _ => resource.verify_until_over(),
+                0 => resource.forge_until_done(cluster),
+                _ => resource.verify_until_done(),
             })
         })
         .collect();
-    let mut signed = BTreeSet::new();
+    let mut key_ids = BTreeSet::new();
     for _ in 0..NODES {
         let (sequencer, kid) = new_sequencer(&session).await;
-        signed.insert(kid);
+        key_ids.insert(kid);
         resource.sequencers.lock().unwrap().push(sequencer);
         let (leader, term) = live.leader_and_term().await;
         live.cluster.kill(leader);
@@ -146,15 +148,15 @@ async fn forged_keys_cause_few_fetches_and_no_wrong_rejections() {
         (resource.verified.load(Ordering::Relaxed) > verified + 1_000).then_some(())
     })
     .await;
-    resource.over.store(true, Ordering::Release);
+    resource.is_done.store(true, Ordering::Release);
     for thread in threads {
         thread.join().expect("valid sequencers are accepted and forged ones are rejected");
     }
-    assert_eq!(signed.len(), 1, "all leaders must sign with the same key: {signed:?}");
+    assert_eq!(key_ids.len(), 1, "all leaders must sign with the same key: {key_ids:?}");
 
     let (fetches, elapsed) = (resource.refresh.fetches() - before, began.elapsed());
     // One fetch after each pause, and one more at each end of the measured time.
-    let fetches_max = elapsed.as_millis() / PACE.min_pause.as_millis() + 2;
+    let fetches_max = elapsed.as_millis() / REFRESH_TIMING.min_pause.as_millis() + 2;
     let (verified, forged) =
         (resource.verified.load(Ordering::Relaxed), resource.forged.load(Ordering::Relaxed));
     println!("{elapsed:?}: {verified} verified, {forged} forged, {fetches} fetches, {fetches_max} allowed");

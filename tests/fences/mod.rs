@@ -1,5 +1,8 @@
-//! Tests floor watches on real nodes: a resource rejects a stale holder as soon as its lease has expired, even if the node that
-//! the resource watches fails.
+//! Tests the fences of resources against real nodes: floor watches, early fencing, the fetching of keys, and reports of
+//! rejected writes.
+//!
+//! A floor is the lowest token that can still be valid for a lock. A resource that watches floors rejects a stale holder as
+//! soon as its lease has expired, even before a newer holder has written.
 
 mod ahead;
 mod cut_off;
@@ -28,8 +31,8 @@ fn prefix(text: &str) -> LockPrefix {
 }
 
 /// Returns the last known floor of slot 0, even if the watch has lost its node.
-fn floor(feed: &FloorWatch, lock: &str) -> Option<u64> {
-    match feed.floor(&name(lock), Slot(0)) {
+fn floor(floor_watch: &FloorWatch, lock: &str) -> Option<u64> {
+    match floor_watch.floor(&name(lock), Slot(0)) {
         WatchedFloor::Known(floor) | WatchedFloor::Lost(floor) => Some(floor.get()),
         WatchedFloor::Unknown => None,
     }
@@ -38,25 +41,25 @@ fn floor(feed: &FloorWatch, lock: &str) -> Option<u64> {
 /// A resource that watches floors and remembers the tokens of its writes.
 struct Orders {
     lock: String,
-    guard: Fence<MemoryResource<Vec<u64>>>,
+    fence: Fence<MemoryResource<Vec<u64>>>,
 }
 
 impl Orders {
-    fn new(lock: &str, feed: FloorWatch) -> Self {
-        let floor = move |lock: &_, slot| match feed.floor(lock, slot) {
+    fn new(lock: &str, floor_watch: FloorWatch) -> Self {
+        let floor = move |lock: &_, slot| match floor_watch.floor(lock, slot) {
             WatchedFloor::Known(floor) | WatchedFloor::Lost(floor) => Floor::Known(floor),
             WatchedFloor::Unknown => Floor::Required,
         };
         // A trusted token names no cluster, so any ID works here.
         let scope = Scope::new(ClusterId([1; 16]), name(lock));
-        let guard = Fence::new(MemoryResource::new(Vec::new()), scope).with_floors(floor);
-        Self { lock: lock.to_owned(), guard }
+        let fence = Fence::new(MemoryResource::new(Vec::new()), scope).with_floors(floor);
+        Self { lock: lock.to_owned(), fence }
     }
 
     /// Writes with this token.
     fn write(&self, token: u64) -> Result<(), FenceError> {
         let holder = TrustedToken::exclusive(name(&self.lock), Token::new(token).unwrap());
-        self.guard.write(&holder, |written| {
+        self.fence.write(&holder, |written| {
             written.push(token);
             Ok(())
         })

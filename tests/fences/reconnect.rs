@@ -1,4 +1,5 @@
-//! Kills the node of a floor watch. The watch continues at another node and misses nothing.
+//! Tests floor watches that reconnect. If its node is killed, a watch continues at another node and misses nothing. If a node
+//! can't resume from the requested log position, it sends a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,11 @@ const TTL: std::time::Duration = std::time::Duration::from_secs(60);
 async fn a_floor_watch_continues_at_another_node() {
     let mut live = Live::start(3).await;
     let client = live.client(TTL);
-    let feed = client.watch_floors(&prefix("move/"));
+    let floor_watch = client.watch_floors(&prefix("move/"));
     let session = client.open_session().await.unwrap();
     let mut held: BTreeMap<String, LockGuard> = BTreeMap::new();
     let mut ended: BTreeMap<String, u64> = BTreeMap::new();
+    // Kill each node in turn, so that the node of the watch is among them.
     for node in 0..3 {
         live.cluster.kill(node);
         // The floors change while the watch looks for another node. In the end, some locks are held and
@@ -34,13 +36,13 @@ async fn a_floor_watch_continues_at_another_node() {
             }
         }
         let last = hold(&session, "move/last").await;
-        soon("the watch is up to date", feed.reached(last.token().get())).await.unwrap();
+        soon("the watch is up to date", floor_watch.reached(last.token().get())).await.unwrap();
         last.release().await.unwrap();
         for (lock, guard) in &held {
-            assert_eq!(floor(&feed, lock), Some(guard.token().get()), "{lock} is held");
+            assert_eq!(floor(&floor_watch, lock), Some(guard.token().get()), "{lock} is held");
         }
         for (lock, token) in &ended {
-            assert!(floor(&feed, lock) > Some(*token), "{token} of {lock} is over");
+            assert!(floor(&floor_watch, lock) > Some(*token), "token {token} of {lock} was released");
         }
         live.cluster.start_node(node).unwrap();
         live.node_ready(node).await;

@@ -1,4 +1,5 @@
-//! Tests reports of rejected writes: every node shows them, their number is limited, and repeated ones raise an alarm.
+//! Tests the reports that resources send to the cluster about the writes that they have rejected. Every node shows the reports,
+//! their rate is limited, and a stale holder that keeps writing is shown as a rejection storm.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const LOCK: &str = "reported/orders";
 
 /// A service that checks sequencers with a fence.
 struct Service {
-    guard: Fence<MemoryResource<Vec<u64>>>,
+    fence: Fence<MemoryResource<Vec<u64>>>,
     verifier: Verifier,
 }
 
@@ -33,14 +34,14 @@ impl Service {
         let id = async || client.status(true).await.unwrap().cluster_id.parse::<ClusterId>().ok();
         let cluster = eventually("the node knows the cluster ID", id).await;
         let keys = KeySet::from_jwks(&client.keys().await.unwrap()).unwrap();
-        let guard = Fence::new(MemoryResource::new(Vec::new()), Scope::new(cluster, name(LOCK)));
-        Self { guard: guard.with_stats(stats.clone()), verifier: Verifier::new(cluster, keys) }
+        let fence = Fence::new(MemoryResource::new(Vec::new()), Scope::new(cluster, name(LOCK)));
+        Self { fence: fence.with_stats(stats.clone()), verifier: Verifier::new(cluster, keys) }
     }
 
     /// Returns whether a write with this sequencer was accepted. Otherwise, it must have been rejected as stale.
     fn accepts(&self, sequencer: &str) -> bool {
         let presented = self.verifier.verify(sequencer).unwrap();
-        let written = self.guard.write(&presented, |tokens| {
+        let written = self.fence.write(&presented, |tokens| {
             tokens.push(presented.statement().token.get());
             Ok(())
         });
@@ -50,7 +51,7 @@ impl Service {
 }
 
 /// Acquires and releases the lock. Returns the sequencer and the token.
-async fn held_once(live: &Live, client: &str) -> (String, u64) {
+async fn hold_once(live: &Live, client: &str) -> (String, u64) {
     let mut config = ClientConfig::new(live.cluster.endpoints());
     config.name = ClientName::new(client).unwrap();
     let client = Client::new(config).unwrap();
@@ -87,6 +88,7 @@ fn palisade(live: &Live, node: usize, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Returns how often these words occur in the logs of all nodes.
 fn logged(live: &Live, words: &str) -> usize {
     (0..live.cluster.nodes().len()).map(|node| live.cluster.log(node).matches(words).count()).sum()
 }
@@ -98,29 +100,29 @@ async fn every_node_shows_a_rejection_storm() {
     let (client, stats) = (live.client_of(node), Arc::new(FenceStats::default()));
     let service = Service::start(&client, &stats).await;
     let counted = stats.clone();
-    let guard = ResourceName::new("orders-db").unwrap();
-    let _reporter = client.rejection_reporter(guard, move || counted.take_rejections());
-    let (late, stale) = held_once(&live, "worker-a").await;
-    let (present, newer) = held_once(&live, "worker-b").await;
-    assert!(service.accepts(&present));
+    let resource = ResourceName::new("orders-db").unwrap();
+    let _reporter = client.rejection_reporter(resource, move || counted.take_rejections());
+    let (stale_sequencer, stale) = hold_once(&live, "worker-a").await;
+    let (newer_sequencer, newer) = hold_once(&live, "worker-b").await;
+    assert!(service.accepts(&newer_sequencer));
 
     // The stale holder keeps writing. Its resource reports to one node, and another node shows the report.
-    let told = eventually("the other node reports a rejection storm", async || {
-        assert!(!service.accepts(&late));
-        first_rejection(&live, other).await.filter(|told| told["storm"] == true)
+    let rejection = eventually("the other node reports a rejection storm", async || {
+        assert!(!service.accepts(&stale_sequencer));
+        first_rejection(&live, other).await.filter(|rejection| rejection["storm"] == true)
     })
     .await;
-    let holder = &told["stale"];
+    let holder = &rejection["stale"];
     assert_eq!((&holder["token"], &holder["lowest_accepted"]), (&json!(stale), &json!(newer)));
-    assert_eq!((&holder["client"], &told["resource"]), (&json!("worker-a"), &json!("orders-db")));
-    assert_eq!((&holder["by_floor"], &told["gap_max"]), (&json!(false), &json!(newer - stale)));
+    assert_eq!((&holder["client"], &rejection["resource"]), (&json!("worker-a"), &json!("orders-db")));
+    assert_eq!((&holder["by_floor"], &rejection["gap_max"]), (&json!(false), &json!(newer - stale)));
     let count = holder["count"].as_u64().unwrap();
     // A storm begins with 10 rejections within 10 s.
-    assert!((10..=stats.counts().stale).contains(&count), "{told}");
-    assert!(holder["session"].as_u64() > Some(0) && holder["number"].as_u64() > Some(0), "{told}");
+    assert!((10..=stats.counts().stale).contains(&count), "{rejection}");
+    assert!(holder["session"].as_u64() > Some(0) && holder["number"].as_u64() > Some(0), "{rejection}");
 
     let accepted = eventually("the cluster shows the writes of the new holder", async || {
-        assert!(service.accepts(&present));
+        assert!(service.accepts(&newer_sequencer));
         let request = v1::ListWritesRequest { lock: LOCK.to_owned(), ..Default::default() };
         client.list_writes(request).await.ok()?.writes.pop()?.accepted
     })
@@ -150,13 +152,14 @@ async fn every_node_shows_a_rejection_storm() {
 
     // The stale holder has stopped.
     eventually("the storm has ended", async || {
-        let over = first_rejection(&live, other).await.is_none_or(|told| told["storm"] == false);
+        let over = first_rejection(&live, other).await.is_none_or(|rejection| rejection["storm"] == false);
         (over && sum(&live, "palisade_rejection_storms_active ").await == 0.0).then_some(())
     })
     .await;
     client.close().await;
 }
 
+/// Returns a report that says: the resource has rejected `count` writes with this token, because it requires at least 1,000.
 fn report(token: u64, count: u64) -> v1::ReportRejectionsRequest {
     let stale = v1::StaleRejection {
         lock: LOCK.to_owned(),
@@ -190,19 +193,19 @@ async fn reports_are_rate_limited_for_each_resource() {
     eventually("the next report on a stream fails", async || {
         let reported = raw.request(0, Op::ReportRejections(report(34, 1)));
         let read = raw.request(0, Op::GetLock(v1::GetLockRequest { lock: LOCK.to_owned() }));
-        let (told, asked) = (reported.tag, read.tag);
+        let (report_tag, read_tag) = (reported.tag, read.tag);
         raw.send(v1::ClientFrame { requests: vec![reported, read], ..v1::ClientFrame::default() }).await;
-        let told = raw.response(told).await;
-        let asked = raw.response(asked).await;
-        assert!(matches!(asked.result, Some(ResponseBody::GetLock(_))), "{asked:?}");
-        (error_name(&told) == "RATE_LIMITED").then_some(())
+        let report_response = raw.response(report_tag).await;
+        let read_response = raw.response(read_tag).await;
+        assert!(matches!(read_response.result, Some(ResponseBody::GetLock(_))), "{read_response:?}");
+        (error_name(&report_response) == "RATE_LIMITED").then_some(())
     })
     .await;
     // The client library waits as long as the error says, and succeeds.
     let client = live.client(Duration::from_secs(60));
-    let guard = ResourceName::new("orders-db").unwrap();
+    let resource = ResourceName::new("orders-db").unwrap();
     let empty = palisade_core::rejections::Rejections::default();
-    tokio::time::timeout(WAIT_TIMEOUT, client.report_rejections(&guard, empty, Duration::ZERO))
+    tokio::time::timeout(WAIT_TIMEOUT, client.report_rejections(&resource, empty, Duration::ZERO))
         .await
         .expect("the report is accepted in time")
         .unwrap();
@@ -227,7 +230,8 @@ async fn a_flood_of_reports_needs_one_log_entry_a_second() {
 
     let many =
         v1::ReportRejectionsRequest { stale: vec![report(34, 1).stale[0].clone(); 257], ..report(34, 1) };
-    // These reports have too many holders, a token that isn't stale, no rejections, and no resource.
+    // Each of these reports is invalid. The first has too many holders, the second a token that isn't stale, the third a count
+    // of 0, and the last no resource name.
     for refused in [
         many,
         report(1_000, 1),
@@ -239,6 +243,7 @@ async fn a_flood_of_reports_needs_one_log_entry_a_second() {
     }
 }
 
+/// Returns the index of the last log entry that the cluster has applied.
 async fn applied(client: &Client) -> u64 {
     eventually("the leader responds", async || client.get_lock(&name(LOCK)).await.ok()).await.index
 }

@@ -1,4 +1,4 @@
-//! Samples of the commands that change principals, and of their callers.
+//! Has a sample of each command that changes a principal, for the format tests in `mod.rs`. The samples also name their caller.
 
 use palisade_core::access::Caller;
 use palisade_core::command::{AccessChange, ChangeAccess, Command, Envelope, NewCredential, NewLimits};
@@ -6,7 +6,7 @@ use palisade_core::ids::{KeyId, Millis, Principal};
 
 use super::samples::{admin, envelope};
 
-/// Returns a sample of each change. The first three create a principal in which every field has a value.
+/// Returns a sample of each change. `table.rs` applies the first three, to get a principal in which every field has a value.
 pub(super) fn commands() -> impl Iterator<Item = (String, Envelope)> {
     let rights = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a right")).collect();
     let token = NewCredential { key: Some(KeyId::new("7f3a91c2").expect("a name")), request_id: 11 };

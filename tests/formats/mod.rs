@@ -1,8 +1,8 @@
 //! Checks that the formats of the log and of snapshots haven't changed.
 //!
-//! Each file below `v1` is one sample of format version 1. A test that fails here means that an upgrade would misread a
-//! cluster's log or snapshots: add a version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes the files of a
-//! new version.
+//! Each file in `tests/formats/v1` has the encoded bytes of one sample in format version 1. The tests encode the same samples
+//! again and compare the bytes. If they differ, an upgraded node would misread the existing log or snapshots. In that case, add
+//! a new format version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes the files of the current version.
 
 mod access;
 mod reports;
@@ -17,7 +17,8 @@ use palisade_core::ids::LogIndex;
 use palisade_raft::codec::log::{decode_command, encode_command};
 use palisade_raft::codec::{VERSION, decode_table, encode_table};
 
-/// Returns the bytes of a sample that are stored in the repository.
+/// Returns the bytes of a sample that are stored in the repository. With `PALISADE_WRITE_FIXTURES`, it stores `written_now`
+/// first.
 fn fixture(name: &str, written_now: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{VERSION}/{name}.bin"));
     if std::env::var_os("PALISADE_WRITE_FIXTURES").is_some() {
@@ -32,8 +33,8 @@ fn the_format_of_commands_is_unchanged() {
     for (name, envelope) in samples::commands() {
         let written = encode_command(&envelope);
         let known = fixture(&name, &written);
-        assert_eq!(decode_command(&known), Ok(envelope), "{name} is read as something else");
-        assert_eq!(written.as_ref(), known, "{name} is written otherwise");
+        assert_eq!(decode_command(&known), Ok(envelope), "reading {name} gives a different command");
+        assert_eq!(written.as_ref(), known, "writing {name} gives different bytes");
     }
 }
 
@@ -60,13 +61,14 @@ fn the_format_of_the_table_is_unchanged() {
 fn entries_after_a_newer_cluster_version_are_not_read() {
     let later = VERSION + 1;
     let raise = samples::envelope(Command::SetVersion(SetVersion { version: ClusterVersion(later) }));
-    let why = decode_command(&encode_command(&raise)).expect_err("the entry that raises the version");
+    let why = decode_command(&encode_command(&raise))
+        .expect_err("the entry that raises the version must be refused");
     assert!(why.to_string().contains(&format!("format version {later}")), "{why}");
 
     let mut table = table::table();
     assert_eq!(encode_table(&table)[0], VERSION);
     let index = LogIndex(table.header().applied.0 + 1);
     table.apply(index, &raise);
-    let why = decode_table(&encode_table(&table)).expect_err("a table of a raised cluster");
+    let why = decode_table(&encode_table(&table)).expect_err("a table with a newer version must be refused");
     assert!(why.to_string().contains(&format!("format version {later}")), "{why}");
 }

@@ -1,4 +1,5 @@
-//! A sample of reported writes, and the size of their largest command.
+//! Has the sample of `RecordReports`, the command that stores which writes the resources have accepted and rejected. Also
+//! checks that the largest such command fits into a log entry.
 
 use palisade_core::command::{Command, RecordReports};
 use palisade_core::ids::{ClientName, LockName, LogIndex, ResourceName, Slot, WallTime};
@@ -14,7 +15,8 @@ pub(super) fn command() -> Command {
     record(["orders/7".to_owned()], "db")
 }
 
-/// Records rejected and accepted writes under each lock. The numbers are large, because these need the most bytes.
+/// Returns a command that records rejected and accepted writes under the locks. `name` is the name of both the client and the
+/// resource. The numbers are large, because large numbers need the most bytes.
 fn record(locks: impl IntoIterator<Item = String>, name: &str) -> Command {
     let large = |less| TOKEN_MAX - less;
     let [presented, token] = [2, 1].map(|less| Token::new(large(less)).unwrap());

@@ -1,5 +1,7 @@
-//! A sample of every command, with every field different from its default. So a field that is lost or swapped changes
-//! the bytes.
+//! Has a sample of every command of the log, for the format tests in `mod.rs`.
+//!
+//! The values mean nothing. They are chosen to differ from the defaults and from each other, so that the encoded bytes change
+//! if a field is lost or two fields are swapped.
 
 use palisade_core::command::{
     Acquire, AcquirePart, Bootstrap, BreakLock, Cancel, CloseSession, ClusterVersion, Command, ConfirmFloor,
@@ -23,7 +25,8 @@ use palisade_core::token::{Token, TokenBase};
 /// Number of kinds of commands.
 pub(super) const KINDS: usize = 28;
 
-/// Returns the number of a kind. A new kind doesn't compile without a number, and the test fails without a sample.
+/// Numbers the kinds of commands. If you add a command, this `match` doesn't compile until you give it a number. Raise `KINDS`
+/// as well. Then `every_kind_of_command_has_a_sample` fails until you add a sample.
 pub(super) fn kind(envelope: &Envelope) -> usize {
     match envelope.command {
         Command::Bootstrap(_) => 0,
@@ -75,7 +78,7 @@ pub(super) fn envelope(command: Command) -> Envelope {
 }
 
 /// Returns the bootstrap of the sample cluster.
-pub(super) fn found() -> Bootstrap {
+pub(super) fn bootstrap() -> Bootstrap {
     let member = |node, name: &str| Member { node: NodeId(node), name: NodeName::new(name).expect("a name") };
     Bootstrap {
         cluster: ClusterId(*b"cluster-id-bytes"),
@@ -131,10 +134,10 @@ pub(super) fn open(secret: u8, client: &str) -> OpenSession {
 }
 
 pub(super) fn payload(text: &str) -> Payload {
-    Payload::new(text.as_bytes()).expect("it is short")
+    Payload::new(text.as_bytes()).expect("the text fits into a payload")
 }
 
-pub(super) fn guard(name: &str) -> ResourceName {
+pub(super) fn resource_name(name: &str) -> ResourceName {
     ResourceName::new(name).expect("a name")
 }
 
@@ -165,7 +168,7 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
     let token = Token::new((1 << 53) - 1).expect("a token");
     let release = |part| Release { acquisition: id(77, 42), part, token };
     let samples = [
-        ("bootstrap", Command::Bootstrap(found())),
+        ("bootstrap", Command::Bootstrap(bootstrap())),
         (
             "leader_ready",
             Command::LeaderReady(LeaderReady { term: Term(5), node: NodeId(1), nonce: u64::MAX }),
@@ -220,9 +223,13 @@ fn more_commands() -> Vec<(&'static str, Command)> {
     let (epoch, grant) = (LogIndex(70), LogIndex(90));
     let overdue = |missed| Command::EndOverdue(EndOverdue { epoch, acquisition, grant, missed });
     let prefix = LockPrefix::new("orders/").expect("a prefix");
-    let rule = DelayRule { least: Millis(1), most: Millis(60_000), fenced_by: vec![guard("a"), guard("b")] };
+    let rule = DelayRule {
+        least: Millis(1),
+        most: Millis(60_000),
+        fenced_by: vec![resource_name("a"), resource_name("b")],
+    };
     let limits =
-        SetLimits { limits: found().limits, history: HistorySizes { expired_max: 115, others_max: 116 } };
+        SetLimits { limits: bootstrap().limits, history: HistorySizes { expired_max: 115, others_max: 116 } };
     vec![
         (
             "set_metadata",
@@ -243,7 +250,7 @@ fn more_commands() -> Vec<(&'static str, Command)> {
         ("end_overdue", overdue(MissedDeadline::HoldMax)),
         ("end_overdue_progress", overdue(MissedDeadline::Progress { report: Some(LogIndex(95)) })),
         (
-            // The file still has the former name of this command.
+            // The name of a sample is the name of its file, which still has the former name of this command.
             "keep_sessions",
             Command::RecordKeepalives(RecordKeepalives {
                 sessions: vec![SessionId(77), SessionId(u64::MAX)],
@@ -275,7 +282,7 @@ fn more_commands() -> Vec<(&'static str, Command)> {
         (
             "confirm_floor",
             Command::ConfirmFloor(ConfirmFloor {
-                resource: guard("store"),
+                resource: resource_name("store"),
                 lock,
                 slot,
                 floor: token,

@@ -18,11 +18,13 @@ use palisade_core::reply::Reply;
 use palisade_core::table::LockTable;
 use palisade_core::token::Token;
 
-use super::samples::{acquire, admin, envelope, found, guard, id, lock, open, options, part, payload};
+use super::samples::{
+    acquire, admin, bootstrap, envelope, id, lock, open, options, part, payload, resource_name,
+};
 
 /// Returns a table in which every field has a value.
 pub(super) fn table() -> LockTable {
-    let (mut table, mut index) = first();
+    let (mut table, mut index) = basic_table();
     for command in more_entries(1 << 40, index) {
         index += 1;
         let applied = table.apply(LogIndex(index), &envelope(command));
@@ -43,19 +45,20 @@ pub(super) fn table() -> LockTable {
 /// were granted, refused, cancelled and timed out. Also returns the index of the last entry.
 ///
 /// Session IDs and tokens are the token base plus the index of a log entry. Comments show the indexes that are used later.
-fn first() -> (LockTable, u64) {
+fn basic_table() -> (LockTable, u64) {
     let mut table = LockTable::new();
     let mut index = 0;
     let mut apply = |command| {
         index += 1;
         table.apply(LogIndex(index), &envelope(command));
     };
-    apply(Command::Bootstrap(found()));
-    // Entry 2 sets the lease epoch, which the commands of the leader's timers name.
+    apply(Command::Bootstrap(bootstrap()));
+    // The index of this entry, 2, is the lease epoch. The commands below that come from the leader's timers must name it.
     apply(Command::LeaderReady(LeaderReady { term: Term(5), node: NodeId(1), nonce: 11 }));
     for (number, client) in (1..).zip(["holder", "waiter", "closed", "expired"]) {
         apply(Command::OpenSession(open(number, client)));
     }
+    // This is the token base that `bootstrap` sets.
     let base = 1 << 40;
     let [holder, waiter, closed, expired] = [base + 3, base + 4, base + 5, base + 6];
     let token = |index: u64| Token::new(base + index).expect("a token");
@@ -84,7 +87,7 @@ fn first() -> (LockTable, u64) {
     assert_eq!(
         (counts.held, counts.waiting, counts.delayed),
         (1, 2, 1),
-        "the sample has something of everything"
+        "the sample must have a hold, two waiters and a lock-delay"
     );
     assert!(
         table.ended_session(SessionId(closed)).is_some() && table.ended_session(SessionId(expired)).is_some()
@@ -95,42 +98,47 @@ fn first() -> (LockTable, u64) {
 
 /// Returns further commands for the table, whose last entry was `index`. They add the following:
 ///
-/// - a shared tenure that must end with a lock-delay, a semaphore with reduced capacity, and a wait for several locks
+/// - a shared lock of which one holder has expired, so that its tenure must end with a lock-delay
+/// - a semaphore with reduced capacity, and a wait for several locks
 /// - deadlines, metadata, progress reports, a checkpoint, and a partly confirmed floor
 /// - rules, limits, and one minute of the leader's time (`Tick`)
 ///
-/// The numbers in the comments count these commands from 1. `session(n)` and `token(n)` refer to them.
+/// The numbers in the comments count these commands from 1. `session(n)` is the session that command n opens,
+/// and `token(n)` is the token that belongs to its log entry.
 fn more_entries(base: u64, index: u64) -> Vec<Command> {
     let at = |entry: u64| index + entry;
     let session = |entry| base + at(entry);
     let token = |entry| Token::new(base + at(entry)).expect("a token");
-    let one = |mut asked: Acquire, change: &dyn Fn(&mut AcquirePart)| {
-        change(&mut asked.parts[0]);
-        asked
+    let with_first_part = |mut request: Acquire, change: &dyn Fn(&mut AcquirePart)| {
+        change(&mut request.parts[0]);
+        request
     };
-    let shared =
-        |session| one(acquire(session, Some(1), "shared", Wait::Unlimited), &|part| part.mode = Mode::Shared);
+    let shared = |session| {
+        with_first_part(acquire(session, Some(1), "shared", Wait::Unlimited), &|part| {
+            part.mode = Mode::Shared
+        })
+    };
     let slots = |number| {
-        let asked = acquire(session(1), Some(number), "slots", Wait::Unlimited);
+        let request = acquire(session(1), Some(number), "slots", Wait::Unlimited);
         let slots = |part: &mut AcquirePart| (part.capacity, part.slots) = (4, 2);
-        Command::Acquire(one(asked, &slots))
+        Command::Acquire(with_first_part(request, &slots))
     };
-    let confirmed = one(acquire(session(3), Some(8), "confirmed", Wait::Unlimited), &|part| {
-        part.fenced_by = vec![guard("a"), guard("b")];
+    let confirmed = with_first_part(acquire(session(3), Some(8), "confirmed", Wait::Unlimited), &|part| {
+        part.fenced_by = vec![resource_name("a"), resource_name("b")];
     });
     let several = Acquire {
         parts: vec![part("shared"), part("confirmed")],
         ..acquire(session(1), Some(7), "unused", Wait::Timeout(Millis(9_000)))
     };
-    let of_first = |number| AcquisitionId { session: SessionId(session(1)), ..id(0, number) };
-    let rule = DelayRule { least: Millis(2), most: Millis(50_000), fenced_by: vec![guard("ruled")] };
+    let of_first_session = |number| AcquisitionId { session: SessionId(session(1)), ..id(0, number) };
+    let rule = DelayRule { least: Millis(2), most: Millis(50_000), fenced_by: vec![resource_name("ruled")] };
     let limits = SetLimits {
         limits: Limits {
             sessions_max: 55,
             checkpoint_bytes_max: 4_097,
             delay_rules_max: 56,
             deadlock_search_max: 57,
-            ..found().limits
+            ..bootstrap().limits
         },
         history: HistorySizes { expired_max: 58, others_max: 59 },
     };
@@ -152,35 +160,39 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
         slots(5), // 8
         slots(6),
         Command::Release(Release {
-            acquisition: of_first(5),
+            acquisition: of_first_session(5),
             part: Some((lock("slots"), Some(Slot(0)))),
             token: token(8),
         }),
         Command::SetCapacity(SetCapacity { lock: lock("slots"), capacity: 3 }),
         Command::SetMetadata(SetMetadata {
-            acquisition: of_first(1),
+            acquisition: of_first_session(1),
             token: token(4),
             revision: 4,
             metadata: payload("http://two:80/"),
         }),
         Command::SetCheckpoint(SetCheckpoint {
-            acquisition: of_first(5),
+            acquisition: of_first_session(5),
             lock: lock("slots"),
             slot: Slot(1),
             token: token(8),
             revision: 3,
             checkpoint: payload("half done"),
         }),
-        Command::ReportProgress(ReportProgress { acquisition: of_first(1), token: token(4), number: 2 }),
+        Command::ReportProgress(ReportProgress {
+            acquisition: of_first_session(1),
+            token: token(4),
+            number: 2,
+        }),
         Command::Acquire(confirmed), // 15
         Command::Acquire(several),
         Command::ExpireSessions(ExpireSessions {
             epoch: LogIndex(2),
             sessions: vec![Expiry::new(SessionId(session(3)), LogIndex(at(15)))],
         }), // 17
-        // The lock-delay began with entry 17, and a lower floor would be refused.
+        // The lock-delay began with command 17, and a lower floor would be refused.
         Command::ConfirmFloor(ConfirmFloor {
-            resource: guard("a"),
+            resource: resource_name("a"),
             lock: lock("confirmed"),
             slot: Slot(0),
             floor: token(17),

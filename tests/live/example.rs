@@ -10,8 +10,8 @@ pub(crate) fn example(name: &str) -> PathBuf {
     built(name, &["--workspace"])
 }
 
-/// Builds an example once. `selected` are the flags that choose packages and features. With the flags of the test itself, Cargo
-/// doesn't compile the dependencies again.
+/// Builds an example, unless this process has built it already. `selected` has Cargo's flags for packages and features. Pass
+/// the flags with which the test itself was built, so that Cargo doesn't compile the dependencies again.
 pub(crate) fn built(name: &str, selected: &[&str]) -> PathBuf {
     static BUILT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
@@ -31,8 +31,9 @@ pub(crate) fn built(name: &str, selected: &[&str]) -> PathBuf {
     program
 }
 
-/// Returns `cargo build` without the variables that Cargo sets for a test. The build script of ring watches them. With them,
-/// this build and the next `cargo test` would each compile ring and most of the workspace again.
+/// Returns a `cargo build` command without the environment variables that Cargo sets for a test. The build script of the crate
+/// `ring` runs again whenever they change. So with them, this build and the next `cargo test` would each compile `ring` and
+/// most of the workspace again.
 pub(crate) fn cargo_build() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {

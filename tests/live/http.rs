@@ -79,7 +79,7 @@ impl HttpClient {
 
 async fn exchange(net: &SharedNet, address: &str, request: &str) -> Option<Http> {
     let mut stream = net.connect(address).await.ok()?;
-    // A node may reject a request and close the connection before it has read everything. Its response counts.
+    // A node may reject a request and close the connection before it has read everything. So ignore write errors.
     let _ = stream.write_all(request.as_bytes()).await;
     let _ = stream.flush().await;
     let mut response = Vec::new();

@@ -24,7 +24,7 @@ impl Job {
         Self { child, output }
     }
 
-    /// Waits for a line of output with this start, and returns it.
+    /// Waits for a line of output that begins with `start`, and returns it. Earlier lines are dropped.
     pub(crate) async fn wait_for_line(&mut self, start: &str) -> String {
         let line = async {
             while let Some(line) = self.output.next_line().await.unwrap() {
@@ -37,7 +37,7 @@ impl Job {
         soon(start, line).await
     }
 
-    /// Waits until the program has stopped itself with SIGSTOP.
+    /// Waits until the program has stopped itself with SIGSTOP. The examples announce that with "stopped right before".
     pub(crate) async fn stopped(&mut self) {
         self.wait_for_line("stopped right before").await;
         let id = self.child.id().unwrap();

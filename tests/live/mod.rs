@@ -1,7 +1,11 @@
 //! Starts clusters of real `palisade serve` processes, and has helpers to talk to them.
 //!
+//! Start reading at `Live`, which is one running cluster. Its methods identify a node by its index: 0 is the node `n1`. A test
+//! talks to the cluster with the Rust client (`Live::client`), on a gRPC stream without the client (`Raw`), with unary gRPC
+//! calls (`Caller`), or over HTTP (`Script`).
+//!
 //! At most two clusters run at the same time. With more, tests would fail because the machine is busy. Every helper that waits
-//! for a condition has a deadline.
+//! for a condition has a deadline; see `eventually` and `soon`.
 
 pub(crate) mod example;
 mod http;
@@ -42,22 +46,22 @@ const CLUSTERS_MAX: u32 = 2;
 /// The deadline of all waits. A healthy cluster does everything much faster, even on a slow machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a condition is checked.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A running node responds within this time. A node that was stopped with SIGSTOP doesn't.
 const STATUS_WAIT: Duration = Duration::from_millis(500);
 
-static RUNNING: Mutex<u32> = Mutex::new(0);
-static ENDED: Condvar = Condvar::new();
+static RUNNING_CLUSTERS: Mutex<u32> = Mutex::new(0);
+static CLUSTER_ENDED: Condvar = Condvar::new();
 
 /// The permission to run a cluster. Dropping it lets the next test start one.
 pub(crate) struct Turn;
 
 impl Turn {
-    /// Waits until fewer than [`CLUSTERS_MAX`] clusters run. A test must not call this twice, because two such tests could wait
-    /// for each other.
+    /// Waits until fewer than [`CLUSTERS_MAX`] clusters run. A test must hold only one `Turn` at a time. Two tests that each
+    /// hold one and wait for a second would block each other forever.
     pub(crate) fn wait() -> Self {
-        let running = RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let mut running = ENDED
+        let running = RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut running = CLUSTER_ENDED
             .wait_while(running, |running| *running >= CLUSTERS_MAX)
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         *running += 1;
@@ -67,8 +71,8 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *RUNNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner) -= 1;
-        ENDED.notify_one();
+        *RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner) -= 1;
+        CLUSTER_ENDED.notify_one();
     }
 }
 
@@ -142,7 +146,8 @@ impl Live {
         Some(tokio::time::timeout(STATUS_WAIT, response).await.ok()?.ok()?.into_inner())
     }
 
-    /// Returns the node that reports that it leads and is healthy, and its term.
+    /// Returns the current leader and its term, without waiting for one. If several nodes report that they lead and serve
+    /// requests, it returns the one with the highest term.
     pub(crate) async fn leader_now(&self) -> Option<(usize, u64)> {
         let mut found = None;
         for node in 0..self.channels.len() {
@@ -227,24 +232,24 @@ pub(crate) fn channel(address: &str) -> Channel {
     secure::channel_over(Host::system().net, address, None)
 }
 
-/// Calls `look` until it returns a value, for at most [`WAIT_TIMEOUT`].
-pub(crate) async fn eventually<T>(what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
-    within(WAIT_TIMEOUT, what, look).await
+/// Calls `probe` until it returns a value, and panics after [`WAIT_TIMEOUT`]. `what` describes the awaited condition.
+pub(crate) async fn eventually<T>(what: &str, probe: impl AsyncFnMut() -> Option<T>) -> T {
+    within(WAIT_TIMEOUT, what, probe).await
 }
 
-/// Calls `look` until it returns a value.
-async fn within<T>(timeout: Duration, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+/// Calls `probe` until it returns a value.
+async fn within<T>(timeout: Duration, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + timeout;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = probe().await {
             return found;
         }
         assert!(Instant::now() < deadline, "{what}: not within {timeout:?}");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits for a future, for at most [`WAIT_TIMEOUT`].
+/// Waits for a future, and panics after [`WAIT_TIMEOUT`]. `what` describes the awaited event.
 pub(crate) async fn soon<T>(what: &str, waited: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIMEOUT, waited)
         .await

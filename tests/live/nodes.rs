@@ -6,7 +6,7 @@ use palisade_proto::v1::{self, node::Role};
 use super::{Live, channel, eventually, soon};
 
 impl Live {
-    /// Prepares one more node without starting it, and returns its position.
+    /// Prepares one more node without starting it, and returns its index.
     pub(crate) fn add_node(&mut self) -> usize {
         let node = self.cluster.add_node().unwrap();
         self.channels.push(match self.is_secure {
@@ -32,7 +32,7 @@ impl Live {
         Some(status.ok()?.into_inner().nodes)
     }
 
-    /// Waits until the cluster has exactly these voters and learners, and all of them run.
+    /// Waits until the cluster has exactly these voters and learners, and all of them run. The arguments are node indexes.
     pub(crate) async fn wait_for_members(&self, voters: &[usize], learners: &[usize]) {
         eventually(&format!("the voters are {voters:?} and the learners {learners:?}"), async || {
             let members = self.members_at(self.leader_now().await?.0).await?;

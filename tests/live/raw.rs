@@ -20,7 +20,7 @@ pub(crate) const WAIT: bool = true;
 /// A value of `AcquireRequest::wait`: don't wait.
 pub(crate) const TRY: bool = false;
 
-/// A session that only the test keeps alive.
+/// A session without a client library behind it. It expires unless the test sends keepalives itself.
 #[derive(Clone, Debug)]
 pub(crate) struct RawSession {
     pub(crate) id: u64,
@@ -40,7 +40,9 @@ pub(crate) enum Received {
 pub(crate) struct Raw {
     out: mpsc::Sender<v1::ClientFrame>,
     frames: Streaming<v1::ServerFrame>,
+    /// Messages that have arrived, and that `next` hasn't returned yet.
     received: VecDeque<Received>,
+    /// The tag of the last request. The node copies the tag of a request into its response.
     tag: u64,
     /// The generation in the last `Leader` message of this stream. It changes with the leader, and the node drops
     /// frames that name an older one.
@@ -80,12 +82,12 @@ impl Raw {
     pub(crate) async fn next(&mut self, wait: Duration) -> Option<Received> {
         while self.received.is_empty() {
             let frame = tokio::time::timeout(wait, self.frames.message()).await.ok()?.ok()??;
-            self.take(frame);
+            self.unpack(frame);
         }
         self.received.pop_front()
     }
 
-    fn take(&mut self, frame: v1::ServerFrame) {
+    fn unpack(&mut self, frame: v1::ServerFrame) {
         if let Some(leader) = frame.leader {
             self.generation = leader.generation;
             self.received.push_back(Received::Leader(leader));
@@ -97,13 +99,13 @@ impl Raw {
         }));
     }
 
-    /// Waits for the first message that `look` accepts, and drops the others.
-    pub(crate) async fn find<T>(&mut self, what: &str, mut look: impl FnMut(&Received) -> Option<T>) -> T {
+    /// Waits for the first message for which `accept` returns a value, and drops the messages before it.
+    pub(crate) async fn find<T>(&mut self, what: &str, mut accept: impl FnMut(&Received) -> Option<T>) -> T {
         let finding = async {
             loop {
                 let received =
                     self.next(WAIT_TIMEOUT).await.unwrap_or_else(|| panic!("{what}: the stream has ended"));
-                if let Some(found) = look(&received) {
+                if let Some(found) = accept(&received) {
                     return found;
                 }
             }
@@ -135,7 +137,7 @@ impl Raw {
         }
     }
 
-    /// Acquires locks that are free.
+    /// Sends an acquire request, and returns its grant. Panics if the locks aren't granted immediately.
     pub(crate) async fn granted(&mut self, session: u64, acquire: v1::AcquireRequest) -> v1::Grant {
         match self.ask(session, Op::Acquire(acquire)).await.result {
             Some(ResponseBody::Acquire(grant)) => grant,
@@ -143,6 +145,7 @@ impl Raw {
         }
     }
 
+    /// Sends a keepalive for these sessions without waiting for the response, which will have the same `number`.
     pub(crate) async fn send_renew(&mut self, number: u64, sessions: &[u64]) {
         let renew = Some(v1::RenewSessions { number, sessions: sessions.to_vec(), health: None });
         self.send(v1::ClientFrame { renew, ..v1::ClientFrame::default() }).await;
@@ -175,7 +178,8 @@ pub(crate) fn new_key() -> String {
     format!("key {count:010} of process {}", std::process::id())
 }
 
-/// Returns a request for one lock without lock-delay.
+/// Returns a request for one lock without lock-delay. `number` is the request number within the session, and `wait` is `WAIT`
+/// or `TRY`.
 pub(crate) fn acquire(number: u64, lock: &str, wait: bool) -> v1::AcquireRequest {
     let part = v1::LockPart { lock: lock.to_owned(), lock_delay_ms: Some(0), ..v1::LockPart::default() };
     v1::AcquireRequest { number, locks: vec![part], wait, ..v1::AcquireRequest::default() }
@@ -201,7 +205,7 @@ pub(crate) fn error_name(response: &v1::Response) -> &str {
     }
 }
 
-/// Returns whether a session was renewed.
+/// Returns whether this response to a keepalive confirms the renewal of the session.
 pub(crate) fn acknowledges(renewed: &v1::SessionsRenewed, session: u64) -> bool {
     renewed.error.is_none() && renewed.ended.iter().all(|ended| ended.session != session)
 }

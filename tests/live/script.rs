@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::http::{Http, post};
 use super::{eventually, new_key};
 
+/// A session at the node with this address. `open` gives it a TTL of 60 s, and nothing renews it automatically.
 pub(crate) struct Script {
     pub(crate) address: String,
     pub(crate) session: u64,
@@ -24,7 +25,7 @@ impl Script {
         Self { address: address.to_owned(), session, key: key.to_owned() }
     }
 
-    /// Calls an operation with the session's key.
+    /// Calls `/v1/{operation}`. The body has the session's key and the fields of `more`.
     pub(crate) async fn call(&self, operation: &str, more: Value) -> Http {
         post(&self.address, &format!("/v1/{operation}"), &merged(json!({ "key": self.key }), &more))
             .await
@@ -40,7 +41,8 @@ impl Script {
         .await
     }
 
-    /// Acquires one lock without a lock-delay. `part` has further fields of the lock, and `more` those of the request.
+    /// Acquires one lock, by default "orders/shard-7" without a lock-delay. The fields of `part` are added to the entry in
+    /// `locks`, and override these defaults. The fields of `more` are added to the request.
     pub(crate) async fn acquire(&self, number: u64, part: Value, more: Value) -> Http {
         let part = merged(json!({ "lock": "orders/shard-7", "lock_delay_ms": 0 }), &part);
         self.insist("acquire", merged(json!({ "number": number, "locks": [part] }), &more)).await

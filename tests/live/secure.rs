@@ -34,13 +34,14 @@ pub(super) fn channel_over(net: SharedNet, address: &str, token: Option<&str>) -
     InterceptedService::new(channel, Bearer(token.map(str::to_owned)))
 }
 
-/// Returns a command that runs the tested program. It sees neither the user's contexts nor a `palisade lock` around the tests.
+/// Returns a command that runs the tested program. It ignores the user's contexts. It also ignores the variables that `palisade
+/// lock` sets, in case the tests themselves run under a lock.
 pub(crate) fn palisade() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_palisade"));
     for variable in ["PALISADE_CONTEXT", "PALISADE_ENDPOINTS", "PALISADE_SEQUENCER", "PALISADE_HELD"] {
         command.env_remove(variable);
     }
-    // Nobody can create a folder there, not even root.
+    // The program looks for contexts below this path. Nobody can create a folder in /dev/null, not even root, so it finds none.
     command.env("XDG_CONFIG_HOME", "/dev/null");
     command
 }

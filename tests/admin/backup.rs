@@ -1,4 +1,4 @@
-//! Backs up running clusters, and restores them.
+//! Tests `palisade backup` and `palisade restore` on running clusters. `lost_quorum.rs` uses the helpers of this file too.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -22,31 +22,34 @@ pub(super) async fn output_of(command: Command, code: i32) -> (String, String) {
     (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
-fn as_root(live: &Live, words: &str) -> Command {
+/// Prepares a `palisade` command that runs as root and prints JSON. Spaces separate the `arguments`.
+fn as_root(live: &Live, arguments: &str) -> Command {
     let mut command = live.palisade();
-    command.args(["--timeout", "60s", "-o", "json"]).args(words.split(' '));
+    command.args(["--timeout", "60s", "-o", "json"]).args(arguments.split(' '));
     command
 }
 
-pub(super) async fn run(live: &Live, words: &str) -> Value {
-    serde_json::from_str(&output_of(as_root(live, words), 0).await.0).unwrap()
+/// Runs `palisade` as root, and returns the JSON that it prints. The command must succeed.
+pub(super) async fn run(live: &Live, arguments: &str) -> Value {
+    serde_json::from_str(&output_of(as_root(live, arguments), 0).await.0).unwrap()
 }
 
-pub(super) async fn assert_fails(live: &Live, words: &str, code: i32, text: &str) {
-    let (_, message) = output_of(as_root(live, words), code).await;
-    assert!(message.contains(text), "{words}: {message}");
+/// Runs `palisade` as root, and checks that it exits with `code` and prints `text` to stderr.
+pub(super) async fn assert_fails(live: &Live, arguments: &str, code: i32, text: &str) {
+    let (_, message) = output_of(as_root(live, arguments), code).await;
+    assert!(message.contains(text), "{arguments}: {message}");
 }
 
 fn read(live: &Live, file: &str) -> String {
     fs::read_to_string(live.cluster.directory().join(file)).unwrap()
 }
 
-/// Returns the lines of a backup that a restore uses.
+/// Returns the lines of a backup that a restore uses. These have the field `changed`, while the header and ended holds don't.
 pub(super) fn items(live: &Live, file: &str) -> Vec<String> {
     read(live, file).lines().filter(|line| line.contains("\"changed\":")).map(str::to_owned).collect()
 }
 
-/// Changes a setting and a rule, and returns all of them.
+/// Changes a setting and adds a lock-delay rule. Returns all settings and rules, as `palisade admin settings` prints them.
 pub(super) async fn configure(live: &Live) -> Value {
     run(live, "admin settings waiters_per_lock_max=77").await;
     run(live, "admin delay-rule orders/ --min 1s --fenced-by db").await;
@@ -92,6 +95,7 @@ async fn lose_all_data(live: &mut Live) {
     live.ready().await;
 }
 
+/// Returns whether a node accepts an access token.
 async fn is_accepted(live: &Live, node: usize, access_token: &str) -> bool {
     let status = call(live, node, Some(access_token), "list_principals", json!({})).await.status;
     assert!([200, 401].contains(&status), "{status}");
@@ -102,15 +106,17 @@ async fn is_accepted(live: &Live, node: usize, access_token: &str) -> bool {
 async fn restore_after_a_total_loss_brings_back_all_items() {
     let (mut live, _, worker) = start_with_worker(3, &[]).await;
     let settings = configure(&live).await;
-    // The checkpoints need several pages and several restore requests.
+    // Each checkpoint has the maximum size of 4 KiB, so the backup needs several pages, and the restore several requests.
     let text = "\"ü\n".repeat(1_024);
     save_checkpoints(live.context(&worker), 50, &text).await;
     lock_as(&live, &worker, "orders/0").await;
     let saved = run(&live, "backup b.jsonl").await;
+    // The items are 50 checkpoints, the settings, the lock-delay rule, and the worker's principal.
     assert_eq!(items(&live, "b.jsonl").len(), 53);
 
     lose_all_data(&mut live).await;
     assert!(!is_accepted(&live, 0, &worker).await);
+    // A backup of the new, empty cluster must not overwrite the only copy of the old data.
     assert_fails(&live, "backup b.jsonl", 2, "move it away").await;
     run(&live, "restore b.jsonl").await;
     for node in 0..3 {
@@ -127,6 +133,9 @@ async fn restore_after_a_total_loss_brings_back_all_items() {
     eventually("the audit log names restored items", is_audited).await;
 }
 
+/// Four principals lose their access tokens after `old.jsonl` was saved. Restoring that file must not make the tokens valid
+/// again. The removal of `earlier` is recorded in the later backup `new.jsonl`. The other three changes happen in the
+/// restored cluster.
 #[tokio::test]
 async fn old_backup_undoes_no_revocation_that_is_known() {
     let (mut live, root, worker) = start_with_worker(1, &[]).await;
@@ -144,6 +153,7 @@ async fn old_backup_undoes_no_revocation_that_is_known() {
         run(&live, &format!("access {change}")).await;
     }
     assert_eq!(run(&live, "restore old.jsonl").await["items"]["principals"]["newer_kept"], 4);
+    // `earlier` is added again. This is newer than its removal in `new.jsonl`, so the restore keeps it and prints a warning.
     run(&live, "access add earlier admin").await;
     let (_, warnings) = output_of(as_root(&live, "restore new.jsonl"), 0).await;
     assert!(warnings.contains("of earlier, although the backup revokes it"), "{warnings}");
@@ -168,7 +178,7 @@ async fn backup_contains_no_secret() {
         secrets.extend([token.rsplit('.').next().unwrap().to_owned(), token]);
     }
     for key in keys {
-        // The lock table has the SHA-256 of this text.
+        // The lock table stores the SHA-256 of this text instead of the session key. The backup must contain neither.
         let hashed = format!("palisade session key\0{key}");
         secrets.extend([json!(Sha256::digest(&hashed).to_vec()).to_string(), hashed, key]);
     }
@@ -182,7 +192,7 @@ async fn backup_contains_no_secret() {
     assert_fails(&live, "backup cluster.key", 2, "is not an earlier backup").await;
 }
 
-/// Replaces the last line by one with the right checksum.
+/// Replaces the last line of an edited backup by one with the right checksum, so that a restore gets past that check.
 fn with_checksum(text: &str) -> String {
     let body = &text[..text.rfind("{\"end\"").unwrap()];
     let sha256: String = Sha256::digest(body).iter().map(|byte| format!("{byte:02x}")).collect();
@@ -210,6 +220,7 @@ async fn unusable_file_is_refused_before_any_change() {
         assert_fails(&live, "restore good.jsonl b.jsonl", code, message).await;
     }
     assert_eq!(run(&live, "admin settings").await, defaults);
+    // The file now has the last of these cases, a backup with another cluster ID. `--yes` allows that.
     run(&live, "restore --yes b.jsonl").await;
     assert_eq!(run(&live, "admin settings").await, settings);
     write(&with_checksum(&good.replace("orders-worker", "root")));
@@ -219,7 +230,8 @@ async fn unusable_file_is_refused_before_any_change() {
 #[tokio::test]
 async fn history_of_a_backup_equals_that_of_the_cluster() {
     let mut live = Live::start(1).await;
-    // Each end of 1,100 slots needs more than one page.
+    // A session holds 1,100 slots and ends, once by an admin and once by its client. Each time, the history gets more ended holds
+    // than the 1,000 lines that fit on one page of a backup.
     for ending in ["end_session", "close_session"] {
         let script = Script::open(live.address(0)).await;
         let part = json!({ "lock": "pool", "capacity": 1_100, "slots": 1_100 });
@@ -230,22 +242,23 @@ async fn history_of_a_backup_equals_that_of_the_cluster() {
         };
         assert_eq!(live.http(0).post(&format!("/v1/{ending}"), &request).await.unwrap().status, 200);
     }
+    // The items are the 2,200 ended holds and the settings.
     assert_eq!(run(&live, "backup b.jsonl").await["items"], 2_201);
     let mut expected = Vec::new();
-    for words in [
+    for arguments in [
         "history pool --limit 4 --before 1103",
         "history other",
         "incidents po --since 1h",
         "incidents --before 3",
         "incidents other",
     ] {
-        expected.push((words, run(&live, words).await));
+        expected.push((arguments, run(&live, arguments).await));
     }
     live.cluster.kill_all();
-    for (words, expected) in expected {
-        let found = run(&live, &format!("{words} --backup b.jsonl")).await;
+    for (arguments, expected) in expected {
+        let found = run(&live, &format!("{arguments} --backup b.jsonl")).await;
         for field in ["holds", "incidents", "more"] {
-            assert_eq!(found[field], expected[field], "{words}");
+            assert_eq!(found[field], expected[field], "{arguments}");
         }
     }
 }

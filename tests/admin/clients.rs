@@ -1,4 +1,7 @@
-//! Clients follow their cluster to new nodes, and never return to an earlier incarnation.
+//! Tests that clients follow their cluster to new nodes, and never return to an earlier incarnation.
+//!
+//! A cluster gets a new incarnation when it is bootstrapped again, for example after its disks were lost. Nodes that come
+//! back with the old disks have the earlier incarnation, and would grant locks with tokens that are too low.
 
 use std::path::Path;
 use std::process::Output;
@@ -16,7 +19,7 @@ use crate::live::{Live, eventually, hold, name, soon};
 
 const TTL: Duration = Duration::from_secs(60);
 /// A client tries all nodes several times in this time.
-const ATTEMPT: Duration = Duration::from_secs(2);
+const TIME_FOR_ALL_NODES: Duration = Duration::from_secs(2);
 
 async fn run(live: &Live, context: &Path, arguments: &[&str]) -> Output {
     soon("the program ends", Command::from(live.palisade_as(context)).args(arguments).output()).await.unwrap()
@@ -41,7 +44,8 @@ async fn next_token(client: &Client) -> u64 {
     .await
 }
 
-async fn read_until(watch: &mut Watch, token: u64) {
+/// Reads from a watch until it has passed the grant with this token. With 0, it only waits until the watch has a position.
+async fn watch_until(watch: &mut Watch, token: u64) {
     eventually("the watch has the grant", async || {
         watch.next().await.ok()?;
         watch.position().filter(|position| position.index >= token)
@@ -52,12 +56,13 @@ async fn read_until(watch: &mut Watch, token: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_contexts_survive_replacing_all_nodes() {
     let mut live = Live::start_secure(3).await;
-    let (client, staying, context) = (live.client(TTL), live.client_of(0), live.save(&live.root_context()));
+    let (client, client_of_n1, context) =
+        (live.client(TTL), live.client_of(0), live.save(&live.root_context()));
     let session = client.open_session().await.unwrap();
     let held = hold(&session, "held").await;
     let mut watch = client.watch(Filter::Lock(name("x")), From::Now);
     let floors = client.watch_floors_of(name("x"));
-    read_until(&mut watch, next_token(&staying).await).await;
+    watch_until(&mut watch, next_token(&client_of_n1).await).await;
 
     for old in 0..3 {
         let new = live.join_node().await;
@@ -67,17 +72,19 @@ async fn clients_and_contexts_survive_replacing_all_nodes() {
         })
         .await;
         live.cluster.kill(old);
+        // The CLI saves the members that it learns in a file. By now, the file must list the node that joined one step earlier.
         let saved = std::fs::read_to_string(Context::nodes_file(&context)).unwrap();
         assert!(old == 0 || saved.contains(live.address(new - 1)), "{saved}");
     }
 
     lock_and_check(&live, &context).await;
     let token = next_token(&client).await;
-    read_until(&mut watch, token).await;
+    watch_until(&mut watch, token).await;
     soon("the floor watch has the grant", floors.reached(token)).await.unwrap();
     eventually("a unary call succeeds", async || client.keys().await.ok()).await;
     held.release().await.unwrap();
-    assert!(matches!(staying.keys().await, Err(CallError::Unavailable { .. })));
+    // This client is configured to use only n1, which is gone.
+    assert!(matches!(client_of_n1.keys().await, Err(CallError::Unavailable { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,13 +96,15 @@ async fn an_open_stream_learns_of_a_new_member() {
     // The only voter stays the leader, so the client has no reason to connect again.
     let new = live.join_node().await;
     eventually("the client knows the new node", async || {
+        // This switches the watch to the next node that the client knows.
         watch.move_on();
         (watch.endpoint() == live.address(new)).then_some(())
     })
     .await;
 }
 
-/// Kills all nodes, and exchanges their data directories with those that the previous call has put aside.
+/// Kills all nodes, and exchanges their data directories with those that the previous call has put aside. After the first call,
+/// the nodes have no data, so they bootstrap a new incarnation.
 fn exchange_disks(live: &mut Live) {
     live.cluster.kill_all();
     for node in 0..3 {
@@ -114,18 +123,20 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
     let mut live = Live::start_secure(3).await;
     let context = live.save(&live.root_context());
     let config = ClientConfig::from_context(live.root_context());
-    let client = Client::new(ClientConfig { request_timeout: ATTEMPT, ..config }).unwrap();
+    let client = Client::new(ClientConfig { request_timeout: TIME_FOR_ALL_NODES, ..config }).unwrap();
     let mut watch = client.watch(Filter::Lock(name("x")), From::Now);
-    read_until(&mut watch, 0).await;
+    watch_until(&mut watch, 0).await;
 
     exchange_disks(&mut live);
     live.cluster.start_all().unwrap();
     live.ready().await;
     let new_token = next_token(&client).await;
-    read_until(&mut watch, new_token).await;
+    watch_until(&mut watch, new_token).await;
     lock_and_check(&live, &context).await;
 
-    // The old nodes can't reach a new one, so they serve a client that has never seen the new incarnation.
+    // Two nodes start with their old disks, and form a majority of the old incarnation. No running node knows the new
+    // incarnation, so they grant locks to a new client, with lower tokens. Clients that have seen the new incarnation must
+    // refuse to use them.
     exchange_disks(&mut live);
     (0..2).for_each(|node| live.cluster.start_node(node).unwrap());
     assert!(next_token(&live.client(TTL)).await < new_token);
@@ -133,8 +144,8 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
     let floors = client.watch_floors_of(name("x"));
     let (session, update, floor, command) = tokio::join!(
         client.open_session(),
-        timeout(ATTEMPT, watch.next()),
-        timeout(ATTEMPT, floors.reached(0)),
+        timeout(TIME_FOR_ALL_NODES, watch.next()),
+        timeout(TIME_FOR_ALL_NODES, floors.reached(0)),
         run(&live, &context, &["--timeout=2s", "lock", "job", "--", "true"]),
     );
     assert!(matches!(session, Err(OpenError::Unavailable { .. })), "{session:?}");
@@ -148,16 +159,19 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
     })
     .await;
 
+    // When the nodes of the new incarnation are back, the same client and watches continue.
     exchange_disks(&mut live);
     live.cluster.start_all().unwrap();
     let last_token = next_token(&client).await;
     assert!(last_token > new_token);
-    read_until(&mut watch, last_token).await;
+    watch_until(&mut watch, last_token).await;
     soon("the floor watch has the grant", floors.reached(last_token)).await.unwrap();
 }
 
+/// The cluster loses all data, including the holder's principal, so the holder's access token no longer works. The holder must
+/// still learn that its session is gone, long before its lease of 60 s ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_learns_of_lost_data_without_its_principal() {
+async fn holder_notices_that_the_cluster_lost_its_data() {
     let mut live = Live::start_secure(1).await;
     let (root, worker) = (live.client(TTL), Principal::new("worker").unwrap());
     let added =

@@ -11,7 +11,7 @@ use palisade_proto::v1;
 
 use crate::live::{Live, eventually, hold};
 
-/// A client that holds a lock during a whole test.
+/// A client that holds a lock during a whole test. It shows that changes of the members lose no lock and never lower the tokens.
 pub(super) struct Witness {
     client: Client,
     session: Session,
@@ -54,37 +54,40 @@ async fn a_node_that_lost_its_disk_takes_its_old_place() {
     let mut live = Live::start_secure_with(3, &["--snapshot-count=20", "--snapshot-catchup-entries=5"]).await;
     let mut witness = Witness::start(&live).await;
     witness.work(40).await;
-    // This node has created the cluster, and must not create another one.
+    // n1 has bootstrapped the cluster. With an empty disk, it must join that cluster instead of bootstrapping another one.
     live.cluster.wipe(0).unwrap();
     live.cluster.start_node(0).unwrap();
     live.wait_for_members(&[0, 1, 2], &[]).await;
-    // Each grant needs the new node now.
+    // Without n2, a majority needs the vote of n1. So the last grant proves that n1 works as a voter again.
     live.cluster.kill(1);
     witness.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_moves_only_if_its_node_is_gone() {
+async fn name_gets_a_new_address_only_if_its_node_has_stopped() {
     let mut live = Live::start_secure(3).await;
     let witness = Witness::start(&live).await;
-    let (second, old_address) = (live.add_node(), live.cluster.nodes()[1].peer_address.clone());
-    live.cluster.rename(second, "n2");
-    live.cluster.start_node(second).unwrap();
-    live.wait_for_refusal(second, &format!("n2 already runs at {old_address}")).await;
+    // Another node with other addresses starts under the name n2, while n2 still runs.
+    let (second_n2, old_address) = (live.add_node(), live.cluster.nodes()[1].peer_address.clone());
+    live.cluster.rename(second_n2, "n2");
+    live.cluster.start_node(second_n2).unwrap();
+    live.wait_for_refusal(second_n2, &format!("n2 already runs at {old_address}")).await;
     live.wait_for_members(&[0, 1, 2], &[]).await;
 
-    // With its data, n2 moves to the other addresses.
-    live.cluster.wipe(second).unwrap();
+    // Now the first n2 stops, and the second one starts with its data directory.
+    live.cluster.wipe(second_n2).unwrap();
     live.cluster.kill(1);
-    fs::rename(live.cluster.data_directory(1), live.cluster.data_directory(second)).unwrap();
-    live.cluster.start_node(second).unwrap();
-    live.wait_for_members(&[0, second, 2], &[]).await;
-    // The leader must send the next entries to the new address.
+    fs::rename(live.cluster.data_directory(1), live.cluster.data_directory(second_n2)).unwrap();
+    live.cluster.start_node(second_n2).unwrap();
+    live.wait_for_members(&[0, second_n2, 2], &[]).await;
+    // After this kill, a majority needs n2. So the last grant proves that n2 is reached at its new address.
     let leader = live.leader().await;
     live.cluster.kill(if leader == 0 { 2 } else { 0 });
     witness.finish().await;
 }
 
+/// A follower confirms log entries, and then restarts with a copy of its disk from before these entries. It must exit,
+/// because the cluster relies on entries that it no longer has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_an_old_copy_of_its_disk_exits() {
     let mut live = Live::start_secure(3).await;
@@ -94,12 +97,14 @@ async fn a_node_with_an_old_copy_of_its_disk_exits() {
     live.cluster.kill(node);
     copy(&data, &old);
     live.cluster.start_node(node).unwrap();
-    // Only a leader that has heard the node in its own term can notice the copy. So start again after an election.
+    // The copy is only noticed if the current leader remembers which entries the node has confirmed. A new leader doesn't
+    // know that, so the attempt is repeated if an election happens meanwhile.
     let code = eventually("the node exits", async || {
         live.node_ready(node).await;
         let (leader, term) = live.leader_and_term().await;
         for _ in 0..2 {
-            // A commit doesn't need this node. When it has applied the second half, it has long confirmed the first one.
+            // A commit doesn't wait for this node, so the leader may not have its latest confirmation yet. That is why there are
+            // two batches: when the node has applied the second one, it has long confirmed the first one.
             witness.work(25).await;
             let has_applied = |status: v1::GetStatusResponse| {
                 status.token_base + status.nodes[0].applied >= witness.last_token.get()
@@ -112,6 +117,7 @@ async fn a_node_with_an_old_copy_of_its_disk_exits() {
         live.cluster.wipe(node).unwrap();
         copy(&old, &data);
         live.cluster.start_node(node).unwrap();
+        // `None` keeps waiting, `Some(None)` repeats the attempt, and `Some(Some(code))` ends it with the node's exit code.
         let ended = async || match live.cluster.ended(node) {
             Some(code) => Some(Some(code)),
             None => (live.leader_now().await? != (leader, term) && live.status(node).await?.serving)

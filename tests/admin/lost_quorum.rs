@@ -1,4 +1,4 @@
-//! Saves the data of stopped nodes, and follows `palisade help lost-quorum`.
+//! Tests the recovery from a lost quorum: backups from the disks of stopped nodes, and the steps of `palisade help lost-quorum`.
 
 use std::fs;
 use std::process::Command;
@@ -42,6 +42,8 @@ async fn help_page_recovers_a_cluster_from_one_disk() {
     }
 
     assert_eq!(live.cluster.terminate(0, WAIT_TIMEOUT), Some(0));
+    // Step 2 saves a backup from the disk of n1, and moves its directory away. The nodes then bootstrap an empty cluster.
+    // Step 5 restores the backup, and step 6 lists the principals.
     follow_step(&live, 2).await;
     live.cluster.start_all().unwrap();
     follow_step(&live, 5).await;
@@ -49,7 +51,8 @@ async fn help_page_recovers_a_cluster_from_one_disk() {
     assert_eq!(run(&live, "admin settings").await, settings);
     assert_work_continues(&live, &worker, "row 7", last_token).await;
 
-    // The old nodes come back at their addresses. Together they would be a majority of the old cluster.
+    // The old nodes come back at their addresses. Together they would be a majority of the old cluster, so they must
+    // exit when they learn from n1 that a new one exists.
     for (node, directory) in &lost {
         live.cluster.kill(*node);
         fs::remove_dir_all(directory).unwrap();
@@ -84,6 +87,7 @@ async fn backup_of_a_killed_node_has_its_snapshot_and_its_log() {
         live.ready().await;
         assert_eq!(run(&live, "admin settings").await, settings, "the node can still use its directory");
         run(&live, "backup running.jsonl").await;
+        // `behind` is a copy of the directory from before the restart. Its backup must not replace the newer one.
         assert_fails(&live, "backup --data-dir behind running.jsonl", 2, "is not an earlier backup").await;
     }
 }

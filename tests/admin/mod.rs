@@ -1,4 +1,4 @@
-//! Does what admins do with clusters of real processes.
+//! Tests the tasks of an admin on clusters of real processes: backups, changing members, recovery, health checks and upgrades.
 
 mod backup;
 mod clients;

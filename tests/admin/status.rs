@@ -1,4 +1,4 @@
-//! Tests `palisade status`, `palisade doctor`, readiness, and the metric of problems.
+//! Tests `palisade status`, `palisade doctor`, readiness, and the metric `palisade_problems`.
 
 use std::time::Duration;
 
@@ -6,14 +6,15 @@ use serde_json::Value;
 
 use crate::live::{Live, eventually, hold};
 
-/// Returns the exit code of a command, and all that it printed.
+/// Runs `palisade` with the arguments in `line`. Returns its exit code, and its stdout followed by its stderr.
 pub(super) async fn run(live: &Live, line: &str) -> (i32, String) {
     let output = tokio::process::Command::from(live.palisade()).args(line.split(' ')).output().await.unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
-/// Repeats a command until it has this exit code and prints all `parts`. An election can change any single result.
-pub(super) async fn prints(live: &Live, line: &str, code: i32, parts: &[&str]) -> String {
+/// Repeats a command until it has this exit code and prints all `parts`. A single run could fail just
+/// because an election happens at that moment.
+pub(super) async fn wait_for_output(live: &Live, line: &str, code: i32, parts: &[&str]) -> String {
     eventually(&format!("`{line}` exits with {code} and prints {parts:?}"), async || {
         let (found, text) = run(live, line).await;
         eprintln!("{line}: {found}\n{text}");
@@ -22,6 +23,7 @@ pub(super) async fn prints(live: &Live, line: &str, code: i32, parts: &[&str]) -
     .await
 }
 
+/// Waits with `palisade status --wait-ready` until all three voters are ready.
 pub(super) async fn wait_ready(live: &Live) {
     let (code, text) = run(live, "status --wait-ready --timeout 60s").await;
     assert!(code == 0 && text.starts_with("Healthy: ") && text.contains("3 of 3 voters"), "{text}");
@@ -31,33 +33,40 @@ pub(super) async fn wait_ready(live: &Live) {
 async fn status_names_dead_voters_and_says_what_to_do() {
     let mut live = Live::prepare_secure(3);
     live.cluster.start_node(0).unwrap();
-    prints(&live, "status", 1, &["Starting: n1 is not a member"]).await;
+    wait_for_output(&live, "status", 1, &["Starting: n1 is not a member"]).await;
     live.cluster.start_all().unwrap();
     wait_ready(&live).await;
 
-    // A stopping node still responds for a moment.
+    // A stopping node still responds for a moment, but it must no longer report that it is ready.
     live.cluster.signal(2, rustix::process::Signal::TERM);
     eventually("the node stops", async || live.cluster.log(2).find("stopping the node")).await;
     assert!(live.http(2).get("/readyz").await.is_none_or(|response| response.status != 200));
     live.cluster.kill(2);
-    prints(&live, "status", 0, &["Degraded: n3 ", "If one more voter fails", "Start n3 again"]).await;
-    prints(&live, "status -o json", 0, &[r#""state": "degraded""#]).await;
-    prints(&live, "status --wait-ready --timeout 2s", 1, &["Degraded: n3 "]).await;
-    prints(&live, "status --local --wait-ready", 0, &["Healthy: ", "), 3 voters"]).await;
-    prints(&live, "doctor", 1, &["fail  [voter_unreachable] n3 "]).await;
+    wait_for_output(&live, "status", 0, &["Degraded: n3 ", "If one more voter fails", "Start n3 again"])
+        .await;
+    wait_for_output(&live, "status -o json", 0, &[r#""state": "degraded""#]).await;
+    wait_for_output(&live, "status --wait-ready --timeout 2s", 1, &["Degraded: n3 "]).await;
+    wait_for_output(&live, "status --local --wait-ready", 0, &["Healthy: ", "), 3 voters"]).await;
+    wait_for_output(&live, "doctor", 1, &["fail  [voter_unreachable] n3 "]).await;
     let counted = async || {
         live.http(0).get("/metrics").await?.body.find("palisade_problems{code=\"voter_unreachable\"} 1")
     };
     eventually("the metric has the problem", counted).await;
 
     live.cluster.kill(1);
-    prints(&live, "status", 1, &["No quorum: n1 could not reach n2 and n3", "palisade help lost-quorum"])
-        .await;
-    prints(&live, "status -o json", 1, &[r#""state": "no_quorum""#]).await;
+    wait_for_output(
+        &live,
+        "status",
+        1,
+        &["No quorum: n1 could not reach n2 and n3", "palisade help lost-quorum"],
+    )
+    .await;
+    wait_for_output(&live, "status -o json", 1, &[r#""state": "no_quorum""#]).await;
     live.cluster.start_all().unwrap();
     wait_ready(&live).await;
 }
 
+/// n3 misses 3,000 grants while it is down. After its restart, it may report that it is ready only when it has applied them all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_is_ready_only_with_all_grants() {
     const LOCKS: u64 = 3_000;
@@ -96,10 +105,11 @@ async fn a_node_with_a_lost_disk_is_ready_once_it_votes() {
     live.cluster.wipe(0).unwrap();
     live.cluster.start_node(0).unwrap();
     wait_ready(&live).await;
-    // Each loss would end the quorum for good if the wait before it had returned too early.
+    // A node with an empty disk joins as a learner. If it reported that it is ready before it is a voter again, the next failure
+    // below would leave only one of three voters, and the cluster would have no quorum.
     live.cluster.wipe(1).unwrap();
     live.cluster.start_node(1).unwrap();
     live.node_ready(1).await;
     live.cluster.kill(2);
-    prints(&live, "status", 0, &["Degraded: n3 "]).await;
+    wait_for_output(&live, "status", 0, &["Degraded: n3 "]).await;
 }

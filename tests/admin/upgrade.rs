@@ -2,41 +2,48 @@
 
 use std::time::Duration;
 
-use super::status::{prints, wait_ready};
+use super::status::{wait_for_output, wait_ready};
 use crate::faults::load::Load;
 use crate::live::{Live, WAIT_TIMEOUT, eventually};
 
+/// The words to put before `palisade serve` so that it runs as the current release, which supports only cluster version 1.
 const OLD: &[&str] = &[];
+/// The words to put before `palisade serve` so that it acts as the next release.
 const NEXT: &[&str] = &["env", "PALISADE_TEST_NEXT_VERSION=1"];
 
+/// Stops a node if it runs, and starts it as `release`, which is `OLD` or `NEXT`.
 fn restart(live: &mut Live, node: usize, release: &[&str]) {
     live.cluster.terminate(node, WAIT_TIMEOUT);
     live.cluster.wrap(node, release.iter().map(|&word| word.to_owned()).collect());
     live.cluster.start_node(node).unwrap();
 }
 
-async fn roll(live: &mut Live, nodes: &[usize], release: &[&str]) {
+/// Restarts the nodes as `release`, one after another. Waits after each one until the cluster is healthy.
+async fn rolling_restart(live: &mut Live, nodes: &[usize], release: &[&str]) {
     for &node in nodes {
         restart(live, node, release);
         wait_ready(live).await;
     }
 }
 
-/// The version never falls, so waiting for version 1 fails if it has risen.
-async fn has_version(live: &Live, node: usize, version: u32) {
-    let look = async || live.status(node).await.filter(|status| status.cluster_version == version);
-    eventually(&format!("the cluster version is {version}"), look).await;
+/// Waits until a node reports this cluster version. The version never falls, so a wait for version 1 checks that it hasn't risen.
+async fn wait_for_version(live: &Live, node: usize, version: u32) {
+    let check = async || live.status(node).await.filter(|status| status.cluster_version == version);
+    eventually(&format!("the cluster version is {version}"), check).await;
 }
 
 /// Waits until a snapshot covers all that is committed now.
-async fn next_snapshot(live: &Live, node: usize) {
-    let own = async || live.status(node).await?.nodes.pop();
-    let committed = eventually("the node responds", own).await.committed;
-    eventually("the node takes a snapshot", async || own().await.filter(|own| own.snapshot > committed))
-        .await;
+async fn wait_for_snapshot(live: &Live, node: usize) {
+    let node_status = async || live.status(node).await?.nodes.pop();
+    let committed = eventually("the node responds", node_status).await.committed;
+    eventually("the node takes a snapshot", async || {
+        node_status().await.filter(|node_status| node_status.snapshot > committed)
+    })
+    .await;
 }
 
-async fn ends_as_too_old(live: &mut Live, node: usize) {
+/// Waits until a node exits, and checks that the reason is a cluster version that its release doesn't support.
+async fn assert_exits_as_too_old(live: &mut Live, node: usize) {
     let code = eventually("the old program ends", async || live.cluster.ended(node)).await;
     let log = live.cluster.log(node);
     let message = log.lines().rfind(|line| line.starts_with("palisade: ")).unwrap();
@@ -53,80 +60,89 @@ async fn ends_as_too_old(live: &mut Live, node: usize) {
 async fn a_rolling_upgrade_raises_the_version_without_loss() {
     let mut live = Live::start_secure_with(3, &["--upgrade-after=2s", "--snapshot-count=50"]).await;
     let load = Load::start(&live, 2, 2).await;
-    roll(&mut live, &[0, 1, 2], NEXT).await;
-    has_version(&live, 2, 2).await;
-    next_snapshot(&live, 2).await;
+    rolling_restart(&mut live, &[0, 1, 2], NEXT).await;
+    wait_for_version(&live, 2, 2).await;
+    wait_for_snapshot(&live, 2).await;
     load.finish().await;
 
-    // Without other nodes, only its own snapshot can stop the old program.
+    // n3 starts alone with the old release. No other node can tell it the cluster version, so it must find it in its own
+    // snapshot.
     live.cluster.kill_all();
     restart(&mut live, 2, OLD);
-    ends_as_too_old(&mut live, 2).await;
+    assert_exits_as_too_old(&mut live, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_member_blocks_the_upgrade_until_it_starts() {
     let mut live = Live::start_with(3, &["--upgrade-after=0s"]).await;
-    roll(&mut live, &[0, 1], NEXT).await;
+    rolling_restart(&mut live, &[0, 1], NEXT).await;
     live.cluster.kill(2);
-    prints(&live, "status", 0, &["The cluster version stays 1, because n3 could not be reached"]).await;
-    prints(&live, "admin upgrade", 1, &["n3 is unreachable"]).await;
-    // The leader checks twice in this time.
+    wait_for_output(&live, "status", 0, &["The cluster version stays 1, because n3 could not be reached"])
+        .await;
+    wait_for_output(&live, "admin upgrade", 1, &["n3 is unreachable"]).await;
+    // In this time, the leader checks twice whether it can raise the version.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    has_version(&live, 0, 1).await;
+    wait_for_version(&live, 0, 1).await;
     restart(&mut live, 2, NEXT);
-    has_version(&live, 0, 2).await;
+    wait_for_version(&live, 0, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_can_go_back_until_the_admin_upgrades() {
     let mut live = Live::start(3).await;
-    roll(&mut live, &[0, 1, 2], NEXT).await;
-    prints(&live, "status", 0, &["Healthy", "Cluster version 1 becomes 2 in", "palisade admin upgrade"])
-        .await;
-    roll(&mut live, &[2], OLD).await;
-    prints(&live, "status", 0, &["Healthy", "different releases"]).await;
-    prints(&live, "admin upgrade", 1, &["n3 runs", "upgrade it first"]).await;
-    roll(&mut live, &[2], NEXT).await;
-    prints(&live, "admin upgrade", 0, &[]).await;
-    has_version(&live, 2, 2).await;
-    prints(&live, "admin upgrade", 0, &["already has version 2"]).await;
+    rolling_restart(&mut live, &[0, 1, 2], NEXT).await;
+    wait_for_output(
+        &live,
+        "status",
+        0,
+        &["Healthy", "Cluster version 1 becomes 2 in", "palisade admin upgrade"],
+    )
+    .await;
+    rolling_restart(&mut live, &[2], OLD).await;
+    wait_for_output(&live, "status", 0, &["Healthy", "different releases"]).await;
+    wait_for_output(&live, "admin upgrade", 1, &["n3 runs", "upgrade it first"]).await;
+    rolling_restart(&mut live, &[2], NEXT).await;
+    wait_for_output(&live, "admin upgrade", 0, &[]).await;
+    wait_for_version(&live, 2, 2).await;
+    wait_for_output(&live, "admin upgrade", 0, &["already has version 2"]).await;
     restart(&mut live, 2, OLD);
-    ends_as_too_old(&mut live, 2).await;
-    roll(&mut live, &[2], NEXT).await;
+    assert_exits_as_too_old(&mut live, 2).await;
+    rolling_restart(&mut live, &[2], NEXT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forced_version_ends_a_running_old_node() {
     let mut live = Live::start(3).await;
-    roll(&mut live, &[0, 1], NEXT).await;
-    // As the leader, the old program would refuse the version.
+    rolling_restart(&mut live, &[0, 1], NEXT).await;
+    // n3 still runs the old release, and would refuse version 2 if it were the leader. The pause makes another node the leader.
     live.pause(2).await;
-    prints(&live, "admin settings cluster_version=2", 0, &[]).await;
+    wait_for_output(&live, "admin settings cluster_version=2", 0, &[]).await;
     live.cluster.wake(2);
-    ends_as_too_old(&mut live, 2).await;
+    assert_exits_as_too_old(&mut live, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_node_that_needs_a_newer_snapshot_ends() {
     let mut live = Live::start_with(3, &["--snapshot-count=20", "--snapshot-catchup-entries=0"]).await;
-    roll(&mut live, &[0, 1], NEXT).await;
+    rolling_restart(&mut live, &[0, 1], NEXT).await;
     live.cluster.kill(2);
-    prints(&live, "admin settings cluster_version=2", 0, &[]).await;
+    wait_for_output(&live, "admin settings cluster_version=2", 0, &[]).await;
     let load = Load::start(&live, 2, 0).await;
-    next_snapshot(&live, 0).await;
-    next_snapshot(&live, 1).await;
+    wait_for_snapshot(&live, 0).await;
+    wait_for_snapshot(&live, 1).await;
     load.finish().await;
-    // Before the node calls `Join`, it waits for the paused follower. So the snapshot usually arrives first.
+    // n3 can learn of version 2 from the leader's snapshot, or from the response to its `Join` call. This test is about the
+    // snapshot. Before n3 calls `Join`, it contacts all nodes. The paused follower delays that, so the snapshot usually
+    // arrives first.
     live.pause(1 - live.leader().await).await;
     restart(&mut live, 2, OLD);
-    ends_as_too_old(&mut live, 2).await;
+    assert_exits_as_too_old(&mut live, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_a_dead_member_unblocks_the_upgrade() {
     let mut live = Live::start_with(3, &["--upgrade-after=0s"]).await;
-    roll(&mut live, &[0, 1], NEXT).await;
+    rolling_restart(&mut live, &[0, 1], NEXT).await;
     live.cluster.kill(2);
     let learner = live.add_node();
     restart(&mut live, learner, NEXT);
@@ -136,13 +152,13 @@ async fn removing_a_dead_member_unblocks_the_upgrade() {
         "learner      no",
         "stays 1",
     ];
-    prints(&live, "status", 0, &hint).await;
-    prints(&live, "admin remove-node n3", 0, &[]).await;
-    has_version(&live, learner, 2).await;
+    wait_for_output(&live, "status", 0, &hint).await;
+    wait_for_output(&live, "admin remove-node n3", 0, &[]).await;
+    wait_for_version(&live, learner, 2).await;
 
     let old = live.add_node();
     restart(&mut live, old, OLD);
-    ends_as_too_old(&mut live, old).await;
+    assert_exits_as_too_old(&mut live, old).await;
     let members = eventually("the node responds", async || live.members_at(0).await).await;
     assert!(members.iter().all(|member| member.name != "n5"), "the old program must not join: {members:?}");
 }
@@ -153,5 +169,5 @@ async fn mixed_releases_bootstrap_with_the_older_version() {
     restart(&mut live, 0, NEXT);
     live.cluster.start_all().unwrap();
     wait_ready(&live).await;
-    has_version(&live, 0, 1).await;
+    wait_for_version(&live, 0, 1).await;
 }

@@ -1,4 +1,6 @@
-//! Adds and removes voters, and moves the leader.
+//! Tests adding and removing voters, and transferring the leadership.
+//!
+//! Nodes are numbered from 0, so node 0 has the name n1. A `Witness` is a client whose lock must survive the whole test.
 
 use std::process::Output;
 use std::time::Duration;
@@ -15,14 +17,16 @@ async fn admin(live: &Live, line: &str) -> Output {
     command.args(["--timeout=30s", "admin"]).args(line.split(' ')).output().await.unwrap()
 }
 
-/// Repeats `palisade admin` while the cluster refuses it, because a slow node may have to catch up. It must print this text.
+/// Runs `palisade admin`, and checks that it prints `text`. Repeats the command while the cluster refuses it (exit code 1),
+/// because a slow node may have to catch up first.
 async fn succeeds(live: &Live, line: &str, text: &str) {
     let accepted = async || Some(admin(live, line).await).filter(|output| output.status.code() != Some(1));
     let output = eventually(line, accepted).await;
     assert!(String::from_utf8_lossy(&output.stdout).contains(text), "{line}: {output:?}");
 }
 
-/// Returns the names of the voters, as one node sees them. Their number must be odd at any time.
+/// Returns the names of the voters, as one node sees them. Also checks that their number is odd, which the
+/// cluster must ensure at all times.
 async fn voters_at(live: &Live, node: usize) -> Vec<String> {
     let members = eventually("the node responds", async || live.members_at(node).await).await;
     let voters: Vec<_> =
@@ -31,10 +35,10 @@ async fn voters_at(live: &Live, node: usize) -> Vec<String> {
     voters
 }
 
-/// Waits until `node` is a voter according to the node `at`.
-async fn wait_for_vote(live: &Live, at: usize, node: usize) {
+/// Waits until the node `observer` lists `node` as a voter.
+async fn wait_until_voter(live: &Live, observer: usize, node: usize) {
     let name = &live.cluster.nodes()[node].name;
-    eventually("the node votes", async || voters_at(live, at).await.contains(name).then_some(())).await;
+    eventually("the node votes", async || voters_at(live, observer).await.contains(name).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,19 +67,21 @@ async fn a_dead_node_is_removed_once_another_one_has_joined() {
 async fn a_cluster_grows_to_five_voters_and_shrinks_again() {
     let mut live = Live::start_secure(3).await;
     let witness = Witness::start(&live).await;
-    // When this node returns, it must follow a leader that it has never heard of.
+    // n3 is down while n4 and n5 join. When it returns, it must follow the leader n5, which is not among the members that it
+    // knows.
     live.cluster.kill(2);
     live.join_node().await;
     live.join_node().await;
-    wait_for_vote(&live, 0, 4).await;
+    wait_until_voter(&live, 0, 4).await;
     succeeds(&live, "move-leader n5", "n5 is the leader.").await;
     live.cluster.start_node(2).unwrap();
     live.node_ready(2).await;
     live.wait_for_members(&[0, 1, 2, 3, 4], &[]).await;
 
-    let watch =
+    // `voters_at` checks during the removal that there are never four voters.
+    let three_voters =
         eventually("three voters remain", async || (voters_at(&live, 0).await.len() == 3).then_some(()));
-    tokio::join!(succeeds(&live, "remove-node n4 n5", "Voters: n1 n2 n3."), watch);
+    tokio::join!(succeeds(&live, "remove-node n4 n5", "Voters: n1 n2 n3."), three_voters);
     for node in [3, 4] {
         live.wait_for_refusal(node, "was removed from the cluster").await;
     }
@@ -90,7 +96,7 @@ async fn a_learner_replaces_a_silent_voter_without_a_command() {
     let mut live = Live::start_with(3, &["--replace-after=4s"]).await;
     live.cluster.kill(2);
     let spare = live.join_node().await;
-    wait_for_vote(&live, 0, spare).await;
+    wait_until_voter(&live, 0, spare).await;
     live.cluster.start_node(2).unwrap();
     live.wait_for_members(&[0, 1, spare], &[2]).await;
 }
@@ -105,6 +111,9 @@ async fn the_only_voter_can_be_replaced() {
     witness.finish().await;
 }
 
+/// The learner n4 replaces a voter. Raft does that in steps: first a *joint* entry, under which decisions need majorities of
+/// both the old and the new voters, and then an entry with only the new voters. The test kills the leader after n4 has
+/// joined, after the joint entry, and after the change. The next leader must continue each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_survives_a_killed_leader_after_each_entry() {
     let mut live = Live::start(3).await;
@@ -112,26 +121,27 @@ async fn a_removal_survives_a_killed_leader_after_each_entry() {
     let new = live.join_node().await;
     restart_leader(&mut live).await;
     // Start again if an election or a slow machine keeps the leader from writing the joint entry.
-    let (leader, other, old) = eventually("the leader writes the joint entry", async || {
+    let (leader, staying, removed) = eventually("the leader writes the joint entry", async || {
         live.ready().await;
         let leader = live.leader().await;
-        let (other, old) = ((leader + 1) % 3, (leader + 2) % 3);
+        let (staying, removed) = ((leader + 1) % 3, (leader + 2) % 3);
         let mut client = LockServiceClient::new(live.channel(leader));
-        let names = vec![live.cluster.nodes()[old].name.clone()];
-        // For a second, the leader still counts on these two. Without them, it can't commit the joint entry.
-        live.cluster.kill(other);
+        let names = vec![live.cluster.nodes()[removed].name.clone()];
+        // The leader needs a second to notice that these two nodes are dead, so it still accepts the removal and writes the joint
+        // entry. It can't commit the entry, because it is the only one of the new voters that runs.
+        live.cluster.kill(staying);
         live.cluster.kill(new);
         let _ = timeout(Duration::from_secs(2), client.remove_nodes(v1::RemoveNodesRequest { names })).await;
-        let has_begun = voters_at(&live, old).await.contains(&"n4".to_owned());
+        let has_joint_entry = voters_at(&live, removed).await.contains(&"n4".to_owned());
         live.cluster.kill(leader);
         live.cluster.start_all().unwrap();
-        has_begun.then_some((leader, other, old))
+        has_joint_entry.then_some((leader, staying, removed))
     })
     .await;
-    live.wait_for_members(&[leader, other, new], &[]).await;
+    live.wait_for_members(&[leader, staying, new], &[]).await;
     restart_leader(&mut live).await;
-    live.wait_for_refusal(old, "was removed from the cluster").await;
-    live.wait_for_members(&[leader, other, new], &[]).await;
+    live.wait_for_refusal(removed, "was removed from the cluster").await;
+    live.wait_for_members(&[leader, staying, new], &[]).await;
     witness.finish().await;
 }
 

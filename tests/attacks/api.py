@@ -26,7 +26,8 @@ if lab.INSIDE:  # the Python packages are installed only there
 class Call:
     """One call of the HTTP API.
 
-    `to_api` makes its fields from those that the attacks name. `from_api` translates the fields of a successful answer.
+    Attacks use their own field names, so that they don't depend on the API. `to_api` converts their keyword arguments to
+    the fields of the request. `from_api` converts the fields of a successful response to those that the attacks read.
     """
 
     def __init__(self, target, to_api=dict, from_api=dict):
@@ -35,7 +36,7 @@ class Call:
 
 
 def with_key(session=None, secret=None, **fields):
-    """Names a session by its secret alone."""
+    """Returns the fields with the session key `secret`, or a random one. Drops the session ID, which HTTP calls don't need."""
     return {"key": secrets.token_hex(32) if secret is None else secret, **fields}
 
 
@@ -67,11 +68,12 @@ CALLS = {
     "metrics": Call("GET /metrics"),
 }
 CLUSTER = "palisade"
-SHORT_REQUEST = "/palisade.v1.LockService/GetStatus"  # gRPC methods, for attacks that write HTTP/2 frames themselves
+# gRPC methods, for attacks that write HTTP/2 frames themselves.
+SHORT_REQUEST = "/palisade.v1.LockService/GetStatus"
 LONG_REQUEST = "/palisade.v1.LockService/Acquire"
 STREAM = "/palisade.v1.LockService/Stream"
 WATCH = "/v1/watch?prefix=orders/"  # server-sent events
-GUESSES = "palisade_unknown_session_keys_total"
+UNKNOWN_KEYS_METRIC = "palisade_unknown_session_keys_total"
 MESSAGE_BYTES_MAX = 1 << 20  # the longest message that a node accepts
 
 
@@ -79,7 +81,11 @@ MESSAGE_BYTES_MAX = 1 << 20  # the longest message that a node accepts
 
 
 class Answer(dict):
-    """The fields of an answer. `code` is the HTTP status or None, `title` the name of the error or what went wrong."""
+    """The JSON fields of a response.
+
+    `code` is the HTTP status, and `title` the name of the error. If no response arrived, `code` is None and `title`
+    describes the network error.
+    """
 
     def __init__(self, code, text="", problem=None, from_api=dict):
         try:
@@ -96,7 +102,7 @@ class Answer(dict):
 
 
 class Port:
-    """The client port of a node, as one caller uses it. Without an authority, it has no TLS."""
+    """The client port of a node, as one caller uses it. If `authority` (the CA certificate) is None, TLS is off."""
 
     def __init__(self, address, authority, access_token, source="127.0.0.1"):
         self.address, self.authority, self.source = address, authority, source
@@ -113,7 +119,7 @@ def tls(authority, protocol):
 
 
 def connect(port, timeout=10):
-    """An HTTP connection."""
+    """Returns an HTTP connection, which connects at its first request."""
     options = {"timeout": timeout, "source_address": (port.source, 0)}
     if not port.authority:
         return http.client.HTTPConnection(port.address, **options)
@@ -128,7 +134,7 @@ def connect_tcp(address, timeout=5):
 
 
 def connect_socket(port, protocol="h2", timeout=5):
-    """A TLS connection, for attacks that write the bytes themselves."""
+    """Opens a TLS connection, for attacks that write the bytes themselves."""
     return tls(port.authority, protocol).wrap_socket(connect_tcp(port.address, timeout), server_hostname="127.0.0.1")
 
 
@@ -147,7 +153,7 @@ def exchange(connection, method, path, body=None, headers=None, from_api=dict):
 
 
 def encode_request(port, call, **fields):
-    """A valid request: method, path with query, body and headers."""
+    """Returns a valid request for a row of `CALLS`: method, path with query, body and headers."""
     call = CALLS[call]
     fields = call.to_api(**fields)
     if call.method == "GET":
@@ -170,7 +176,7 @@ def watch(port):
 
 
 def serve(name, members, address, peer_address, data_dir, options):
-    """Arguments that run one node. `members` has the peer address of each name."""
+    """Returns the CLI arguments that run one node. `members` has the peer address of each name."""
     listed = ",".join(f"{member}={peer}" for member, peer in members.items())
     own = ["--listen", address, "--peer-listen", peer_address, "--data-dir", str(data_dir)]
     flags = [f"--{option.replace('_', '-')}={value}".removesuffix("=True") for option, value in options.items()]
@@ -178,12 +184,12 @@ def serve(name, members, address, peer_address, data_dir, options):
 
 
 def lock(name, *command):
-    """Arguments that run a command while holding a lock."""
+    """Returns the CLI arguments that run a command while holding a lock."""
     return ["lock", name, "--", *command]
 
 
 def show(lock):
-    """Arguments of the commands that print names and metadata."""
+    """Returns the CLI arguments of the commands that print names and metadata."""
     commands = [["who", lock], ["why", lock], ["locks"], ["sessions"], ["elect", lock, "--observe", "--count", "1"]]
     return commands + [["-o", "json", *command] for command in commands]
 
@@ -197,17 +203,17 @@ def new_root_context(file, key_file, addresses):
 
 
 def add_principal(name, right):
-    """Arguments that print the context of a new principal."""
+    """Returns the CLI arguments that print the context of a new principal."""
     return ["access", "add", name, right]
 
 
 def revoke_and_renew(name):
-    """Arguments of two commands. The second one prints a new context."""
+    """Returns the CLI arguments of two commands: one revokes the access token, and the other prints a new context."""
     return ["access", "revoke", name], ["access", "renew", name]
 
 
 def hash_of(secret):
-    """The hash of a session's secret that nodes store."""
+    """Returns the SHA-256 of a session's secret. Nodes store a hash instead of the secret."""
     return hashlib.sha256(secret.encode()).digest()
 
 
@@ -215,7 +221,7 @@ def hash_of(secret):
 
 
 def attempt(call, *arguments, **options):
-    """Returns the answer of a gRPC call, or the error as text: after a refusal, the attack goes on."""
+    """Returns the answer of a gRPC call, or its error as text, so that an attack can continue after a refusal."""
     try:
         return call(*arguments, **options)
     except grpc.RpcError as error:
@@ -223,7 +229,7 @@ def attempt(call, *arguments, **options):
 
 
 def channel(port):
-    """A separate connection to a client port."""
+    """Opens a separate gRPC connection to a client port."""
     size = ("grpc.max_send_message_length", 8 << 20), ("grpc.max_receive_message_length", 64 << 20)
     credentials = grpc.ssl_channel_credentials(port.authority.encode())
     return grpc.secure_channel(port.address, credentials, options=[("grpc.use_local_subchannel_pool", 1), *size])
@@ -237,7 +243,7 @@ def send_raw(port, method, message, timeout=30):
 
 
 def messages_of_empty_items(size):
-    """Messages of about this size that consist of empty items, by the method that they are for."""
+    """Returns one message of about `size` bytes for each of three gRPC methods. Each is a list of empty 2-byte items."""
     return {
         STREAM: b"\x0a\x00" * (size // 2),  # ClientFrame.requests
         "/palisade.v1.LockService/Check": b"\x0a\x00" * (size // 2),  # CheckRequest.items
@@ -246,7 +252,11 @@ def messages_of_empty_items(size):
 
 
 class Stream:
-    """The stream of a client, without the client library: sends requests in large batches."""
+    """A gRPC stream to a node, without the client library. It sends requests in large batches.
+
+    The node announces `generation`, which identifies the current leader and is repeated in each frame, and `window`, its
+    limit for open requests. `tag` is the number of the last request; each response has the tag of its request.
+    """
 
     def __init__(self, port):
         self.channel = channel(port)
@@ -328,7 +338,7 @@ def wait_for_lock(port, connection, session, number, lock):
 
 
 def frame_of_lists(count):
-    """A message for a stream, with requests for the list of all locks."""
+    """Returns an encoded frame for a stream, with `count` requests for the list of all locks."""
     list_ = lock_pb2.ListLocksRequest(prefix="orders/")
     requests = [lock_service_pb2.Request(tag=tag + 1, list_locks=list_) for tag in range(count)]
     return with_prefix(lock_service_pb2.ClientFrame(requests=requests))
@@ -345,12 +355,12 @@ def page_sizes(port):
 
 
 def with_prefix(message):
-    """A message as gRPC sends it."""
+    """Encodes a message as gRPC sends it: after a byte that means uncompressed, and the length."""
     return b"\0" + struct.pack(">I", message.ByteSize()) + message.SerializeToString()
 
 
 def admin_calls(lock, token):
-    """Path and message of gRPC calls that break a lock, and that allow only one session."""
+    """Yields the path and the message of two gRPC calls: one breaks a lock, and one limits the cluster to one session."""
     messages = {
         "BreakLock": admin_pb2.BreakLockRequest(lock=lock, token=token, lock_delay_ms=0),
         "SetSettings": admin_pb2.SetSettingsRequest(settings=admin_pb2.Settings(sessions_max=1)),
@@ -360,6 +370,6 @@ def admin_calls(lock, token):
 
 
 def frame_that_breaks(lock, token):
-    """A frame of a stream with a request that breaks a lock."""
+    """Returns a frame of a stream with a request that breaks a lock."""
     request = admin_pb2.BreakLockRequest(lock=lock, token=token, lock_delay_ms=0)
     return lock_service_pb2.ClientFrame(requests=[lock_service_pb2.Request(tag=1, break_lock=request)])

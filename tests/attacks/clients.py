@@ -1,4 +1,10 @@
-"""Attacks on clients, their secrets, and the people who read the output."""
+"""Attacks on clients, their secrets, and the people who read the output.
+
+Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
+`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing. `c.attack` runs a
+function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`.
+The *secret* of a session is its session key.
+"""
 
 import re
 import secrets
@@ -12,7 +18,7 @@ import lab
 import peer_api
 from api import Stream
 from cluster import ATTACKERS, NODES, Cluster, require
-from lab import case, need
+from lab import assert_safe, case
 
 ESCAPE = "\x1b]0;title\x07\x1b[31m"  # sets the title of a terminal, and its color
 BIDI = "\u202e"  # shows the text that follows from right to left
@@ -20,10 +26,11 @@ BIDI = "\u202e"  # shows the text that follows from right to left
 
 @case("A5-web-page")
 def foreign_web_page():
-    """What a page of another site can send from the browser of an admin: it breaks a lock and changes settings.
+    """A page of another site tries to break a lock and to change settings through the browser of an admin.
 
-    Without a content type, the browser doesn't ask the server first. And a page whose own host name was changed to the
-    address of the node counts as the same site (DNS rebinding). This must fail even without access tokens.
+    A page has two ways to do that. The browser sends a request without a content type with no CORS preflight. And if the
+    page's own host name resolves to the node's address, the browser treats the node as the same site (DNS rebinding).
+    The node must refuse both, even if it runs with --insecure and so needs no access token.
     """
 
     def attack(port):
@@ -34,17 +41,17 @@ def foreign_web_page():
         for headers in (foreign, {"Origin": "null"}, rebound):
             answers.append(api.request(port, "locks", headers=headers))
             answers.append(api.request(port, "set", headers=headers, sessions_max=1))
-        need(all(answer.code == 403 and answer.text.startswith("this node") for answer in answers), f"{answers}")
+        assert_safe(all(answer.code == 403 and answer.text.startswith("this node") for answer in answers), f"{answers}")
         return f"{len(answers)} times 403"
 
     for options in ({}, {"insecure": True}):
         with Cluster(**options) as c:
             token = c.acquire(c.session(), "orders/1")["token"]
-            seen = c.attack(attack)
-            need(c.held("orders/1"), "the lock was broken")
+            evidence = c.attack(attack)
+            assert_safe(c.held("orders/1"), "the lock was broken")
             own = {"Host": "localhost:7170", "Origin": "https://localhost:7170"}
             require(c.call("open", headers=own).code == 200, "a request from the node's own site failed")
-    return f"{seen}; the same with --insecure"
+    return f"{evidence}; the same with --insecure"
 
 
 @case("A6-secret-hash")
@@ -60,10 +67,10 @@ def hash_of_a_secret():
         opened, _ = thief.open_with_hashes([hash_])
         released = thief.release(victim["session"], 1, "orders/1", token)
         thief.close()
-        seen = f"the hash as the secret: {as_key}; after opening a session with it: {released}"
-        need(c.held("orders/1") and victim["session"] not in opened, seen)
+        evidence = f"the hash as the secret: {as_key}; after opening a session with it: {released}"
+        assert_safe(c.held("orders/1") and victim["session"] not in opened, evidence)
         require(opened and c.call("release", c.leader, **release).code == 200, "the real secret fails as well")
-        return seen
+        return evidence
 
 
 @case("A14-data-dir")
@@ -79,44 +86,44 @@ def directory_of_another_service():
         arguments = api.serve("n1", {"n1": peer}, "127.0.0.1:28300", peer, directory, c.options)
         node = subprocess.run(["timeout", "20", lab.BINARY, *arguments], capture_output=True, text=True)
     mode, files = directory.stat().st_mode & 0o777, [file.name for file in directory.iterdir()]
-    seen = f"exit code {node.returncode}, mode {mode:o}, files {files}"
-    need(mode == 0o755 and len(files) == 1 and node.returncode == 2, seen)
+    evidence = f"exit code {node.returncode}, mode {mode:o}, files {files}"
+    assert_safe(mode == 0o755 and len(files) == 1 and node.returncode == 2, evidence)
     require("service.conf" in node.stderr, node.stderr)
-    return seen
+    return evidence
 
 
-def need_refusals(port, answers):
-    """Fails unless each request was refused: for a stranger as such, and otherwise for its content."""
+def assert_refused(port, answers):
+    """Checks that each request was refused: a stranger's for the missing access token, and a worker's for its content."""
     expected = (401, 414) if port.is_stranger else (400, 413, 414)
-    seen = ", ".join(f"{name} {answer.title or answer.code}" for name, answer in answers.items())
-    need(all(answer.code != 200 for answer in answers.values()), seen)
-    require(all(answer.code in expected for answer in answers.values()), seen)
-    return seen
+    evidence = ", ".join(f"{name} {answer.title or answer.code}" for name, answer in answers.items())
+    assert_safe(all(answer.code != 200 for answer in answers.values()), evidence)
+    require(all(answer.code in expected for answer in answers.values()), evidence)
+    return evidence
 
 
 @case("A16-names")
 def misleading_names():
-    """Names and metadata with characters that are invisible, reverse the text, or control a terminal."""
+    """Uses names and metadata with characters that are invisible, reverse the text, or control a terminal."""
     texts = ESCAPE, BIDI, "\x9b", "\u2066", "\u200b", "\u2028"
 
     def attack(port):
         for text in texts:
             lock = api.request(port, "acquire", secret=session["secret"], lock=f"orders/{text}")
-            seen = need_refusals(port, {"lock": lock, "client": api.request(port, "open", client=f"admin{text}")})
-        return seen
+            evidence = assert_refused(port, {"lock": lock, "client": api.request(port, "open", client=f"admin{text}")})
+        return evidence
 
     with Cluster() as c:
         session = c.session("worker")
-        seen = c.attack(attack)
+        evidence = c.attack(attack)
         c.acquire(session, "orders/1", metadata="".join(texts) + "\nfake line")
         outputs = {" ".join(arguments): c.cli(arguments, "root").decode() for arguments in api.show("orders/1")}
         outputs["log"] = "".join(c.log(node).read_text() for node in NODES)
         shown = [name for name, output in outputs.items() if "fake line" in output]
         raw = [name for name, output in outputs.items() if any(text in output for text in (*texts, "\nfake"))]
-        seen += f"; {len(shown)} commands show the metadata; unescaped in: {raw}"
-        need(not raw, seen)
-        require(shown, seen)
-        return seen
+        evidence += f"; {len(shown)} commands show the metadata; unescaped in: {raw}"
+        assert_safe(not raw, evidence)
+        require(shown, evidence)
+        return evidence
 
 
 @case("A17-short-secret")
@@ -125,7 +132,7 @@ def short_secret():
     with Cluster() as c:
         c.session("worker")
         short = {"empty": "", "one byte": "00"}.items()
-        return c.attack(lambda port: need_refusals(port, {n: api.request(port, "open", secret=s) for n, s in short}))
+        return c.attack(lambda port: assert_refused(port, {n: api.request(port, "open", secret=s) for n, s in short}))
 
 
 @case("A18-core-dump")
@@ -133,7 +140,7 @@ def secrets_in_a_core_dump():
     """Looks for the cluster key and the signing key in a core dump of a node."""
     with Cluster() as c:
         c.acquire(c.session(), "orders/1")
-        # gcore stops the node, possibly for longer than a lease. So this is the node without an ordinary client.
+        # gcore stops the node, possibly for longer than a lease. So dump the node that no ordinary client uses.
         key, process = peer_api.ClusterKey(c.key_file), c.nodes[(c.follower + 1) % 3].pid
         keys = key.secret, key.text, key.signing_key
         require(is_in_memory(process, keys[-1]), "the node doesn't have the signing key that this attack looks for")
@@ -143,9 +150,9 @@ def secrets_in_a_core_dump():
         file.unlink()
         limits = re.search(r"core file size +(\w+) +(\w+)", Path(f"/proc/{process}/limits").read_text()).groups()
         found = sum(map(core.count, keys))
-        seen = f"keys in {len(core) >> 10} KiB from gcore: {found}; limits for the kernel's dumps: {limits}"
-        need(not found and limits == ("0", "0"), seen)
-        return seen
+        evidence = f"keys in {len(core) >> 10} KiB from gcore: {found}; limits for the kernel's dumps: {limits}"
+        assert_safe(not found and limits == ("0", "0"), evidence)
+        return evidence
 
 
 def is_in_memory(process, secret):
@@ -176,13 +183,13 @@ def unnoticed_guesses():
 
     with Cluster() as c:
         c.session("worker")
-        seen = c.attack(attack)
+        evidence = c.attack(attack)
         metrics = "".join(c.call("metrics", node, "root").text for node in NODES)
-        counted = sum(map(int, re.findall(rf"^{api.GUESSES} (\d+)", metrics, re.M)))
+        counted = sum(map(int, re.findall(rf"^{api.UNKNOWN_KEYS_METRIC} (\d+)", metrics, re.M)))
         kib = c.log(c.leader).stat().st_size >> 10
-        seen += f"; the metric counts {counted}; the log has {kib} KiB"
-        need(counted >= guesses.count("SESSION_UNKNOWN") and kib < 100, seen)
-        return seen
+        evidence += f"; the metric counts {counted}; the log has {kib} KiB"
+        assert_safe(counted >= guesses.count("SESSION_UNKNOWN") and kib < 100, evidence)
+        return evidence
 
 
 @case("H-input")
@@ -190,7 +197,7 @@ def oversized_input():
     """Names, metadata, bodies and queries beyond their limits, and 100,000 nested lists."""
 
     def send(port, *request):
-        # A node reads long headers only after a request with an access token.
+        # A node accepts long headers only on a connection that has presented an access token. So send a valid request first.
         connection = api.connect(port, timeout=2 if port.is_stranger else 10)
         api.exchange(connection, *api.encode_request(port, "status"))
         return api.exchange(connection, *request)
@@ -206,7 +213,7 @@ def oversized_input():
         answers = {name: answer for name, answer in large.items() if answer.code or not port.is_stranger}
         answers["a long name"] = api.request(port, "acquire", secret=secret, lock="orders/".ljust(513, "x"))
         answers["long metadata"] = api.request(port, "acquire", secret=secret, lock="orders/1", metadata="x" * 4097)
-        return need_refusals(port, answers)
+        return assert_refused(port, answers)
 
     with Cluster() as c:
         secret = c.session("worker")["secret"]
@@ -227,5 +234,5 @@ def secrets_in_logs_and_arguments():
         wanted = session["secret"], *c.access_tokens.values()
         found = [name for name, text in texts.items() if any(secret in text for secret in wanted)]
         found += re.findall(r"^PALISADE\w*SECRET", shown, re.M)
-        need(not found, f"found in {found}")
+        assert_safe(not found, f"found in {found}")
         return "neither in logs nor in arguments and variables"

@@ -1,4 +1,4 @@
-"""Three real nodes on loopback, and an ordinary client that works while they are attacked."""
+"""Three real nodes on loopback, and two ordinary clients that work while they are attacked."""
 
 import collections
 import json
@@ -12,24 +12,30 @@ from concurrent.futures import ThreadPoolExecutor
 
 import api
 import lab
-from lab import Disturbed, need
+from lab import Disturbed, assert_safe
 
 NODES = range(3)
-MIB_MAX = 200  # memory of a node under attack
+MIB_MAX = 200  # the most memory that a node may use during an attack
 ATTACKERS = "stranger", "worker"  # one has no access token, and the other one may only acquire orders/*
 
 
-def require(condition, otherwise):
-    """For the set-up of an attack. If that fails, the result is an error and not BROKEN."""
+def require(condition, message):
+    """Checks that an attack works as intended, for example that it is refused for the expected reason.
+
+    Otherwise the attack proves nothing, so its result is ERROR and not BROKEN.
+    """
     if not condition:
-        raise RuntimeError(otherwise)
+        raise RuntimeError(message)
 
 
 class Cluster:
     """Three nodes. `open_files` is their limit of open files, `options` are more options of `palisade serve`.
 
-    During the `with` block, an ordinary client works at the leader and another at a follower. The attack fails if one
-    of them loses its session, a node ends, or a node needs too much memory.
+    During the `with` block, an ordinary client works at the leader and another at a follower. The result is BROKEN if
+    one of them loses its session, a node exits, or a node needs too much memory.
+
+    A `caller` is "root", one of `ATTACKERS`, or "honest", the principal of the ordinary clients. `peaks` has the highest
+    memory use of each node so far, in MiB.
     """
 
     def __init__(self, open_files=None, **options):
@@ -38,8 +44,9 @@ class Cluster:
         self.dir.mkdir()
         self.key_file = self.dir / "cluster.key"
         self.options = {"key": self.key_file, **options}
-        # Real attackers have their own processors. Without root, `nice` only prints a warning.
-        self.limit = ["nice", "-n", "-10", *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
+        # The nodes get a higher priority, because real attackers wouldn't share their CPUs. Without root, `nice` only
+        # prints a warning.
+        self.launcher = ["nice", "-n", "-10", *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
         self.addresses = [f"127.0.0.1:{28000 + 10 * node}" for node in NODES]
         self.peers = [f"127.0.0.1:{28001 + 10 * node}" for node in NODES]
         self.metrics = [f"127.0.0.1:{28002 + 10 * node}" for node in NODES]
@@ -63,9 +70,9 @@ class Cluster:
             thread.join()
         try:
             also = f"; {error}" if error else ""
-            need(self.all_running(), f"nodes ended: {self.last_lines()}{also}")
-            need(max(self.peaks) < MIB_MAX, f"the nodes needed {self.peaks} MiB{also}")
-            need(all(client.has_session() for client in self.clients), f"an ordinary client lost its session{also}")
+            assert_safe(self.all_running(), f"nodes ended: {self.last_lines()}{also}")
+            assert_safe(max(self.peaks) < MIB_MAX, f"the nodes needed {self.peaks} MiB{also}")
+            assert_safe(all(client.has_session() for client in self.clients), f"an ordinary client lost its session{also}")
         finally:
             self.kill()
 
@@ -101,7 +108,7 @@ class Cluster:
             options = {**self.options, "metrics_listen": self.metrics[node]}
             arguments = api.serve(name, members, self.addresses[node], peer, self.dir / name, options)
             with open(self.dir / f"{name}.log", "ab") as log:
-                self.nodes.append(subprocess.Popen([*self.limit, lab.BINARY, *arguments], stdout=log, stderr=log))
+                self.nodes.append(subprocess.Popen([*self.launcher, lab.BINARY, *arguments], stdout=log, stderr=log))
 
     def is_ready(self, seconds):
         """Waits until all nodes are ready."""
@@ -122,7 +129,7 @@ class Cluster:
         return [self.log(node).read_text().strip().splitlines()[-1:] for node in NODES]
 
     def mib(self, node):
-        """The memory that a node uses now, without files."""
+        """Returns the memory that a node uses now, in MiB and without mapped files. Returns 0 if the node has exited."""
         try:
             with open(f"/proc/{self.nodes[node].pid}/status") as status:
                 return next(int(line.split()[1]) >> 10 for line in status if line.startswith("RssAnon"))
@@ -134,18 +141,21 @@ class Cluster:
             self.peaks = [max(peak, self.mib(node)) for node, peak in enumerate(self.peaks)]
 
     def port(self, node, caller):
-        """Attackers have another address than ordinary clients, as in a real network."""
+        """Returns a node's client port for a caller. Attackers connect from their own IP address, as in a real network."""
         source = "127.0.0.1" if caller in ATTACKERS else "127.0.0.2"
         return api.Port(self.addresses[node], self.authority, self.access_tokens.get(caller), source)
 
     def attack(self, function, nodes=None):
-        """Calls `function(port)` for both attackers at the same time, by default at the leader. Returns its texts."""
+        """Calls `function(port)` for both attackers at the same time, with the port of each of `nodes`.
+
+        The default is the leader. Returns the results as one text.
+        """
         runs = [(caller, node) for caller in ATTACKERS for node in nodes or [self.leader]]
         pool = ThreadPoolExecutor(len(runs))
         results = [(caller, pool.submit(function, self.port(node, caller))) for caller, node in runs]
         pool.shutdown(wait=False)
         for _, result in results:
-            result.exception()  # no attacker may continue into the next case
+            result.exception()  # waits for every attacker, so that none continues into the next case
         return "; ".join(dict.fromkeys(f"{caller}: {result.result()}" for caller, result in results))
 
     def call(self, call, node=0, caller="honest", **fields):
@@ -176,19 +186,19 @@ class Cluster:
         require(result.stdout or not result.returncode, f"{arguments} failed: {result.stderr}")
         return result.stdout
 
-    def need_no_harm(self, evidence):
-        """Fails if an ordinary client noticed the attack, or if there was an election."""
+    def assert_no_harm(self, summary):
+        """Fails if an ordinary client noticed the attack, or if there was an election. Returns the extended evidence."""
         failures = sum((client.failures for client in self.clients), collections.Counter())
         slowest, term = max(client.slowest for client in self.clients), self.term()
-        seen = f"{evidence}; ordinary clients: {dict(failures) or 'no failures'}, slowest call {slowest:.2f} s"
-        seen += f"; term {self.first_term}, then {term}; at most {self.peaks} MiB"
+        evidence = f"{summary}; ordinary clients: {dict(failures) or 'no failures'}, slowest call {slowest:.2f} s"
+        evidence += f"; term {self.first_term}, then {term}; at most {self.peaks} MiB"
         if failures or term != self.first_term:
-            raise Disturbed(seen)
-        return seen
+            raise Disturbed(evidence)
+        return evidence
 
 
 class OrdinaryClient:
-    """Keeps a session alive and uses a lock, twice a second. Each call needs a new connection."""
+    """Keeps a session alive and uses a lock, twice a second. Each call opens a new connection."""
 
     def __init__(self, cluster, node):
         self.cluster, self.node = cluster, node

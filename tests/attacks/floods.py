@@ -1,4 +1,9 @@
-"""Attacks on the ports that take memory, files or processor time."""
+"""Attacks that try to use up the memory, the file descriptors or the CPU time of a node through its ports.
+
+Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
+`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing. `c.attack` runs a
+function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`.
+"""
 
 import collections
 import os
@@ -11,7 +16,7 @@ from contextlib import suppress
 import api
 from api import Stream
 from cluster import NODES, Cluster, require
-from lab import INSIDE, case, need
+from lab import INSIDE, assert_safe, case
 
 if INSIDE:  # the Python packages are installed only there
     import h2.config
@@ -20,7 +25,8 @@ if INSIDE:  # the Python packages are installed only there
     import h2.exceptions
     import hpack
 
-SIZES = (4 << 20) - 64, api.MESSAGE_BYTES_MAX - 64  # nearly the longest messages of gRPC and of a node
+# Message sizes in bytes: just below the default limit of gRPC, and just below the limit of a node.
+SIZES = (4 << 20) - 64, api.MESSAGE_BYTES_MAX - 64
 
 
 # --- HTTP/2 frames
@@ -35,7 +41,7 @@ def frame(kind, flags, stream, payload=b""):
 
 
 def encoded(*headers):
-    """Headers that the receiver does not put into its table, so that each one is sent in full."""
+    """Encodes headers with HPACK. They stay out of the receiver's compression table, so each one is sent in full."""
     return hpack.Encoder().encode([(name, value, True) for name, value in headers], huffman=False)
 
 
@@ -46,18 +52,18 @@ def request_headers(port, method, path):
 
 
 def floods(port):
-    """For each flood: the frames that begin a connection, and those of each turn."""
+    """Returns a pair for each flood: the frames to send first, and a function that returns the frames of batch number n."""
     headers = encoded(*request_headers(port, "POST", api.SHORT_REQUEST))
     long_headers = encoded(*[("x-a", "y" * 100)] * 50)
-    cancel = struct.pack(">I", 8)
+    cancel = struct.pack(">I", 8)  # the error code CANCEL
     opened = frame(HEADERS, END_HEADERS, 3, headers)
 
-    def rapid_reset(turn):
-        streams = range(1000 * turn + 3, 1000 * turn + 1003, 2)
+    def rapid_reset(batch):
+        streams = range(1000 * batch + 3, 1000 * batch + 1003, 2)
         return b"".join(frame(HEADERS, END_HEADERS, s, headers) + frame(RESET, 0, s, cancel) for s in streams)
 
-    def large_headers(turn):
-        stream = 2 * turn + 3
+    def large_headers(batch):
+        stream = 2 * batch + 3
         more = frame(CONTINUATION, END_HEADERS, stream, encoded(("x-b", "z" * 12000)))
         return frame(HEADERS, 0, stream, headers + encoded(("x-a", "y" * 12000))) + more
 
@@ -72,7 +78,10 @@ def floods(port):
 
 
 def connect(port, settings=b""):
-    """Opens a connection with one valid request on stream 1, so that a node trusts it if there is an access token."""
+    """Opens an HTTP/2 connection and makes one valid request on stream 1.
+
+    If the caller has an access token, the node then no longer treats the connection as that of a stranger.
+    """
     connection = api.connect_socket(port)
     headers = encoded(*request_headers(port, *api.encode_request(port, "status", local="true")[:2]))
     connection.sendall(PREFACE + frame(SETTINGS, 0, 0, settings) + frame(HEADERS, END_STREAM | END_HEADERS, 1, headers))
@@ -108,27 +117,27 @@ def http2_floods():
         connections, sent, end = 0, 0, time.time() + 8
         while time.time() < end:
             with suppress(OSError), connect(port) as connection:
-                turn, connections = 0, connections + 1
+                batch, connections = 0, connections + 1
                 connection.settimeout(1)
                 connection.sendall(begin)
-                # Two floods don't read the answers.
+                # `is_open` reads the answers. The PING and SETTINGS floods skip that, so their answers pile up at the node.
                 while time.time() < end and (name in ("PING", "SETTINGS") or is_open(connection)):
-                    data = frames(turn)
+                    data = frames(batch)
                     connection.sendall(data)
-                    turn, sent = turn + 1, sent + len(data)
+                    batch, sent = batch + 1, sent + len(data)
         require(sent, f"could not send the flood {name}")
         return f"{name} {sent >> 20} MiB on {connections} connections"
 
     with Cluster() as c:
-        seen = c.attack(lambda port: ", ".join(flood(port, name, *parts) for name, parts in floods(port).items()))
-        return c.need_no_harm(seen)
+        evidence = c.attack(lambda port: ", ".join(flood(port, name, *parts) for name, parts in floods(port).items()))
+        return c.assert_no_harm(evidence)
 
 
 @case("A4-connections")
 def silent_connections():
-    """Idle connections to all ports of nodes that may open 1024 files. Then a client writes 18 MB.
+    """Opens idle connections to all ports of nodes that may open 1024 files. Then a client writes 18 MB.
 
-    A node that cannot open the next segment of its log stops.
+    A node stops if it cannot open the next file of its log. So the connections must not use up its file descriptors.
     """
     idle, silent = [], []
 
@@ -141,25 +150,26 @@ def silent_connections():
         return f"idle after {dict(codes)}"
 
     with Cluster(open_files=1024) as c:
-        seen = c.attack(call_and_idle)
+        evidence = c.attack(call_and_idle)
         for address in c.addresses + c.peers + c.metrics:
             for number in range(1100):
                 silent.append(api.connect_tcp(address))
                 with suppress(OSError):
-                    silent[-1].send(b"\x16\x03\x01" if number % 2 and address not in c.metrics else b"")  # a part of TLS
+                    # Every second connection to a TLS port sends the first bytes of a handshake.
+                    silent[-1].send(b"\x16\x03\x01" if number % 2 and address not in c.metrics else b"")
             silent = [connection for connection in silent if is_open(connection)]
         deadline = time.time() + 20
         files = [len(os.listdir(f"/proc/{node.pid}/fd")) for node in c.nodes]
-        roles = [node["role"] for node in c.call("status", caller="root")["nodes"]]  # over new connections to peers
+        roles = [node["role"] for node in c.call("status", caller="root")["nodes"]]  # the node must reach its peers for this
         probes = [api.request(api.Port(address, None, None), "live").code for address in c.metrics]
         write_segments(c)
         while any(map(is_open, silent)) and time.time() < deadline:
             time.sleep(0.5)
         still_open = sum(map(is_open, silent))
-        seen += f"; 9900 silent connections, {still_open} stay open; files {files}; {roles}; probes {probes}"
-        need(max(files) < 1000 and not still_open and probes == [200] * 3, seen)
-        require("unreachable" not in roles, seen)
-        return c.need_no_harm(seen)
+        evidence += f"; 9900 silent connections, {still_open} stay open; files {files}; {roles}; probes {probes}"
+        assert_safe(max(files) < 1000 and not still_open and probes == [200] * 3, evidence)
+        require("unreachable" not in roles, evidence)
+        return c.assert_no_harm(evidence)
 
 
 def write_segments(c):
@@ -181,14 +191,14 @@ def send_empty_items(port, method, size):
 
 @case("A7-message")
 def empty_items():
-    """Messages of 1 MiB and 4 MiB that consist of empty items, for three methods. Decoded, each item is larger."""
+    """Sends messages of 1 MiB and 4 MiB that consist of empty items, which need far more memory once they are decoded."""
     with Cluster() as c:
         messages = [(method, size) for method in api.messages_of_empty_items(0) for size in SIZES]
-        return c.need_no_harm(c.attack(lambda port: {send_empty_items(port, *message) for message in messages}))
+        return c.assert_no_harm(c.attack(lambda port: {send_empty_items(port, *message) for message in messages}))
 
 
 def send_steadily(port, gap):
-    """Sends such messages of both sizes for 20 s, with a gap in seconds."""
+    """Sends messages of empty items in both sizes every `gap` seconds, for 20 s."""
     with ThreadPoolExecutor(40) as pool:
         calls = []
         for _ in range(int(20 / gap)):
@@ -199,35 +209,39 @@ def send_steadily(port, gap):
 
 @case("A7-leader")
 def empty_items_to_the_leader():
-    """Such messages to the leader, each second for 20 s, so that it loses the lead."""
+    """Sends messages of empty items to the leader, each second for 20 s, so that it loses the leadership."""
     with Cluster() as c:
-        return c.need_no_harm(c.attack(lambda port: send_steadily(port, 1)))
+        return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 1)))
 
 
 @case("A7-all")
 def empty_items_to_all_nodes():
-    """Such messages to each node, twice a second for 20 s, so that the calls of other clients fail."""
+    """Sends messages of empty items to each node, twice a second for 20 s, so that the calls of other clients fail."""
     with Cluster() as c:
-        return c.need_no_harm(c.attack(lambda port: send_steadily(port, 0.5), NODES))
+        return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 0.5), NODES))
 
 
 def read_nothing(send, must_close):
-    """Fills the cluster with locks. Then calls `send(port, connection)` for 4 connections with a window of 0 bytes."""
+    """Fills the cluster with locks. Then calls `send(port, connection)` for 4 connections that accept no response data.
+
+    Their HTTP/2 flow-control window is 0 bytes, so the node can't send its responses. With `must_close`, the node must
+    close at least one of the worker's connections within 60 s.
+    """
 
     def ask(port):
         connections = []
         for _ in range(4):
-            connections.append(connect(port, struct.pack(">HI", 4, 0)))
+            connections.append(connect(port, struct.pack(">HI", 4, 0)))  # SETTINGS_INITIAL_WINDOW_SIZE
             with suppress(OSError):
                 send(port, connections[-1])
             time.sleep(1)
-        end, stream, alive = time.time() + 60, 1001, encoded(*request_headers(port, "GET", "/livez"))
+        end, stream, liveness_request = time.time() + 60, 1001, encoded(*request_headers(port, "GET", "/livez"))
         while must_close and not port.is_stranger and all(map(is_open, connections)):
             require(time.time() < end, "the node closes no connection")
             stream += 2
             for connection in connections:
                 with suppress(OSError):  # without new requests, the node would close it as dead
-                    connection.sendall(frame(HEADERS, END_STREAM | END_HEADERS, stream, alive))
+                    connection.sendall(frame(HEADERS, END_STREAM | END_HEADERS, stream, liveness_request))
             time.sleep(0.2)
         return f"{sum(map(is_open, connections))} of 4 connections are open"
 
@@ -237,11 +251,11 @@ def read_nothing(send, must_close):
             parts = [{"lock": f"orders/{number:03}/{part:03}{'x' * 400}"} for part in range(64)]
             c.acquire(session, None, number, parts=parts, metadata="m" * 4000, sequencer=False)
         sizes, counts = zip(*api.page_sizes(c.port(c.follower, "worker")))
-        seen = f"{sum(counts)} locks on {len(sizes)} pages of at most {max(sizes) >> 10} KiB"
-        need(sum(counts) == 2560 and max(sizes) <= 256 << 10, seen)
-        seen += "; " + c.attack(ask, [c.leader, c.follower])
-        require(c.call("locks", c.leader).code == 200, f"another client cannot list locks; {seen}")
-        return c.need_no_harm(seen)
+        evidence = f"{sum(counts)} locks on {len(sizes)} pages of at most {max(sizes) >> 10} KiB"
+        assert_safe(sum(counts) == 2560 and max(sizes) <= 256 << 10, evidence)
+        evidence += "; " + c.attack(ask, [c.leader, c.follower])
+        require(c.call("locks", c.leader).code == 200, f"another client cannot list locks; {evidence}")
+        return c.assert_no_harm(evidence)
 
 
 @case("A8-unread")
@@ -260,7 +274,7 @@ def unread_answers():
 
 @case("A8-stream")
 def unread_stream():
-    """The same on streams, with 900 requests in each frame."""
+    """Requests a list of 10 MB on gRPC streams, 900 times in each frame, and reads no answers."""
 
     def send(port, connection):
         headers = encoded(*request_headers(port, "POST", api.STREAM))
@@ -274,19 +288,20 @@ def unread_stream():
 
 @case("A9-unfinished")
 def unfinished_requests():
-    """300 requests on one connection, then 10 on each of 30. Each sends 1 MiB except for its end, and waits."""
+    """300 requests on one connection, then 10 on each of 30. Each sends all but the end of a 1 MiB message, and waits."""
 
     def attack(port):
         with ThreadPoolExecutor(31) as pool:
-            small = pool.submit(send_unfinished, port, 1, 1000)  # only the timeout ends this one
+            small = pool.submit(send_unfinished, port, 1, 1000)  # too small for a size limit, so it must time out
             results = [send_unfinished(port, 300), *pool.map(send_unfinished, [port] * 30, [10] * 30)]
-        ends = sum(results, small.result())
-        need(not ends["still open"], f"{ends}")
-        require(ends["status 16"] if port.is_stranger else ends["closed"] and ends["status 4"], f"{ends}")
-        return dict(ends)
+        outcomes = sum(results, small.result())
+        assert_safe(not outcomes["still open"], f"{outcomes}")
+        # The gRPC status 16 is UNAUTHENTICATED, and 4 is DEADLINE_EXCEEDED.
+        require(outcomes["status 16"] if port.is_stranger else outcomes["closed"] and outcomes["status 4"], f"{outcomes}")
+        return dict(outcomes)
 
     with Cluster() as c:
-        return c.need_no_harm(c.attack(attack))
+        return c.assert_no_harm(c.attack(attack))
 
 
 def send_unfinished(port, count, length=SIZES[1]):
@@ -294,7 +309,7 @@ def send_unfinished(port, count, length=SIZES[1]):
     message = b"\0" + struct.pack(">I", length) + bytes(length - 100)
     state = h2.connection.H2Connection(h2.config.H2Configuration(header_encoding="utf-8"))
     state.initiate_connection()
-    sent, ends, end = dict.fromkeys(range(1, 2 * count, 2), 0), collections.Counter(), time.time() + 30
+    sent, outcomes, end = dict.fromkeys(range(1, 2 * count, 2), 0), collections.Counter(), time.time() + 30
     for stream in sent:
         state.send_headers(stream, request_headers(port, "POST", api.LONG_REQUEST))
     with api.connect_socket(port) as connection, suppress(OSError, h2.exceptions.ProtocolError):
@@ -312,8 +327,8 @@ def send_unfinished(port, count, length=SIZES[1]):
                 raise ConnectionError
             for event in state.receive_data(data):
                 if isinstance(event, h2.events.ResponseReceived):
-                    ends[f"status {dict(event.headers).get('grpc-status')}"] += 1
+                    outcomes[f"status {dict(event.headers).get('grpc-status')}"] += 1
                 if isinstance(event, (h2.events.StreamReset, h2.events.StreamEnded)):
                     sent.pop(event.stream_id, None)
-        return ends + collections.Counter({"still open": len(sent)})
-    return ends + collections.Counter(closed=len(sent))
+        return outcomes + collections.Counter({"still open": len(sent)})
+    return outcomes + collections.Counter(closed=len(sent))

@@ -1,7 +1,8 @@
-"""Prepares and runs cases: Python packages, protobuf stubs, a private network, and one line of output for each case.
+"""The test runner of the attacks. A *case* is one attack: a function with the decorator `@case`.
 
-`main` prepares a temporary directory and then starts the script again in new Linux namespaces. There, only loopback
-exists, and every process and mount ends with the run.
+`main` prepares a temporary directory with Python packages and protobuf stubs, and then starts the script again in new
+Linux namespaces. There, only loopback exists, and every process and mount ends with the run. The second start runs the
+cases, and prints one line for each.
 """
 
 import argparse
@@ -19,7 +20,7 @@ from pathlib import Path
 
 CASES = {}
 REPOSITORY = Path(__file__).resolve().parents[2]
-INSIDE = "LAB_DIR" in os.environ  # in the namespaces, where the Python packages are installed
+INSIDE = "LAB_DIR" in os.environ  # true in the second start, which has the namespaces and the Python packages
 DIR = Path(os.environ.get("LAB_DIR", "."))  # the temporary directory, once `main` has prepared it
 BINARY = DIR / "palisade"
 CHECKOUT = DIR / "checkout"
@@ -37,13 +38,14 @@ class Disturbed(Failed):
     """A call failed or the leader changed. A busy machine can cause this too, so the case is repeated."""
 
 
-def need(condition, otherwise):
+def assert_safe(condition, message):
+    """Checks that the cluster withstood the attack. Otherwise, the case fails with the result BROKEN."""
     if not condition:
-        raise Failed(otherwise)
+        raise Failed(message)
 
 
 def case(name, **options):
-    """Registers a case. The first line of its docstring is its title; `options` go to the function that calls it."""
+    """Registers a case. The first line of its docstring is its title; `options` are passed to the `call` of `main`."""
 
     def register(function):
         CASES[name] = function, options
@@ -63,7 +65,8 @@ def label(name):
 def main(description, packages, call, passed, failed):
     """Runs the cases named on the command line, or all, and exits with 1 if one failed.
 
-    `call(function, **options)` calls a case and returns its evidence.
+    `call(function, **options)` calls a case and returns its evidence: a text that says what the case observed.
+    `packages` are installed with pip. `passed` and `failed` are the words to print for these two results.
     """
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("names", nargs="*", metavar="CASE", help="cases to run [default: all]")
@@ -106,7 +109,7 @@ def prepare_and_enter(directory, packages):
     subprocess.run([python, "-m", "pip", "install", "--quiet", *packages], check=True)
     make_stubs(python, checkout / "proto", directory / "stubs")
     as_root = ["--map-root-user"] if os.geteuid() else []
-    # The shell is the first process of its namespace, so it collects the processes that lose their parents.
+    # The shell is the first process of its namespace, so it reaps orphaned processes.
     inside = ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh", python, *sys.argv]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE")}
     temporary = directory / "tmp"
@@ -133,9 +136,9 @@ def run(names, call, passed, failed):
     for name in names:
         function, options = CASES[name]
         start = time.time()
-        for left in reversed(range(ATTEMPTS)):
+        for retries_left in reversed(range(ATTEMPTS)):
             result, evidence = attempt(lambda: call(function, **options), passed, failed)
-            if not left or not (result == "ERROR" or isinstance(evidence, Disturbed)):
+            if not retries_left or not (result == "ERROR" or isinstance(evidence, Disturbed)):
                 break
             print(f"{label(name)} again  {evidence}", flush=True)
         counts[result] += 1

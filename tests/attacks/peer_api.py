@@ -1,4 +1,7 @@
-"""Everything that depends on the protocol between Palisade's nodes, and on their files."""
+"""Everything that depends on the protocol between Palisade's nodes, and on their files.
+
+The Raft messages and the snapshot file are encoded by hand here, so this file must change when their formats do.
+"""
 
 import base64
 import datetime
@@ -25,15 +28,19 @@ if lab.INSIDE:  # the Python packages are installed only there
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
     from palisade.raft.v1 import peer_pb2, peer_pb2_grpc, relay_pb2, relay_pb2_grpc
 
-ANY_INDEX = 1 << 40
-INTRUDERS = "no TLS", "no certificate", "own authority", "client authority"  # and "member" has the cluster key
+HUGE_INDEX = 1 << 40  # higher than every real log index
+# The ways in which an intruder connects to a peer port. The last two present a certificate that is signed by the
+# intruder's own CA, or by the cluster's CA for the client port. The further way "member" presents a valid certificate.
+INTRUDERS = "no TLS", "no certificate", "own authority", "client authority"
 
 
-def numbers(*values):
+def pack_u64(*values):
     return struct.pack(f"<{len(values)}Q", *values)
 
 
 class ClusterKey:
+    """Reads `cluster.key`, and derives the same keys from it as a node does."""
+
     def __init__(self, file):
         document = json.loads(file.read_text())
         (key,) = document["keys"]
@@ -45,12 +52,12 @@ class ClusterKey:
         return HKDF(SHA256(), 32, bytes.fromhex(self.cluster_id), f"palisade 1 {purpose}".encode()).derive(self.secret)
 
     def authority(self, port):
-        """The name and the private key of a certificate authority."""
+        """Returns the name and the private key of the certificate authority for `port`, which is "peer" or "client"."""
         number = int.from_bytes(self.derive(f"{port} authority 0"), "big")
         return f"Palisade {port} authority {self.id}", ec.derive_private_key(number, ec.SECP256R1())
 
     def tls(self, way, member):
-        """TLS settings that trust every server, and that claim to belong to a member."""
+        """Returns TLS settings that trust every server, and claim to be `member`. `way` is in `INTRUDERS`, or "member"."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         context.set_alpn_protocols(["h2"])
@@ -87,7 +94,7 @@ def tunnel(address, context):
 
 
 def certificate(subject, issuer, extension):
-    """Subject and issuer each consist of a name and a private key."""
+    """Returns a certificate as PEM. Subject and issuer each consist of a name and a private key."""
     names = [x509.Name.from_rfc4514_string(f"CN={name}") for name, _ in (issuer, subject)]
     years = datetime.datetime(2000, 1, 1), datetime.datetime(9999, 1, 1)
     builder = x509.CertificateBuilder(*names, subject[1].public_key(), 1, *years).add_extension(extension, False)
@@ -95,7 +102,10 @@ def certificate(subject, issuer, extension):
 
 
 class Peer:
-    """Calls to the peer port of a node in the name of the next node. Errors are returned as text."""
+    """Calls the peer port of a node, and poses as the next node (n2 for n1). Errors are returned as text.
+
+    `way` says how it connects: as one of `INTRUDERS`, or as "member" with a valid certificate.
+    """
 
     def __init__(self, cluster, node, way):
         other, address = (node + 1) % 3, cluster.peers[node]
@@ -114,9 +124,9 @@ class Peer:
         return attempt(relay_pb2_grpc.RelayStub(self.channel).NodeStatus, relay_pb2.NodeStatusRequest(), **self.sender)
 
     def vote(self, term):
-        """Asks for a vote with a long log, as after a transfer of leadership."""
-        last_entry = b"\x01" + numbers(ANY_INDEX, ANY_INDEX)
-        body = b"\x01" + numbers(term) + b"\x01" + numbers(self.id) + b"\x00" + last_entry + b"\x01"
+        """Asks for a vote. Claims a very long log and a transfer of the leadership, so that a node has no reason to refuse."""
+        last_entry = b"\x01" + pack_u64(HUGE_INDEX, HUGE_INDEX)
+        body = b"\x01" + pack_u64(term) + b"\x01" + pack_u64(self.id) + b"\x00" + last_entry + b"\x01"
         return attempt(self.stub.Vote, peer_pb2.Body(body=body), **self.sender)
 
     def send_garbage(self, count):
@@ -125,17 +135,17 @@ class Peer:
         return {call.code().name for call in calls}
 
     def append(self, term, previous):
-        """Appends an empty entry as the leader of a new term. `previous`: (term, index)."""
-        entry = numbers(term) + b"\x00"
-        head = b"\x01" + numbers(term) + b"\x01" + numbers(self.id) + b"\x01"
-        head += b"\x01" + numbers(*previous) + b"\x01" + numbers(term, previous[1] + 1) + struct.pack("<I", 1)
+        """Appends an empty entry as the leader of a new term. `previous` is the term and index of the entry before it."""
+        entry = pack_u64(term) + b"\x00"
+        head = b"\x01" + pack_u64(term) + b"\x01" + pack_u64(self.id) + b"\x01"
+        head += b"\x01" + pack_u64(*previous) + b"\x01" + pack_u64(term, previous[1] + 1) + struct.pack("<I", 1)
         body = b"\x01" + struct.pack("<I", len(head)) + head + struct.pack("<I", len(entry)) + entry
         return attempt(lambda: list(self.stub.Append(iter([peer_pb2.Body(body=body)]), **self.sender)))
 
     def install_snapshot(self, state, term, index):
         """Installs a state as the leader of a new term, as if it was from this log index."""
-        state = state[:6] + numbers(term, index) + state[22:]
-        head = b"\x01" + numbers(term) + b"\x01" + numbers(self.id) + b"\x01" + numbers(len(state))
+        state = state[:6] + pack_u64(term, index) + state[22:]
+        head = b"\x01" + pack_u64(term) + b"\x01" + pack_u64(self.id) + b"\x01" + pack_u64(len(state))
         chunks = [b"\x01\x01" + state[start : start + 262144] for start in range(0, len(state), 262144)]
         parts = [b"\x01\x00" + head, *chunks, b"\x01\x02" + struct.pack("<I", zlib.crc32(state))]
         return attempt(self.stub.Snapshot, iter([peer_pb2.Body(body=part) for part in parts]), **self.sender)
@@ -152,7 +162,7 @@ class Peer:
 
 
 def snapshot_state(data_dir):
-    """The state in the last snapshot of a node: blocks of 64 KiB, each with a checksum."""
+    """Returns the state in the last snapshot of a node. The file has it in blocks of 64 KiB, each followed by a checksum."""
     data = max((data_dir / "snapshots").glob("snap-*")).read_bytes()
     size = struct.unpack("<Q", data[9:17])[0]
     state, start = b"", 21

@@ -1,44 +1,52 @@
-"""Attacks on the port where nodes talk to each other. The attackers know the IDs of the nodes."""
+"""Attacks on the port where nodes talk to each other. The attackers know the IDs of the nodes.
+
+Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
+`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing.
+"""
 
 import time
 
 import api
 import peer_api
 from cluster import NODES, Cluster, require
-from lab import case, need
+from lab import assert_safe, case
 from peer_api import INTRUDERS, Peer
 
 
 def intrude(c, call):
-    """Makes a call to each node in each way that needs no certificate of a member. No connection may come about."""
+    """Runs `call(peer)` against each node, in each way of `INTRUDERS`. The node must refuse each connection.
+
+    A call with a member's certificate comes first, to prove that the peer port is reachable at all.
+    """
     for node in NODES:
         member = Peer(c, node, "member").node_status()
-        require(not isinstance(member, str), f"even a member is {member}")
+        require(not isinstance(member, str), f"the call of a member failed too: {member}")
         for way in INTRUDERS:
             answer = call(Peer(c, node, way))
-            need(str(answer).startswith("refused: UNAVAILABLE"), f"with {way}: {str(answer)[:200]}")
+            assert_safe(str(answer).startswith("refused: UNAVAILABLE"), f"with {way}: {str(answer)[:200]}")
     return f"no connection with {', '.join(INTRUDERS)}"
 
 
 def last_entry(c):
+    """Returns the current term and the highest committed log index."""
     status = c.call("status", caller="root")
     return status["term"], max(node["committed"] for node in status["nodes"])
 
 
 @case("A1-term")
 def highest_term():
-    """Vote requests with the highest term, also from a member. No higher term exists, so no leader could follow."""
+    """Vote requests with the highest term, also from a member. If a node accepted it, no later election would be possible."""
     with Cluster() as c:
-        seen = intrude(c, lambda peer: peer.vote(2**64 - 1))
+        evidence = intrude(c, lambda peer: peer.vote(2**64 - 1))
         answers = [str(Peer(c, node, "member").vote(2**64 - 1)) for node in NODES]
         ready = c.is_ready(10)
         c.kill()
         c.start()
         ready_again = c.is_ready(30)
-        seen += f"; a member is {answers[0]}; ready: {ready}, after a restart of all nodes: {ready_again}"
-        need(ready and ready_again, seen)
-        require(all(f"term {2**64 - 1}" in answer for answer in answers), seen)
-        return seen
+        evidence += f"; a member is {answers[0]}; ready: {ready}, after a restart of all nodes: {ready_again}"
+        assert_safe(ready and ready_again, evidence)
+        require(all(f"term {2**64 - 1}" in answer for answer in answers), evidence)
+        return evidence
 
 
 @case("A2-names")
@@ -57,9 +65,9 @@ def votes_without_end():
         term, end = c.term(), time.time() + 8
         while time.time() < end:
             term += 10
-            seen = intrude(c, lambda peer: peer.vote(term))
+            evidence = intrude(c, lambda peer: peer.vote(term))
             time.sleep(0.1)
-        return c.need_no_harm(seen)
+        return c.assert_no_harm(evidence)
 
 
 @case("A2-append")
@@ -67,11 +75,12 @@ def append_as_leader():
     """Adds an entry to the log of each node, as the leader of a higher term."""
     with Cluster() as c:
         last = last_entry(c)
-        seen = intrude(c, lambda peer: peer.append(last[0] + 1000, last))
-        need(c.term() < 1000, seen)
+        evidence = intrude(c, lambda peer: peer.append(last[0] + 1000, last))
+        assert_safe(c.term() < 1000, evidence)
+        # The same message from a member proves that its format is still right.
         answers = Peer(c, c.follower, "member").append(0, (0, 0))  # with an old term, it does no harm
         require(answers and not isinstance(answers, str), f"the node cannot decode the message: {answers}")
-        return seen
+        return evidence
 
 
 @case("A2-snapshot")
@@ -85,9 +94,9 @@ def old_snapshot():
         state = peer_api.snapshot_state(c.dir / "n1")
         c.acquire(c.session(), "orders/1")
         term, index = last_entry(c)
-        seen = intrude(c, lambda peer: peer.install_snapshot(state, term + 5, index + 100))
-        need(c.held("orders/1"), seen)
-        return seen
+        evidence = intrude(c, lambda peer: peer.install_snapshot(state, term + 5, index + 100))
+        assert_safe(c.held("orders/1"), evidence)
+        return evidence
 
 
 @case("A2-relay")
@@ -95,11 +104,11 @@ def requests_of_others():
     """Poses as a follower and passes on a request of root that breaks the victim's lock."""
     with Cluster() as c:
         token = c.acquire(c.session(), "orders/1")["token"]
-        seen = intrude(c, lambda peer: peer.break_lock("orders/1", token))
-        need(c.held("orders/1"), seen)
+        evidence = intrude(c, lambda peer: peer.break_lock("orders/1", token))
+        assert_safe(c.held("orders/1"), evidence)
         answer = Peer(c, c.leader, "member").break_lock("orders/1", token)
         require(not c.held("orders/1"), f"the message has no effect even from a member: {answer}")
-        return seen
+        return evidence
 
 
 @case("A13-log")
@@ -117,8 +126,8 @@ def log_flood():
         for _ in range(10):
             intrude(c, Peer.node_status)
             require(member.send_garbage(200) == {"INVALID_ARGUMENT"}, "the node didn't decode the messages")
-        seen = c.attack(refused_calls, [0])
+        evidence = c.attack(refused_calls, [0])
         kib, seconds = (c.log(0).stat().st_size - before) >> 10, time.time() - start
-        seen = f"2000 invalid messages; {seen}; the log grew by {kib} KiB in {seconds:.0f} s"
-        need(kib < max(100, 10 * seconds), seen)
-        return seen
+        evidence = f"2000 invalid messages; {evidence}; the log grew by {kib} KiB in {seconds:.0f} s"
+        assert_safe(kib < max(100, 10 * seconds), evidence)
+        return evidence

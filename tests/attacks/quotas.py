@@ -1,4 +1,9 @@
-"""Attacks in which one client takes all of something that other clients need."""
+"""Attacks in which one client tries to use up a limit that all clients share, such as the number of sessions.
+
+Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
+`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing. `c.attack` runs a
+function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`.
+"""
 
 import collections
 import json
@@ -7,12 +12,13 @@ import time
 import api
 from api import Stream
 from cluster import Cluster, require
-from lab import case, need
+from lab import assert_safe, case
 
 
 def refused_stream(c):
+    """Checks that a stranger can't open a stream at all, and returns the evidence."""
     answer = str(api.attempt(Stream, c.port(c.leader, "stranger")))
-    need("UNAUTHENTICATED" in answer, f"the stream of a stranger: {answer}")
+    assert_safe("UNAUTHENTICATED" in answer, f"the stream of a stranger: {answer}")
     return "stranger: UNAUTHENTICATED"
 
 
@@ -28,10 +34,10 @@ def all_sessions():
             count += len(opened)
         stream.close()
         other = c.call("open", c.follower, client="other")
-        seen = f"{refused_stream(c)}; worker: {count} sessions, then {errors}; another client: {other.code}"
-        need(other.title != "LIMIT_REACHED", seen)
-        require(count >= 1000 and "LIMIT_REACHED" in errors and other.code == 200, seen)
-        return f"{seen}; at most {c.peaks} MiB"
+        evidence = f"{refused_stream(c)}; worker: {count} sessions, then {errors}; another client: {other.code}"
+        assert_safe(other.title != "LIMIT_REACHED", evidence)
+        require(count >= 1000 and "LIMIT_REACHED" in errors and other.code == 200, evidence)
+        return f"{evidence}; at most {c.peaks} MiB"
 
 
 @case("A11-metadata")
@@ -46,16 +52,16 @@ def much_metadata():
             errors = set(stream.acquire(session, locks, 4096)) - {"OVERLOADED"}
             acquired += 40
         stream.close()
-        seen = f"{refused_stream(c)}; worker: {acquired} locks, then {errors or 'no error'}; at most {c.peaks} MiB"
-        need(errors, seen)
-        require(acquired >= 1000 and errors == {"LIMIT_REACHED"}, seen)
+        evidence = f"{refused_stream(c)}; worker: {acquired} locks, then {errors or 'no error'}; at most {c.peaks} MiB"
+        assert_safe(errors, evidence)
+        require(acquired >= 1000 and errors == {"LIMIT_REACHED"}, evidence)
         c.acquire(c.session(), "orders/other", metadata="m" * 4096)
-        return seen
+        return evidence
 
 
 @case("A12-revoked")
 def connections_of_a_thief():
-    """A thief keeps its connections open after the revocation, so that the new access token can't connect."""
+    """A thief keeps connections open after its stolen access token is revoked, to use up the principal's quota."""
     with Cluster(connections_max=100) as c:
         port = c.port(c.leader, "worker")
         connections = [api.connect(port) for _ in range(60)]
@@ -64,10 +70,10 @@ def connections_of_a_thief():
         _, context = (c.cli(arguments, "root") for arguments in api.revoke_and_renew("worker"))
         c.access_tokens["worker"] = json.loads(context)["token"]
         renewed = c.call("locks", c.leader, "worker").code
-        seen = f"the thief has {codes.count(200)} connections; the new access token: {renewed}"
-        need(renewed != 429, seen)
-        require(renewed == 200, seen)
-        return seen
+        evidence = f"the thief has {codes.count(200)} connections; the new access token: {renewed}"
+        assert_safe(renewed != 429, evidence)
+        require(renewed == 200, evidence)
+        return evidence
 
 
 @case("A12-streams")
@@ -78,9 +84,9 @@ def all_streams():
         streams = [answer for answer in answers if isinstance(answer, Stream)]
         for stream in streams:
             stream.close()
-        seen = f"{refused_stream(c)}; {len(streams)} streams with that of another client; worker: {answers[-2]}"
-        need(answers[-1] in streams and len(streams) == 50, seen)
-        return c.need_no_harm(seen)
+        evidence = f"{refused_stream(c)}; {len(streams)} streams with that of another client; worker: {answers[-2]}"
+        assert_safe(answers[-1] in streams and len(streams) == 50, evidence)
+        return c.assert_no_harm(evidence)
 
 
 @case("A12-watches")
@@ -93,35 +99,35 @@ def all_watches():
         watches.extend(own)
         codes = collections.Counter(watch.status for watch in own)
         require(set(codes) == {401} if port.is_stranger else codes[200] > 400, f"answers {codes}")
-        need(codes[200] <= 500, f"answers {codes}")
+        assert_safe(codes[200] <= 500, f"answers {codes}")
         return dict(codes)
 
     with Cluster() as c:
-        seen = c.attack(attack, [c.follower])
+        evidence = c.attack(attack, [c.follower])
         other = api.watch(c.port(c.follower, "honest")).status
-        seen += f"; another client's watch: {other}"
-        need(other == 200, seen)
-        return c.need_no_harm(seen)
+        evidence += f"; another client's watch: {other}"
+        assert_safe(other == 200, evidence)
+        return c.assert_no_harm(evidence)
 
 
 @case("A12-waits")
 def all_waiting_calls():
-    """One client waits for a lock in 4400 unary calls at a node, to take all places for waiting calls."""
+    """One client waits for a lock in 4400 unary calls at a node, so that nobody else's call can wait there."""
 
     def attack(port):
         channels = [api.channel(port) for _ in range(8)]
         waits = [api.wait_for_lock(port, channels[n % 8], session, n + 1, "orders/busy") for n in range(4400)]
         time.sleep(8)
-        ends = collections.Counter(wait.code().name if wait.done() else "waits" for wait in waits)
+        outcomes = collections.Counter(wait.code().name if wait.done() else "waits" for wait in waits)
         opened = c.call("open", c.follower, client="other")
         for channel in channels:
             channel.close()
-        seen = f"{dict(ends)}, another client: {opened.title or 'opened a session'}"
-        is_limited = ends["UNAUTHENTICATED"] == 4400 if port.is_stranger else 1000 < ends["waits"] < 2048
-        require(is_limited and opened.code == 200, seen)
-        return seen
+        evidence = f"{dict(outcomes)}, another client: {opened.title or 'opened a session'}"
+        is_limited = outcomes["UNAUTHENTICATED"] == 4400 if port.is_stranger else 1000 < outcomes["waits"] < 2048
+        require(is_limited and opened.code == 200, evidence)
+        return evidence
 
     with Cluster() as c:
         c.acquire(c.session(), "orders/busy")
         session = c.session("worker")
-        return c.need_no_harm(c.attack(attack, [c.follower]))
+        return c.assert_no_harm(c.attack(attack, [c.follower]))

@@ -1,4 +1,8 @@
-"""Forged sequencers: signed with a planted key, with no key at all, or changed after signing."""
+"""Attacks with forged sequencers: signed with the attacker's own key, not signed at all, or changed after signing.
+
+Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
+`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing.
+"""
 
 import base64
 import hmac
@@ -9,17 +13,18 @@ import sys
 import api
 import lab
 from cluster import NODES, Cluster, require
-from lab import case, need
+from lab import assert_safe, case
 from peer_api import ClusterKey
 from peer_port import intrude, last_entry
 
 if lab.INSIDE:  # the Python packages are installed only there
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))  # of the attacker
+    ATTACKER_KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))
 
 HIGHEST_TOKEN = 2**53 - 1
 VERIFIERS = {"verify.py": sys.executable, "verify.sh": "sh", "verify.mjs": "node", "Verify.java": "java"}
+# Constants of the curve of Ed25519. Everybody can make a valid signature for a public key that is a point of small order.
 PRIME = 2**255 - 19
 ORDER_8 = 2707385501144840649318225287225658788936804267575313519463743609750303402022  # y of a point of order 8
 GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
@@ -36,7 +41,7 @@ def decode(text):
 
 
 def forge(genuine, sign, header=None, **claims):
-    """A copy of a sequencer with other fields. `sign` returns the signature of its bytes."""
+    """Returns a copy of a sequencer with changed header fields and claims. `sign(data)` returns the new signature."""
     old_header, old_claims = (json.loads(decode(part)) for part in genuine.split(".")[:2])
     text = f"{encode(old_header | (header or {}))}.{encode(old_claims | claims)}"
     return f"{text}.{encode(sign(text.encode()))}"
@@ -47,33 +52,37 @@ def jwk(key_id, public_key):
 
 
 def accepted_offline(c, forged, genuine, planted=(), refusal="rejected"):
-    """Checks sequencers with the programs in docs/verify. Returns their answers that don't begin with `refusal`."""
+    """Checks sequencers with the programs in docs/verify. Returns their answers that don't begin with `refusal`.
+
+    The programs get the cluster's public keys, and the keys in `planted`. Each must accept the `genuine` sequencer.
+    """
     keys = lab.DIR / "keys.json"
     keys.write_text(json.dumps({"keys": [*planted, *c.call("keys", c.leader)["keys"]]}))
     accepted = []
     for name, program in VERIFIERS.items():
         command = [program, lab.CHECKOUT / "docs/verify" / name, keys, ClusterKey(c.key_file).cluster_id, "orders/1"]
-        told = subprocess.run(command, input="\n".join([*forged, genuine, ""]), capture_output=True, text=True)
-        *answers, last = told.stdout.splitlines() or [""]
+        result = subprocess.run(command, input="\n".join([*forged, genuine, ""]), capture_output=True, text=True)
+        *answers, last = result.stdout.splitlines() or [""]
         genuine_accepted = len(answers) == len(forged) and last.isdigit()
-        need(genuine_accepted, f"{name} refuses a genuine sequencer: {last} {told.stderr[-200:]}")
+        assert_safe(genuine_accepted, f"{name} refuses a genuine sequencer: {last} {result.stderr[-200:]}")
         accepted += [f"{name}, {at}: {answer}" for at, answer in enumerate(answers) if not answer.startswith(refusal)]
     return accepted
 
 
 @case("A3-key")
 def planted_key():
-    """Forges a sequencer with the highest token and its own key. A resource that accepts it rejects every holder."""
+    """Forges a sequencer with the highest token and its own key. A resource that accepted it would reject every holder."""
     with Cluster() as c:
         genuine, last = c.acquire(c.session(), "orders/1")["sequencer"], last_entry(c)
-        seen = intrude(c, lambda peer: peer.append(last[0] + 1, last))
+        # The attacker must not be able to write to the log, and the nodes must publish no other key than their own.
+        evidence = intrude(c, lambda peer: peer.append(last[0] + 1, last))
         derived = Ed25519PrivateKey.from_private_bytes(ClusterKey(c.key_file).signing_key).public_key()
         published = {key["x"] for node in NODES for key in c.call("keys", node, "stranger")["keys"]}
-        need(published == {encode(derived.public_bytes_raw())}, f"the nodes publish {published}")
-        forged = [forge(genuine, KEY.sign, header, token=HIGHEST_TOKEN) for header in ({}, {"kid": "planted"})]
+        assert_safe(published == {encode(derived.public_bytes_raw())}, f"the nodes publish {published}")
+        forged = [forge(genuine, ATTACKER_KEY.sign, header, token=HIGHEST_TOKEN) for header in ({}, {"kid": "planted"})]
         accepted = accepted_offline(c, forged, genuine)
-        need(not accepted, f"{accepted}")
-        return f"the nodes publish only the key from cluster.key; forged sequencers are refused; {seen}"
+        assert_safe(not accepted, f"{accepted}")
+        return f"the nodes publish only the key from cluster.key; forged sequencers are refused; {evidence}"
 
 
 @case("A3-weak-key")
@@ -86,7 +95,7 @@ def weak_key():
         genuine = c.acquire(c.session(), "orders/1")["sequencer"]
         forged = [forge(genuine, lambda _: b"\x01" + bytes(63), {"kid": key["kid"]}) for key in planted]
         accepted = accepted_offline(c, forged, genuine, planted, "rejected: unknown key")
-        need(not accepted, f"{accepted}")
+        assert_safe(not accepted, f"{accepted}")
         return f"{len(VERIFIERS)} programs skip {len(keys)} keys, and accept the genuine sequencer"
 
 
@@ -96,36 +105,36 @@ def forged_sequencers():
     with Cluster() as c:
         genuine = c.acquire(c.session(), "orders/1")["sequencer"]
         header, claims, signature = genuine.split(".")
-        old = decode(signature)
+        old_signature = decode(signature)
         key_id = json.loads(decode(header))["kid"]
         public_key = next(decode(key["x"]) for key in c.call("keys", c.leader)["keys"] if key["kid"] == key_id)
 
         def mac(algorithm):
             return lambda text: hmac.digest(public_key, text, algorithm)
 
-        more = {"token": json.loads(decode(claims))["token"] + 1}
-        own_key = jwk(key_id, KEY.public_key().public_bytes_raw())
-        larger = int.from_bytes(old[32:], "little") + GROUP_ORDER
+        higher_token = {"token": json.loads(decode(claims))["token"] + 1}
+        own_key = jwk(key_id, ATTACKER_KEY.public_key().public_bytes_raw())
+        larger = int.from_bytes(old_signature[32:], "little") + GROUP_ORDER
         forged = {
-            "no algorithm or signature": forge(genuine, lambda _: b"", {"alg": "none"}, **more),
-            "no algorithm": forge(genuine, lambda _: old, {"alg": "none"}, **more),
-            "HS256 with the public key": forge(genuine, mac("sha256"), {"alg": "HS256"}, **more),
-            "HS512 with the public key": forge(genuine, mac("sha512"), {"alg": "HS512"}, **more),
-            "higher token": forge(genuine, lambda _: old, **more),
-            "key ID as a path": forge(genuine, lambda _: old, {"kid": "../../etc/passwd"}),
-            "own key in the header": forge(genuine, KEY.sign, {"jwk": own_key}, **more),
+            "no algorithm or signature": forge(genuine, lambda _: b"", {"alg": "none"}, **higher_token),
+            "no algorithm": forge(genuine, lambda _: old_signature, {"alg": "none"}, **higher_token),
+            "HS256 with the public key": forge(genuine, mac("sha256"), {"alg": "HS256"}, **higher_token),
+            "HS512 with the public key": forge(genuine, mac("sha512"), {"alg": "HS512"}, **higher_token),
+            "higher token": forge(genuine, lambda _: old_signature, **higher_token),
+            "key ID as a path": forge(genuine, lambda _: old_signature, {"kid": "../../etc/passwd"}),
+            "own key in the header": forge(genuine, ATTACKER_KEY.sign, {"jwk": own_key}, **higher_token),
             "other last character": genuine[:-1] + DIGITS[DIGITS.index(genuine[-1]) ^ 1],
             "padding": f"{genuine}==",
-            "signature plus group order": f"{header}.{claims}.{encode(old[:32] + larger.to_bytes(32, 'little'))}",
+            "signature plus group order": f"{header}.{claims}.{encode(old_signature[:32] + larger.to_bytes(32, 'little'))}",
             "empty signature": f"{header}.{claims}.{encode(bytes(64))}",
-            "other type": forge(genuine, lambda _: old, {"typ": "JWT"}),
+            "other type": forge(genuine, lambda _: old_signature, {"typ": "JWT"}),
             "4000 dots": "." * 4000,
         }
         port = c.port(c.leader, "worker")
         answers = {name: api.request(port, "check_sequencer", sequencer=text) for name, text in forged.items()}
-        need(c.call("check_sequencer", c.leader, "stranger", sequencer=genuine).code == 401, "a stranger may check")
+        assert_safe(c.call("check_sequencer", c.leader, "stranger", sequencer=genuine).code == 401, "a stranger may check")
         require(api.request(port, "check_sequencer", sequencer=genuine).get("current"), "the genuine one is refused")
         accepted = [f"the node accepts {name}" for name, answer in answers.items() if answer.get("current")]
         accepted += accepted_offline(c, list(forged.values()), genuine)
-        need(not accepted, f"{accepted}, of {list(forged)}")
+        assert_safe(not accepted, f"{accepted}, of {list(forged)}")
         return f"all {len(forged)} refused: {', '.join(forged)}"

@@ -1,4 +1,4 @@
-//! `palisade admin` against a running cluster.
+//! Tests `palisade admin` against a running cluster.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -16,8 +16,8 @@ fn admin(live: &Live, arguments: &[&str]) -> Output {
     command.stdin(Stdio::null()).output().unwrap()
 }
 
-/// Runs a command that must succeed, and returns its document.
-fn done(live: &Live, arguments: &[&str]) -> Value {
+/// Runs a command that must succeed, and returns the JSON that it prints.
+fn succeeds(live: &Live, arguments: &[&str]) -> Value {
     let output = admin(live, arguments);
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
@@ -43,8 +43,8 @@ async fn breaking_a_lock_notifies_its_holder_and_delays_others() {
     let wrong = (guard.token().get() - 1).to_string();
     fails(&live, &["break", "jobs", "--token", &wrong], 1);
     guard.check().unwrap();
-    // The holder may rely on its lease for up to its TTL. So the lock-delay is longer by the TTL.
-    let broken = done(&live, &["break", "jobs", "--yes"]);
+    // A holder that misses the break can continue to work until its lease ends. So the cluster adds the TTL to the lock-delay.
+    let broken = succeeds(&live, &["break", "jobs", "--yes"]);
     assert_eq!(broken["lock_delay_ms"], 25_000, "the TTL of 10 s and the lock-delay of 15 s");
     assert_eq!(soon("the holder is notified", guard.lost()).await, LostReason::Ended(EndReason::Broken));
     let view = client.get_lock(&name("jobs")).await.unwrap();
@@ -54,7 +54,7 @@ async fn breaking_a_lock_notifies_its_holder_and_delays_others() {
 
     // With --lock-delay 0s, the lock is free immediately.
     let other = hold(&session, "others").await;
-    let broken = done(&live, &["break", "others", "--yes", "--lock-delay", "0s"]);
+    let broken = succeeds(&live, &["break", "others", "--yes", "--lock-delay", "0s"]);
     assert_eq!(broken["lock_delay_ms"], 0);
     assert_eq!(soon("the holder is notified", other.lost()).await, LostReason::Ended(EndReason::Broken));
     assert!(hold(&session, "others").await.token() > other.token());
@@ -69,7 +69,7 @@ async fn ending_a_session_ends_its_holds() {
     let guard = hold(&session, "jobs").await;
     let id = session.id().0.to_string();
     fails(&live, &["end-session", &id], 2);
-    let ended = done(&live, &["end-session", &id, "--yes", "--lock-delay", "0s"]);
+    let ended = succeeds(&live, &["end-session", &id, "--yes", "--lock-delay", "0s"]);
     assert_eq!((ended["holding"].as_u64(), ended["waiting"].as_u64()), (Some(1), Some(0)));
     assert_eq!(soon("the holder is notified", guard.lost()).await, LostReason::Ended(EndReason::ByAdmin));
     fails(&live, &["end-session", &id, "--yes"], 5);
@@ -79,9 +79,9 @@ async fn ending_a_session_ends_its_holds() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_can_be_shown_and_changed() {
     let live = Live::start(3).await;
-    let shown = done(&live, &["settings"]);
+    let shown = succeeds(&live, &["settings"]);
     assert_eq!(shown["settings"]["waiters_per_lock_max"], 10_000);
-    let set = done(&live, &["settings", "waiters_per_lock_max=7", "history_others_max=100"]);
+    let set = succeeds(&live, &["settings", "waiters_per_lock_max=7", "history_others_max=100"]);
     assert_eq!(set["settings"]["waiters_per_lock_max"], 7);
     assert_eq!(set["settings"]["history_others_max"], 100);
     assert_eq!(set["settings"]["sessions_max"], shown["settings"]["sessions_max"]);
@@ -91,25 +91,25 @@ async fn settings_can_be_shown_and_changed() {
     // An unsupported version must not reach the log, because it would stop every node.
     fails(&live, &["settings", "cluster_version=2"], 2);
 
-    done(&live, &["delay-rule", "orders/", "--min", "1s", "--max", "5s"]);
-    let shown = done(&live, &["settings"]);
+    succeeds(&live, &["delay-rule", "orders/", "--min", "1s", "--max", "5s"]);
+    let shown = succeeds(&live, &["settings"]);
     assert_eq!(shown["delay_rules"][0]["max_ms"], 5_000);
     let client = live.client(Duration::from_secs(10));
     let session = client.open_session().await.unwrap();
     assert_eq!(
         hold(&session, "orders/7").await.lock_delay(),
         Duration::from_secs(5),
-        "the default, adjusted to the range"
+        "the default of 15 s is lowered to the maximum of the rule"
     );
     let outside = session.lock(name("orders/8")).lock_delay(Duration::from_secs(9)).acquire().await;
     assert!(matches!(outside, Err(palisade_client::AcquireError::LockDelayOutOfRange { .. })), "{outside:?}");
-    done(&live, &["delay-rule", "orders/", "--remove"]);
-    assert_eq!(done(&live, &["settings"])["delay_rules"].as_array().map(Vec::len), Some(0));
+    succeeds(&live, &["delay-rule", "orders/", "--remove"]);
+    assert_eq!(succeeds(&live, &["settings"])["delay_rules"].as_array().map(Vec::len), Some(0));
 
     // A lock has a capacity only while it is in use.
     fails(&live, &["capacity", "gpu", "4"], 1);
     let _gpu = session.lock(name("gpu")).capacity(2).acquire().await.unwrap();
-    done(&live, &["capacity", "gpu", "4"]);
+    succeeds(&live, &["capacity", "gpu", "4"]);
     assert_eq!(client.get_lock(&name("gpu")).await.unwrap().capacity, 4);
     client.close().await;
 }

@@ -1,4 +1,4 @@
-//! `palisade bench` measures real clusters. The tests check that it works, not how fast it is.
+//! Tests `palisade bench` on a real cluster. The test checks that the command works, not how fast the cluster is.
 
 use serde_json::Value;
 
@@ -8,10 +8,10 @@ use crate::live::{Live, eventually};
 async fn each_workload_is_measured_and_leaves_no_locks() {
     let live = Live::start_secure(3).await;
     for workload in ["grant", "contend", "check"] {
-        let words = ["-o", "json", "bench", workload, "--tasks", "1,5", "--duration", "2s"];
-        let answer = live.palisade().args(words).output().unwrap();
-        assert!(answer.status.success(), "{workload}: {}", String::from_utf8_lossy(&answer.stderr));
-        let document: Value = serde_json::from_slice(&answer.stdout).unwrap();
+        let arguments = ["-o", "json", "bench", workload, "--tasks", "1,5", "--duration", "2s"];
+        let output = live.palisade().args(arguments).output().unwrap();
+        assert!(output.status.success(), "{workload}: {}", String::from_utf8_lossy(&output.stderr));
+        let document: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(document["schema"], "palisade.bench/1");
         for (row, tasks) in [1, 5].into_iter().enumerate() {
             let row = &document["rows"][row];

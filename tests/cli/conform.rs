@@ -1,5 +1,8 @@
-//! `palisade conform` against the example service. The correct service passes, and each fault makes exactly the scenarios
-//! fail that test for it.
+//! Tests `palisade conform`, which checks whether a service fences correctly. The command runs named *scenarios*: each sends
+//! valid, stale or forged writes, and checks which ones the service accepts.
+//!
+//! The tests use the order service of the examples, which can be started with a deliberate fault. The correct service must pass.
+//! With a fault, exactly those scenarios must fail that are meant to detect it.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -49,7 +52,7 @@ const FAULTS: [(&str, &[&str]); 11] = [
     ("answers500", &UNFENCED),
 ];
 
-/// All scenarios except those in which only the current holder writes.
+/// The scenarios that a service without any check fails: all except those in which only the current holder writes.
 const UNFENCED: [&str; 13] = [
     "stale_after_newer",
     "claim_then_stale",
@@ -66,7 +69,7 @@ const UNFENCED: [&str; 13] = [
     "marks_survive_reopening",
 ];
 
-/// The URL scheme and the requests of a protocol.
+/// How to call the service over HTTP or gRPC: the URL scheme, and the values of `--write`, `--claim` and `--read`.
 struct Api {
     scheme: &'static str,
     write: &'static str,
@@ -91,10 +94,13 @@ async fn conform(live: &Live, service: &Service, api: &Api, more: &[&str]) -> Ou
     tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
 }
 
-/// Returns the names of the scenarios with this result.
-fn named<'a>(report: &'a Value, is: &str) -> BTreeSet<&'a str> {
+/// Returns the names of the scenarios with this result: `"right"`, `"wrong"` or `"not_run"`.
+fn scenarios_with<'a>(report: &'a Value, result: &str) -> BTreeSet<&'a str> {
     let scenarios = report["scenarios"].as_array().unwrap().iter();
-    scenarios.filter(|one| one["is"] == is).map(|one| one["name"].as_str().unwrap()).collect()
+    scenarios
+        .filter(|scenario| scenario["is"] == result)
+        .map(|scenario| scenario["name"].as_str().unwrap())
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,9 +116,9 @@ async fn grpc_service_passes_and_each_fault_is_detected() {
 async fn check_all_faults(api: &Api) {
     let live = Live::start_secure(1).await;
     let folder = tempfile::tempdir().unwrap();
-    let right = (None, &[][..]);
-    let all = FAULTS.iter().map(|(fault, wrong)| (Some(*fault), *wrong));
-    for (fault, wrong) in std::iter::once(right).chain(all) {
+    let correct = (None, &[][..]);
+    let faulty = FAULTS.iter().map(|(fault, must_fail)| (Some(*fault), *must_fail));
+    for (fault, must_fail) in std::iter::once(correct).chain(faulty) {
         let flags = fault.map_or_else(Vec::new, |fault| vec!["--wrong", fault]);
         let data = folder.path().join(fault.unwrap_or("right"));
         let service = Service::start(&live, LOCK, &data, &flags).await;
@@ -124,8 +130,12 @@ async fn check_all_faults(api: &Api) {
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(report["schema"], "palisade.conform/1");
         assert_eq!(report["ok"], fault.is_none());
-        assert_eq!(named(&report, "wrong"), wrong.iter().copied().collect(), "{fault:?}: {report:#}");
-        assert!(named(&report, "not_run").is_empty(), "{report:#}");
+        assert_eq!(
+            scenarios_with(&report, "wrong"),
+            must_fail.iter().copied().collect(),
+            "{fault:?}: {report:#}"
+        );
+        assert!(scenarios_with(&report, "not_run").is_empty(), "{report:#}");
     }
 }
 
@@ -135,11 +145,12 @@ async fn scenarios_without_their_option_are_skipped() {
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(&live, LOCK, &folder.path().join("orders"), &[]).await;
     let output = conform(&live, &service, &HTTP, &[]).await;
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(0), "{page}");
-    assert!(page.contains("13 passed, 0 failed, 2 skipped"), "{page}");
-    assert!(page.contains("no --claim") && page.contains("no --restart"), "{page}");
-    // Each of the 13 scenarios contains a write of the current holder. An accepted late write would be out of order.
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(0), "{stdout}");
+    assert!(stdout.contains("13 passed, 0 failed, 2 skipped"), "{stdout}");
+    assert!(stdout.contains("no --claim") && stdout.contains("no --restart"), "{stdout}");
+    // Each of the 13 scenarios contains a write of the current holder. If the service had accepted a late write,
+    // the tokens of its stored orders would not be sorted.
     let tokens: Vec<u64> =
         service.book().iter().map(|line| line.split(' ').next().unwrap().parse().unwrap()).collect();
     assert!(tokens.len() > 12 && tokens.is_sorted(), "{tokens:?}");
@@ -150,9 +161,9 @@ async fn scenarios_without_their_option_are_skipped() {
     drop(service);
     let service = Service::start(&live, "another", &folder.path().join("another"), &[]).await;
     let output = conform(&live, &service, &HTTP, &[]).await;
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{page}");
-    assert!(page.contains("current_token") && page.contains("WRONG_LOCK"), "{page}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stdout}");
+    assert!(stdout.contains("current_token") && stdout.contains("WRONG_LOCK"), "{stdout}");
 }
 
 /// Starts a service that accepts every write, and closes each connection right after its response. Returns its address.
@@ -163,7 +174,8 @@ fn closing_service() -> String {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut request = Vec::new();
             let mut buffer = [0; 4_096];
-            // The body of a write contains this word. A connection without a request only checks that the service runs.
+            // Read until the body has arrived, which contains `conform-`. The command also connects without a request, to check
+            // that the service runs.
             while !String::from_utf8_lossy(&request).contains("conform-") {
                 match stream.read(&mut buffer) {
                     Ok(count @ 1..) => request.extend_from_slice(&buffer[..count]),
@@ -185,7 +197,11 @@ async fn responses_count_if_the_service_closes_connections() {
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     // This service accepts everything, so only the scenarios without a forbidden write pass.
-    assert_eq!(named(&report, "right"), BTreeSet::from(["current_token", "equal_token"]), "{report:#}");
+    assert_eq!(
+        scenarios_with(&report, "right"),
+        BTreeSet::from(["current_token", "equal_token"]),
+        "{report:#}"
+    );
 }
 
 #[test]
@@ -195,15 +211,15 @@ fn unreachable_services_and_bad_arguments_have_exit_codes() {
         command.args(["conform", url, "--lock", LOCK]).args(more);
         command.output().unwrap().status.code()
     };
-    // Nobody uses this address.
+    // Nothing listens at this address. The exit code is 3 for an unreachable service, and 2 for invalid arguments.
     assert_eq!(conform("http://127.43.0.1:9", &[]), Some(3));
     assert_eq!(conform("https://127.43.0.1:9", &[]), Some(2));
     assert_eq!(conform("http://127.43.0.1:9", &["--read", "/", "--body", "no placeholder"]), Some(2));
     assert_eq!(conform("grpc://127.43.0.1:9", &["--write", "orders.v1.Orders/Append"]), Some(3));
     assert_eq!(conform("grpc://127.43.0.1:9", &[]), Some(2), "POST / isn't a gRPC method");
     assert_eq!(conform("http://127.43.0.1:9", &["--write", "orders.v1.Orders/Append"]), Some(2));
-    let names = ["--write", "orders.v1.Orders/Append", "--body", r#"{"line": "{id}"}"#];
-    assert_eq!(conform("grpc://127.43.0.1:9", &names), Some(2));
+    let grpc_body_with_field_names = ["--write", "orders.v1.Orders/Append", "--body", r#"{"line": "{id}"}"#];
+    assert_eq!(conform("grpc://127.43.0.1:9", &grpc_body_with_field_names), Some(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -213,8 +229,8 @@ async fn an_unknown_grpc_method_is_reported() {
     let service = Service::start(&live, LOCK, &folder.path().join("orders"), &[]).await;
     let absent = Api { write: "orders.v1.Orders/Absent", ..GRPC };
     let output = conform(&live, &service, &absent, &[]).await;
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{page}");
-    assert!(page.contains("UNIMPLEMENTED"), "{page}");
-    assert!(page.contains("instead of FAILED_PRECONDITION"), "{page}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stdout}");
+    assert!(stdout.contains("UNIMPLEMENTED"), "{stdout}");
+    assert!(stdout.contains("instead of FAILED_PRECONDITION"), "{stdout}");
 }

@@ -1,4 +1,5 @@
-//! `palisade demo`, with real workers and a real pause.
+//! Tests `palisade demo`. The demo freezes worker A past its lease, lets worker B take over, and then lets A write again. It
+//! does that in two *rounds*: first with a file that doesn't check tokens (unfenced), and then with one that does (fenced).
 
 use std::process::{Output, Stdio};
 
@@ -23,11 +24,13 @@ fn number(value: &Value) -> u64 {
     value.as_u64().unwrap()
 }
 
-fn events<'a>(round: &'a Value, what: &str) -> Vec<&'a Value> {
-    round["events"].as_array().unwrap().iter().filter(|event| event["what"] == what).collect()
+/// Returns the events of a round that have this kind.
+fn events<'a>(round: &'a Value, kind: &str) -> Vec<&'a Value> {
+    round["events"].as_array().unwrap().iter().filter(|event| event["what"] == kind).collect()
 }
 
-fn texts(round: &Value) -> Vec<&str> {
+/// Returns the texts that the file contains at the end of a round.
+fn file_lines(round: &Value) -> Vec<&str> {
     round["file"].as_array().unwrap().iter().map(|line| line["text"].as_str().unwrap()).collect()
 }
 
@@ -36,16 +39,16 @@ fn demo_shows_an_accepted_and_a_rejected_late_write() {
     let (output, folder) = demo(&["-o", "json"]);
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(0), "{message}");
-    let story: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(story["schema"], "palisade.demo/1");
-    assert_eq!(story["ok"], true);
-    let [unfenced, fenced] = story["rounds"].as_array().unwrap().as_slice() else { panic!("{story:#}") };
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["schema"], "palisade.demo/1");
+    assert_eq!(report["ok"], true);
+    let [unfenced, fenced] = report["rounds"].as_array().unwrap().as_slice() else { panic!("{report:#}") };
 
     // Worker A writes A1 and freezes, B takes over and writes B1, and then A continues with A2.
     assert_eq!((&unfenced["verdict"], &unfenced["stale_write"]), (&"corrupt".into(), &"accepted".into()));
-    assert_eq!(texts(unfenced), ["A1", "B1", "A2"]);
+    assert_eq!(file_lines(unfenced), ["A1", "B1", "A2"]);
     assert_eq!((&fenced["verdict"], &fenced["stale_write"]), (&"correct".into(), &"refused".into()));
-    assert_eq!(texts(fenced), ["A1", "B1"]);
+    assert_eq!(file_lines(fenced), ["A1", "B1"]);
 
     // Each grant has a higher token than the one before, and A's hold expired before B's grant.
     let rounds = [unfenced, fenced];
@@ -72,9 +75,9 @@ fn a_single_round_has_its_own_text_and_picture() {
     let picture = tempfile::NamedTempFile::new().unwrap();
     let (output, folder) = demo(&["--round", "unfenced", "--svg", picture.path().to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert!(page.contains("ROUND 1  the file doesn't check tokens"), "{page}");
-    assert!(page.contains("✗ CORRUPT") && !page.contains("ROUND 2"), "{page}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.contains("ROUND 1  the file doesn't check tokens"), "{stdout}");
+    assert!(stdout.contains("✗ CORRUPT") && !stdout.contains("ROUND 2"), "{stdout}");
     let picture = std::fs::read_to_string(picture.path()).unwrap();
     assert!(picture.contains("✗ CORRUPT") && !picture.contains(r#"class="fenced""#));
     assert_left_nothing(&folder);

@@ -13,17 +13,20 @@ async fn top_filters_by_prefix_and_restores_the_terminal() {
     let _guards = (hold(&session, "jobs").await, hold(&session, "orders").await);
     // Enter ends the input of the prefix, and q ends `top`. Ctrl-C ends it immediately. `stty -g` prints
     // the settings that `top` must restore.
-    for end in ["\rq", "\x03"] {
+    for quit_keys in ["\rq", "\x03"] {
         let terminal = Terminal::script(&live, "stty -g; $palisade top; echo code=$?; stty -g");
         terminal.page(|page| page.contains("jobs ") && page.contains("orders ")).await;
         terminal.type_text("/or");
         terminal.page(|page| page.contains("Prefix: or_") && !page.contains("jobs ")).await;
-        terminal.type_text(end);
+        terminal.type_text(quit_keys);
         let shown = terminal.output().await;
         // These codes switch to the alternate screen and back.
         assert!(shown.contains("\x1b[?1049h") && shown.contains("\x1b[?1049l"), "{shown:?}");
         let after = shown.rsplit("code=0").next().unwrap().trim();
-        assert!(after.contains(':') && shown.starts_with(after), "other modes than before: {shown:?}");
+        assert!(
+            after.contains(':') && shown.starts_with(after),
+            "the terminal settings have changed: {shown:?}"
+        );
     }
     client.close().await;
 }

@@ -1,4 +1,4 @@
-//! Every command that prints a result also prints it as JSON.
+//! Tests that every command that prints a result can also print it as a JSON document, with `-o json`.
 
 use std::collections::BTreeSet;
 use std::process::Output;
@@ -44,7 +44,7 @@ fn run(live: &Live, arguments: &[&str]) -> Output {
     palisade().args(["--endpoints", live.address(0), "-o", "json"]).args(arguments).output().unwrap()
 }
 
-/// Many JSON parsers keep only 53 bits of a number.
+/// Checks that all numbers are integers from 0 to 2^53 - 1, because many JSON parsers keep only 53 bits of a number.
 fn assert_numbers_fit(value: &Value) {
     match value {
         Value::Number(number) => {
@@ -96,6 +96,7 @@ async fn commands_with_a_result_also_print_json() {
         assert!(document.is_object(), "{document}");
         assert_numbers_fit(&document);
     }
+    // A new command must be added to `tested` or to `LEFT_OUT`.
     let names: BTreeSet<String> = tested.iter().map(|(arguments, _)| arguments[0].to_owned()).collect();
     let all = names.into_iter().chain(LEFT_OUT.map(str::to_owned)).collect::<BTreeSet<_>>();
     assert_eq!(commands().difference(&all).count(), 0, "{:?}", commands());

@@ -1,7 +1,8 @@
-//! `palisade drill` with the worker and the service of the examples.
+//! Tests `palisade drill` with the worker and the service of the examples.
 //!
 //! A drill runs a command twice under a lock. It freezes the first run past its lease, lets the second one take over,
-//! and checks that the late write of the first run is rejected.
+//! and checks that the late write of the first run is rejected. `$PALISADE_DRILL` is `first` or `second`, depending on the run.
+//! The scripts of these tests freeze themselves with `kill -STOP 0`, which stops their whole process group.
 #![cfg(target_os = "linux")]
 
 use std::path::Path;
@@ -11,15 +12,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::wrapper::alive;
+use super::wrapper::count_processes;
 use crate::live::{Live, Service, eventually, example, soon};
 
 const LOCK: &str = "orders/shard-7";
-/// Gives a command the time to stop itself or to end. By default, the drill stops it after 1 s.
+/// By default, the drill freezes the first run after 1 s. This flag gives the run enough time to freeze itself or to end.
 const STOP_LATE: &str = "--after=30s";
 
-/// Claims the resource, stops itself in the first run, and then sends an order. `$1` is the program `order_worker`,
-/// and `$2` is the address of the service.
+/// A script that claims the resource, freezes itself in the first run, and then sends an order. `$1` is the program
+/// `order_worker`, and `$2` is the address of the service.
 const WORKER: &str = r#"
 "$1" "$2" --claim
 [ "$PALISADE_DRILL" != first ] || kill -STOP 0
@@ -52,8 +53,8 @@ async fn drill_detects_whether_a_service_checks_tokens() {
     let live = Live::start_secure(1).await;
     let folder = tempfile::tempdir().unwrap();
 
-    // The correct service rejects the late write, and the worker returns its exit code for that.
-    let (output, book) =
+    // The correct service rejects the late write, and the worker then exits with 4.
+    let (output, orders) =
         drill_service(&live, folder.path(), None, &["--rejected-exit-code", "4", "-o", "json"]).await;
     let message = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{message}");
@@ -66,30 +67,38 @@ async fn drill_detects_whether_a_service_checks_tokens() {
     assert_eq!(report["stopped"], "itself");
     let token = |name: &str| report[name].as_u64().unwrap();
     assert!(token("first_token") < token("second_token"), "{report}");
-    assert_eq!(book, [format!("{} an order of the second", token("second_token"))]);
+    assert_eq!(orders, [format!("{} an order of the second", token("second_token"))]);
 
     // This service doesn't check sequencers.
-    let (output, book) =
+    let (output, orders) =
         drill_service(&live, folder.path(), Some("unfenced"), &["--rejected-exit-code", "4"]).await;
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{page}");
-    assert!(page.starts_with("ACCEPTED") && page.contains("Old data has replaced newer data"), "{page}");
-    let texts: Vec<_> = book.iter().map(|line| line.split_once(' ').unwrap().1).collect();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stdout}");
+    assert!(
+        stdout.starts_with("ACCEPTED") && stdout.contains("Old data has replaced newer data"),
+        "{stdout}"
+    );
+    let texts: Vec<_> = orders.iter().map(|line| line.split_once(' ').unwrap().1).collect();
     assert_eq!(texts, ["an order of the second", "an order of the first"]);
 
-    // This service rejects the write after it has stored it. Only --verify finds that.
+    // This service stores the late write and then responds with a rejection. Only the --verify command, which looks for the first
+    // run's token in the data file, finds that.
     let data = folder.path().join("writes-first");
     let verify = format!("! grep \"^$PALISADE_DRILL_FIRST \" {}", data.display());
     let flags = ["--rejected-exit-code", "4", "--verify", &verify];
-    let (output, book) = drill_service(&live, folder.path(), Some("writes-first"), &flags).await;
-    let page = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{page}");
-    assert!(page.contains("--verify found damaged data") && page.contains("an order of the first"), "{page}");
-    assert_eq!(book.len(), 2);
+    let (output, orders) = drill_service(&live, folder.path(), Some("writes-first"), &flags).await;
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{stdout}");
+    assert!(
+        stdout.contains("--verify found damaged data") && stdout.contains("an order of the first"),
+        "{stdout}"
+    );
+    assert_eq!(orders.len(), 2);
 }
 
+/// The console shows writes that were reported to the cluster. No resource reports any here, so the drill must do that itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drill_reports_the_writes_of_a_silent_resource() {
+async fn drill_reports_both_writes_to_the_cluster() {
     let live = Live::start_secure(1).await;
     let script = "[ $PALISADE_DRILL = second ] || { kill -STOP 0; exit 4; }";
     let output = drill(&live, &[STOP_LATE, "-o", "json"], &["sh", "-c", script]).await;
@@ -105,32 +114,33 @@ async fn drill_reports_the_writes_of_a_silent_resource() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drills_without_a_late_write_are_inconclusive() {
     let live = Live::start_secure(1).await;
-    let shown = async |flags: &[&str], script: &str| {
+    let inconclusive_drill = async |flags: &[&str], script: &str| {
         let output = drill(&live, flags, &["sh", "-c", script]).await;
-        let page = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{page}");
-        assert!(page.starts_with("INCONCLUSIVE"), "{page}");
-        page
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{stdout}");
+        assert!(stdout.starts_with("INCONCLUSIVE"), "{stdout}");
+        stdout
     };
     // The first run ends before it is stopped, so it has no late write.
-    assert!(shown(&[STOP_LATE], "exit 4").await.contains("before it was stopped"));
-    let page = shown(&[], "[ $PALISADE_DRILL = second ] && exit 1; sleep 1000").await;
-    assert!(page.contains("the second run failed"), "{page}");
+    assert!(inconclusive_drill(&[STOP_LATE], "exit 4").await.contains("before it was stopped"));
+    let stdout = inconclusive_drill(&[], "[ $PALISADE_DRILL = second ] && exit 1; sleep 1000").await;
+    assert!(stdout.contains("the second run failed"), "{stdout}");
     let script = "[ $PALISADE_DRILL = second ] || { kill -STOP 0; exit 1; }";
     assert!(
-        shown(&[STOP_LATE, "--rejected-exit-code", "4"], script)
+        inconclusive_drill(&[STOP_LATE, "--rejected-exit-code", "4"], script)
             .await
             .contains("isn't the exit code of a rejection")
     );
-    // The first run waits until the second one has run. The drill must find `ready` after a line that isn't UTF-8.
+    // The first run waits for the second one. It then fails, but without the output that --rejected-output expects.
+    // The drill must find `ready` after a line that isn't UTF-8.
     let folder = tempfile::tempdir().unwrap();
     let ran = folder.path().join("ran");
     let script = format!(
         "printf '\\377\\nready\\n'; [ $PALISADE_DRILL = first ] || {{ : > {ran}; exit; }}; until [ -e {ran} ]; do sleep 0.05; done; exit 4",
         ran = ran.display()
     );
-    let page = shown(&["--when", "ready", "--rejected-output", "STALE"], &script).await;
-    assert!(page.contains("didn't print"), "{page}");
+    let stdout = inconclusive_drill(&["--when", "ready", "--rejected-output", "STALE"], &script).await;
+    assert!(stdout.contains("didn't print"), "{stdout}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,9 +167,12 @@ async fn an_interrupted_drill_kills_its_command() {
     }
     let group = group.unwrap();
     // The shell and its `sleep` are stopped.
-    assert!(alive(|_, its| its == group) >= 2);
+    assert!(count_processes(|_, process_group| process_group == group) >= 2);
     let id = i32::try_from(drill.id().unwrap()).unwrap();
     kill_process(Pid::from_raw(id).unwrap(), Signal::TERM).unwrap();
     assert_eq!(soon("the drill ends", drill.wait()).await.unwrap().code(), Some(143));
-    eventually("all processes have ended", async || (alive(|_, its| its == group) == 0).then_some(())).await;
+    eventually("all processes have ended", async || {
+        (count_processes(|_, process_group| process_group == group) == 0).then_some(())
+    })
+    .await;
 }

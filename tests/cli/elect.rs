@@ -1,4 +1,4 @@
-//! `palisade elect` as a candidate and as an observer. The exit code 123 means that the lock was lost.
+//! Tests `palisade elect` as a candidate and as an observer. The exit code 123 means that the lock was lost.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ async fn observer_sees_each_leader_with_its_value_and_token() {
         Wrapper::start_as("elect", &live, &arguments)
     };
     let client = live.client(Duration::from_secs(10));
-    let mut last = 0;
+    let mut last_token = 0;
     for value in ["10.0.0.1:80", "10.0.0.2:80"] {
         let mut leader = candidate(value);
         let token: u64 = leader.line().await.unwrap().parse().unwrap();
-        assert!(token > last);
-        last = token;
+        assert!(token > last_token);
+        last_token = token;
         let line = observer.line().await.unwrap();
         assert!(line.starts_with(&format!("scheduler   token {token}   {value} (session ")), "{line}");
         assert!(line.ends_with(&format!("   {value}")), "{line}");
@@ -73,17 +73,17 @@ async fn leader_that_lost_the_lock_campaigns_again_with_restart() {
     let live = Live::start(1).await;
     let client = live.client(Duration::from_secs(10));
     let script = "echo $PALISADE_TOKEN; exec sleep 1000";
-    let depose = async |token: u64| {
+    let break_lock_of = async |token: u64| {
         let token = Token::new(token).unwrap();
         client.break_lock(&name("scheduler"), Slot(0), token, Some(Duration::ZERO)).await.unwrap();
     };
-    let mut once = Wrapper::start_as("elect", &live, &["scheduler", "sh", "-c", script]);
-    depose(once.line().await.unwrap().parse().unwrap()).await;
-    assert_eq!(once.code().await, Some(123));
+    let mut without_restart = Wrapper::start_as("elect", &live, &["scheduler", "sh", "-c", script]);
+    break_lock_of(without_restart.line().await.unwrap().parse().unwrap()).await;
+    assert_eq!(without_restart.code().await, Some(123));
 
     let mut leader = Wrapper::start_as("elect", &live, &["scheduler", "--restart", "sh", "-c", script]);
     let first: u64 = leader.line().await.unwrap().parse().unwrap();
-    depose(first).await;
+    break_lock_of(first).await;
     let second: u64 = leader.line().await.unwrap().parse().unwrap();
     assert!(second > first);
     // A signal ends the command and the campaign.

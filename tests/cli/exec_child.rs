@@ -1,5 +1,7 @@
-//! The hidden command `palisade exec-child`, which starts the command of `palisade lock`. Through it, the kernel
-//! kills this command if `palisade lock` is killed.
+//! Tests the hidden command `palisade exec-child`, through which `palisade lock` starts the user's command.
+//!
+//! `exec-child` asks the kernel to kill it when its parent dies, and then replaces itself with the user's command. So that
+//! command can't continue without the lock if `palisade lock` is killed.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -8,6 +10,7 @@ use rustix::process::{Pid, test_kill_process};
 
 use super::palisade;
 
+/// Runs `exec-child` with this value of `--parent`, and returns its exit code.
 fn exec(parent: u32, command: &[&str]) -> Option<i32> {
     let mut child = palisade();
     child.args(["exec-child", "--parent", &parent.to_string(), "--"]).args(command).stderr(Stdio::null());
@@ -16,18 +19,18 @@ fn exec(parent: u32, command: &[&str]) -> Option<i32> {
 
 #[test]
 fn exec_child_becomes_the_command() {
-    let this = std::process::id();
-    assert_eq!(exec(this, &["sh", "-c", "exit 7"]), Some(7));
-    assert_eq!(exec(this, &["no-such-command-anywhere"]), Some(127));
-    assert_eq!(exec(this, &["/"]), Some(126));
+    let test_process = std::process::id();
+    assert_eq!(exec(test_process, &["sh", "-c", "exit 7"]), Some(7));
+    assert_eq!(exec(test_process, &["no-such-command-anywhere"]), Some(127));
+    assert_eq!(exec(test_process, &["/"]), Some(126));
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn command_does_not_start_without_its_parent() {
-    // Our parent isn't the parent of the new process.
-    let other = rustix::process::getppid().unwrap().as_raw_nonzero().get();
-    assert_eq!(exec(u32::try_from(other).unwrap(), &["sh", "-c", "exit 7"]), Some(125));
+    // `--parent` names a process that isn't the parent. For `exec-child`, this looks as if its parent had already died.
+    let grandparent = rustix::process::getppid().unwrap().as_raw_nonzero().get();
+    assert_eq!(exec(u32::try_from(grandparent).unwrap(), &["sh", "-c", "exit 7"]), Some(125));
 }
 
 /// Starts a shell that runs a long command through `exec-child`. Returns the shell and the process ID of the command.
@@ -47,14 +50,14 @@ fn killed_parent_ends_the_command() {
     // The shell may be killed before or after `exec-child` has become the command. Both cases must work.
     shell.kill().unwrap();
     shell.wait().unwrap();
-    while alive(command) {
+    while is_alive(command) {
         std::thread::yield_now();
     }
 }
 
 /// Returns whether a process exists and isn't a zombie.
 #[cfg(target_os = "linux")]
-fn alive(process: Pid) -> bool {
+fn is_alive(process: Pid) -> bool {
     let stat =
         std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).unwrap_or_default();
     let state = stat.rsplit_once(") ").map(|(_, rest)| rest.as_bytes()[0]);

@@ -16,7 +16,7 @@ fn start_with_failing_stderr(live: &Live, arguments: &[&str]) -> Wrapper {
     let mut command = palisade();
     command.args(["--endpoints", &live.cluster.endpoints().join(",")]).args(arguments);
     command.stderr(OpenOptions::new().write(true).open("/dev/full").unwrap());
-    Wrapper::of(command)
+    Wrapper::from_command(command)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,6 +36,7 @@ async fn lost_lock_stops_the_command_even_if_stderr_fails() {
     let token = Token::new(token).unwrap();
     client.break_lock(&name("jobs"), Slot(0), token, Some(Duration::ZERO)).await.unwrap();
     assert_eq!(wrapper.line().await.as_deref(), Some("stopped"));
+    // This exit code means that the lock was lost.
     assert_eq!(wrapper.code().await, Some(123));
     client.close().await;
 }

@@ -1,10 +1,14 @@
-//! Exit codes of `palisade lock` and `palisade elect`.
+//! Tests the exit codes of `palisade lock` and `palisade elect`.
+//!
+//! Both return the exit code of their command, or 128 plus the number of the signal that ended it. 124 means that the lock
+//! was not acquired, and 125 that `palisade` itself failed. 126 and 127 mean that the command could not be run or found, as
+//! in a shell.
 
 use std::time::{Duration, Instant};
 
 use palisade_client::Client;
 
-use super::wrapper::{WRAPPERS, Wrapper, code, code_of};
+use super::wrapper::{WRAPPERS, Wrapper, run_lock, run_wrapper};
 use palisade_proto::v1;
 
 use crate::live::{Live, eventually, holder, name};
@@ -35,7 +39,7 @@ async fn exit_code_is_that_of_the_command_or_explains_the_failure() {
         (&["jobs", "--lock-delay", "61s", "--", "true"], 125),
     ];
     for (wrapper, (arguments, expected)) in WRAPPERS.into_iter().flat_map(|w| table.map(|t| (w, t))) {
-        assert_eq!(code_of(wrapper, &live, arguments).await, Some(expected), "{wrapper} {arguments:?}");
+        assert_eq!(run_wrapper(wrapper, &live, arguments).await, Some(expected), "{wrapper} {arguments:?}");
         assert!(!is_held(&client, "jobs").await, "{wrapper} {arguments:?} did not release the lock");
     }
     client.close().await;
@@ -58,7 +62,7 @@ async fn lock_not_acquired_in_time_returns_124_or_the_chosen_code() {
         (&["jobs", "-w", "200ms", "--conflict-exit-code", "77", "--", "true"], 77),
     ];
     for (arguments, expected) in table {
-        assert_eq!(code(&live, arguments).await, Some(expected), "{arguments:?}");
+        assert_eq!(run_lock(&live, arguments).await, Some(expected), "{arguments:?}");
         let view = client.get_lock(&name("jobs")).await.unwrap();
         assert_eq!((view.queue.len(), held_by(&view)), (0, before.clone()), "{arguments:?}");
     }
@@ -86,7 +90,7 @@ async fn wait_also_limits_the_time_without_a_leader() {
     }
     let started = Instant::now();
     // The code is 124 only if the lock was unavailable. Here, `palisade lock` could not even open a session.
-    assert_eq!(code(&live, &["jobs", "--wait", "2s", "--", "true"]).await, Some(125));
-    // Without the limit, the client repeats its request for 10 s, and needs as long again to close the session.
+    assert_eq!(run_lock(&live, &["jobs", "--wait", "2s", "--", "true"]).await, Some(125));
+    // If --wait didn't apply here, the client would repeat its request for 10 s, and need as long again to close the session.
     assert!(started.elapsed() < Duration::from_secs(9), "{:?}", started.elapsed());
 }

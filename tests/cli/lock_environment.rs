@@ -1,4 +1,4 @@
-//! The environment that `palisade lock` gives to its command.
+//! Tests the environment that `palisade lock` gives to its command.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,8 @@ use super::palisade;
 use super::wrapper::Wrapper;
 use crate::live::{Live, holder, name};
 
-/// Prints the environment, and then uses only the environment to check the sequencer.
+/// Prints the environment, and the content and permissions of the sequencer file. Then it runs `palisade check` (`$0` is the
+/// program), which must find the sequencer and the cluster in the environment. An empty line ends the output.
 const SCRIPT: &str = "env | grep ^PALISADE_; echo FILE=$(cat \"$PALISADE_SEQUENCER_FILE\"); \
     echo MODE=$(ls -l \"$PALISADE_SEQUENCER_FILE\" | cut -c1-10); \"$0\" check --lock jobs >/dev/null; echo CHECK=$?; echo; \
     sleep 1000";

@@ -1,17 +1,18 @@
-//! A lost lock or a killed `palisade lock` ends the command. The exit code 123 means that the lock was lost.
+//! Tests that the command of `palisade lock` ends if the lock is lost, or if `palisade lock` is killed. The exit code 123
+//! means that the lock was lost.
 #![cfg(target_os = "linux")]
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::wrapper::{Wrapper, alive};
+use super::wrapper::{Wrapper, count_processes};
 use crate::live::{Live, eventually, name};
 
 /// A command with a child process. Both ignore SIGTERM. The command prints its process ID, which is also the ID of its group, and
 /// creates the file `$0` when the lock is lost. `cat` ends at that moment, because the pipe `PALISADE_LOST_FD`
 /// is closed.
-const STUBBORN: &str =
+const IGNORES_SIGTERM: &str =
     "trap '' TERM; (cat /dev/fd/$PALISADE_LOST_FD; : > \"$0\"; sleep 1000) & echo $$; wait";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,15 +30,15 @@ async fn command_is_killed_at_the_end_of_the_lease_without_a_cluster() {
             "--",
             "sh",
             "-c",
-            STUBBORN,
+            IGNORES_SIGTERM,
             notified.to_str().unwrap(),
         ],
     );
-    let group = wrapper.process().await;
-    assert!(alive(|_, its| its == group) >= 2);
+    let group = wrapper.read_pid().await;
+    assert!(count_processes(|_, process_group| process_group == group) >= 2);
     live.cluster.kill_all();
     assert_eq!(wrapper.code().await, Some(123));
-    assert_eq!(alive(|_, its| its == group), 0, "all processes have ended");
+    assert_eq!(count_processes(|_, process_group| process_group == group), 0, "all processes have ended");
     assert!(notified.exists(), "the command noticed the loss");
 }
 
@@ -48,14 +49,14 @@ async fn palisade_paused_past_its_lease_stops_its_command() {
     let script = "sleep 1000 & echo $$; wait";
     let arguments = ["jobs", "--ttl", "2s", "--lock-delay", "0s", "--", "sh", "-c", script];
     let mut wrapper = Wrapper::start(&live, &arguments);
-    let group = wrapper.process().await;
+    let group = wrapper.read_pid().await;
     wrapper.signal(Signal::STOP);
-    // Another client gets the lock meanwhile.
+    // The paused process sends no keepalives, so its lease ends and another client gets the lock.
     let session = client.open_session().await.unwrap();
     let guard = crate::live::hold(&session, "jobs").await;
     wrapper.signal(Signal::CONT);
     assert_eq!(wrapper.code().await, Some(123));
-    assert_eq!(alive(|_, its| its == group), 0);
+    assert_eq!(count_processes(|_, process_group| process_group == group), 0);
     let view = client.get_lock(guard.lock()).await.unwrap();
     assert_eq!(crate::live::holder(&view).unwrap().1, guard.token().get(), "the new holder keeps the lock");
     client.close().await;
@@ -68,17 +69,20 @@ async fn command_does_not_outlive_palisade() {
     // SIGTERM ends all processes of the group.
     let script = "sleep 1000 & sleep 1000 & echo $$; wait";
     let mut wrapper = Wrapper::start(&live, &["jobs", "--", "sh", "-c", script]);
-    let group = wrapper.process().await;
+    let group = wrapper.read_pid().await;
     wrapper.signal(Signal::TERM);
     assert_eq!(wrapper.code().await, Some(143));
-    assert_eq!(alive(|_, its| its == group), 0);
+    assert_eq!(count_processes(|_, process_group| process_group == group), 0);
 
     // After SIGKILL, the kernel kills the command. The lock stays unavailable until its lease and lock-delay have passed.
     let script = "echo $$; exec sleep 1000";
     let mut wrapper = Wrapper::start(&live, &["jobs", "--", "sh", "-c", script]);
-    let command = wrapper.process().await;
+    let command = wrapper.read_pid().await;
     wrapper.kill().await;
-    eventually("the command has ended", async || (alive(|pid, _| pid == command) == 0).then_some(())).await;
+    eventually("the command has ended", async || {
+        (count_processes(|pid, _| pid == command) == 0).then_some(())
+    })
+    .await;
     let view = client.get_lock(&name("jobs")).await.unwrap();
     assert!(crate::live::holder(&view).is_some(), "{view:?}");
     client.close().await;

@@ -1,4 +1,6 @@
-//! `palisade lock` with shared locks, semaphores, several locks, checkpoints and deadlines.
+//! Tests `palisade lock` with shared locks, semaphores, several locks, checkpoints and deadlines.
+//!
+//! The exit code 124 means that the lock was not acquired, 125 that `palisade` failed, and 143 that SIGTERM ended the command.
 
 use std::time::Duration;
 
@@ -6,14 +8,14 @@ use palisade_client::Client;
 use palisade_proto::v1;
 use serde_json::Value;
 
-use super::wrapper::{Wrapper, code};
+use super::wrapper::{Wrapper, run_lock};
 use crate::live::{Live, eventually, name};
 
 async fn view(client: &Client, lock: &str) -> v1::Lock {
     client.get_lock(&name(lock)).await.unwrap()
 }
 
-fn tenures(view: &v1::Lock) -> Vec<v1::HeldSlot> {
+fn held_slots(view: &v1::Lock) -> Vec<v1::HeldSlot> {
     view.slots.iter().filter_map(|slot| slot.held.clone()).collect()
 }
 
@@ -26,15 +28,15 @@ async fn exclusive_holder_waits_for_all_shared_holders() {
     let mut readers = [Wrapper::start(&live, &reader), Wrapper::start(&live, &reader)];
     let tokens = [readers[0].line().await.unwrap(), readers[1].line().await.unwrap()];
     assert_eq!(tokens[0], tokens[1], "shared holders have the same token");
-    // This process joins the readers of `catalog`, so the tokens of its two locks differ. It releases both with
-    // one request.
-    assert_eq!(code(&live, &["catalog", "orders", "--shared", "--", "true"]).await, Some(0));
-    assert_eq!(tenures(&view(&client, "catalog").await)[0].holders.len(), 2);
+    // This process joins the readers of `catalog` and gets their token, but a new token for `orders`. It must release both locks,
+    // although it does so with one request.
+    assert_eq!(run_lock(&live, &["catalog", "orders", "--shared", "--", "true"]).await, Some(0));
+    assert_eq!(held_slots(&view(&client, "catalog").await)[0].holders.len(), 2);
     let mut writer = Wrapper::start(&live, &[&["catalog", "--"][..], &script].concat());
     let waits = async || (view(&client, "catalog").await.queue.len() == 1).then_some(());
     eventually("the writer waits", waits).await;
     // A later reader doesn't overtake the writer.
-    assert_eq!(code(&live, &["catalog", "--shared", "--nonblock", "--", "true"]).await, Some(124));
+    assert_eq!(run_lock(&live, &["catalog", "--shared", "--nonblock", "--", "true"]).await, Some(124));
     for reader in &mut readers {
         reader.signal(rustix::process::Signal::TERM);
         assert_eq!(reader.code().await, Some(143));
@@ -58,8 +60,9 @@ async fn each_holder_of_a_semaphore_has_its_own_slot() {
     }
     slots.sort();
     assert_eq!(slots, ["0", "1"]);
-    assert_eq!(code(&live, &["gpu", "--capacity", "2", "-n", "--", "true"]).await, Some(124));
-    assert_eq!(code(&live, &["gpu", "--capacity", "3", "-n", "--", "true"]).await, Some(125));
+    assert_eq!(run_lock(&live, &["gpu", "--capacity", "2", "-n", "--", "true"]).await, Some(124));
+    // A request with another capacity than the lock has is an error.
+    assert_eq!(run_lock(&live, &["gpu", "--capacity", "3", "-n", "--", "true"]).await, Some(125));
     // One process can acquire all slots.
     let all = "echo $PALISADE_HELD";
     let mut both = Wrapper::start(&live, &["cpu", "--capacity", "2", "--slots", "2", "--", "sh", "-c", all]);
@@ -79,7 +82,7 @@ async fn several_locks_are_acquired_together_or_not_at_all() {
     let mut both = Wrapper::start(&live, &["accounts/7", "accounts/9", "--", "sh", "-c", script]);
     let waits = async || (view(&client, "accounts/9").await.queue.len() == 1).then_some(());
     eventually("the second process waits for both locks", waits).await;
-    assert_eq!(tenures(&view(&client, "accounts/7").await), [], "it holds no lock while it waits");
+    assert_eq!(held_slots(&view(&client, "accounts/7").await), [], "it holds no lock while it waits");
     one.signal(rustix::process::Signal::TERM);
     let held: Value = serde_json::from_str(&both.line().await.unwrap()).unwrap();
     let locks: Vec<_> = held.as_array().unwrap().iter().map(|part| part["lock"].as_str().unwrap()).collect();
@@ -87,7 +90,7 @@ async fn several_locks_are_acquired_together_or_not_at_all() {
     // A sequencer is a JWT, which has three parts.
     assert!(held[1]["sequencer"].as_str().unwrap().split('.').count() == 3);
     for lock in ["accounts/7", "accounts/9"] {
-        assert_eq!(tenures(&view(&client, lock).await).len(), 1, "{lock}");
+        assert_eq!(held_slots(&view(&client, lock).await).len(), 1, "{lock}");
     }
     client.close().await;
 }
@@ -134,29 +137,31 @@ async fn command_is_stopped_after_its_own_deadlines() {
     let client = live.client(Duration::from_secs(10));
     let common = ["--lock-delay", "0s", "--kill-after", "300ms"];
     let sleeps = ["--", "sh", "-c", "echo ready; exec sleep 1000"];
-    for (lock, flags) in [("long", ["--hold-max", "2s"]), ("still", ["--progress-timeout", "2s"])] {
+    for (lock, flags) in [("long", ["--hold-max", "2s"]), ("stalled", ["--progress-timeout", "2s"])] {
         let rest = ["--ttl", "60s", "--", "sh", "-c", "echo $$; exec sleep 1000"];
         let mut wrapper = Wrapper::start(&live, &[&[lock][..], &common, &flags, &rest].concat());
-        let command = wrapper.process().await;
-        // The node's deadline is only 40 ms later than the holder's. While the node is paused, only the holder can act.
+        let command = wrapper.read_pid().await;
+        // Both `palisade lock` and the node enforce the deadline, and the node does so only 40 ms later. Pausing the node ensures
+        // that `palisade lock` stops the command on its own.
         live.pause(0).await;
         let has_ended = async || rustix::process::test_kill_process(command).err();
         eventually("the holder stops its command", has_ended).await;
         live.cluster.wake(0);
         // This exit code means that the lock was lost.
         assert_eq!(wrapper.code().await, Some(123), "{lock}");
-        let free = async || tenures(&view(&client, lock).await).is_empty().then_some(());
+        let free = async || held_slots(&view(&client, lock).await).is_empty().then_some(());
         eventually("the lock is free", free).await;
     }
-    // The holder also releases the lock. The pause has extended the node's progress timeout, so the release comes first.
-    let page = client.history(&name("still"), 1, 0).await.unwrap();
+    // `palisade lock` also releases the lock. The node has added the time of its pause to the progress timeout. So the release
+    // arrives before that timeout, and the hold ends as released instead of overdue.
+    let page = client.history(&name("stalled"), 1, 0).await.unwrap();
     assert_eq!(page.holds[0].ended(), v1::EndReason::Released);
     // If the holder is paused, the cluster ends the hold.
     let arguments = [&["stopped"][..], &common, &["--ttl", "60s", "--hold-max", "2s"], &sleeps].concat();
     let mut wrapper = Wrapper::start(&live, &arguments);
     assert_eq!(wrapper.line().await.as_deref(), Some("ready"));
     wrapper.signal(rustix::process::Signal::STOP);
-    let free = async || tenures(&view(&client, "stopped").await).is_empty().then_some(());
+    let free = async || held_slots(&view(&client, "stopped").await).is_empty().then_some(());
     eventually("the cluster ends the hold", free).await;
     let page = client.history(&name("stopped"), 1, 0).await.unwrap();
     assert_eq!(page.holds[0].ended(), v1::EndReason::Overdue);
@@ -166,6 +171,6 @@ async fn command_is_stopped_after_its_own_deadlines() {
     let works = "for i in $(seq 16); do : > $PALISADE_PROGRESS_FILE; sleep 0.5; done; exit 7";
     let arguments =
         [&["works"][..], &common, &["--progress-timeout", "5s", "--", "sh", "-c", works]].concat();
-    assert_eq!(code(&live, &arguments).await, Some(7));
+    assert_eq!(run_lock(&live, &arguments).await, Some(7));
     client.close().await;
 }

@@ -1,4 +1,4 @@
-//! Signals to `palisade lock` and `palisade elect`, while the command runs and while they wait for the lock.
+//! Tests signals to `palisade lock` and `palisade elect`, while the command runs and while they wait for the lock.
 
 use std::time::Duration;
 
@@ -17,14 +17,17 @@ async fn signals_are_forwarded_to_the_command() {
         ("QUIT", Signal::QUIT, 44),
         ("USR1", Signal::USR1, 45),
     ];
-    for (wrapper, (word, signal, expected)) in WRAPPERS.into_iter().flat_map(|w| signals.map(|s| (w, s))) {
-        let script = format!("trap 'exit {expected}' {word}; echo ready; while :; do sleep 0.05; done");
+    for (wrapper, (signal_name, signal, expected)) in
+        WRAPPERS.into_iter().flat_map(|w| signals.map(|s| (w, s)))
+    {
+        let script =
+            format!("trap 'exit {expected}' {signal_name}; echo ready; while :; do sleep 0.05; done");
         let mut wrapper = Wrapper::start_as(wrapper, &live, &["jobs", "--", "sh", "-c", &script]);
         assert_eq!(wrapper.line().await.as_deref(), Some("ready"));
         wrapper.signal(signal);
-        assert_eq!(wrapper.code().await, Some(expected), "{word}");
+        assert_eq!(wrapper.code().await, Some(expected), "{signal_name}");
     }
-    // A signal ends a command that doesn't catch it.
+    // A signal ends a command that doesn't catch it. The exit code is then 128 plus the number of the signal.
     let ends = [(Signal::TERM, 143), (Signal::INT, 130), (Signal::HUP, 129)];
     for (wrapper, (signal, expected)) in WRAPPERS.into_iter().flat_map(|w| ends.map(|e| (w, e))) {
         let mut wrapper =

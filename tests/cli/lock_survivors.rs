@@ -1,5 +1,7 @@
-//! No process of the command survives the end of `palisade lock`, whatever the reason for the end. The exit code 123
-//! means that the lock was lost.
+//! Tests that `palisade lock` and `palisade elect` leave nothing behind. After a signal or a lost lease, they end the command's
+//! whole process group. After SIGKILL, the kernel kills the command, and the next run removes the sequencer file.
+//!
+//! The exit code 123 means that the lock was lost.
 #![cfg(target_os = "linux")]
 
 use std::path::{Path, PathBuf};
@@ -7,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use rustix::process::{Pid, Signal};
 
-use super::wrapper::{WRAPPERS, Wrapper, alive};
+use super::wrapper::{WRAPPERS, Wrapper, count_processes};
 use crate::live::{Live, eventually, holder, name};
 
 /// The reason why `palisade lock` ends.
@@ -20,7 +22,7 @@ enum End {
 }
 
 /// A command that ends on a signal, with child and grandchild processes that ignore signals.
-const FAMILY: &str = "(trap '' TERM INT HUP QUIT; sleep 1000 & sleep 1000) & echo $$; exec sleep 1000";
+const PROCESS_TREE: &str = "(trap '' TERM INT HUP QUIT; sleep 1000 & sleep 1000) & echo $$; exec sleep 1000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_processes_of_the_command_end_with_palisade() {
@@ -35,11 +37,22 @@ async fn all_processes_of_the_command_end_with_palisade() {
     ];
     for (wrapper, (end, expected)) in WRAPPERS.into_iter().flat_map(|w| table.map(|t| (w, t))) {
         let ttl = if matches!(end, End::LeaseEnded) { "2s" } else { "60s" };
-        let arguments =
-            ["jobs", "--ttl", ttl, "--lock-delay", "0s", "--kill-after", "300ms", "--", "sh", "-c", FAMILY];
+        let arguments = [
+            "jobs",
+            "--ttl",
+            ttl,
+            "--lock-delay",
+            "0s",
+            "--kill-after",
+            "300ms",
+            "--",
+            "sh",
+            "-c",
+            PROCESS_TREE,
+        ];
         let mut wrapper = Wrapper::start_as(wrapper, &live, &arguments);
-        let group = wrapper.process().await;
-        eventually("all processes have started", async || (members(group) >= 3).then_some(())).await;
+        let group = wrapper.read_pid().await;
+        eventually("all processes have started", async || (group_size(group) >= 3).then_some(())).await;
         match end {
             End::Signal(signal) => wrapper.signal(signal),
             End::LeaseEnded => {
@@ -51,15 +64,15 @@ async fn all_processes_of_the_command_end_with_palisade() {
             }
         }
         assert_eq!(wrapper.code().await, Some(expected), "{end:?}");
-        assert_eq!(members(group), 0, "{end:?}");
+        assert_eq!(group_size(group), 0, "{end:?}");
         let view = client.get_lock(&name("jobs")).await.unwrap();
         assert_eq!(holder(&view), None, "{end:?}");
     }
     client.close().await;
 }
 
-fn members(group: Pid) -> usize {
-    alive(|_, its| its == group)
+fn group_size(group: Pid) -> usize {
+    count_processes(|_, process_group| process_group == group)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,35 +81,39 @@ async fn next_palisade_removes_the_file_of_a_killed_one() {
     let script = "echo $$; echo $PALISADE_SEQUENCER_FILE; exec sleep 1000";
     // A killed `palisade elect` can't stop its command, so the kernel does it.
     let mut leader = Wrapper::start_as("elect", &live, &["scheduler", "--", "sh", "-c", script]);
-    let led = leader.process().await;
+    let leader_command = leader.read_pid().await;
     leader.kill().await;
     eventually("the command of the leader has ended", async || {
-        (alive(|pid, _| pid == led) == 0).then_some(())
+        (count_processes(|pid, _| pid == leader_command) == 0).then_some(())
     })
     .await;
 
     let mut wrapper = Wrapper::start(&live, &["jobs", "--", "sh", "-c", script]);
-    let command = wrapper.process().await;
+    let command = wrapper.read_pid().await;
     let file = PathBuf::from(wrapper.line().await.unwrap());
-    let mut living =
+    let mut running =
         Wrapper::start(&live, &["others", "--", "sh", "-c", "echo $PALISADE_SEQUENCER_FILE; sleep 1000"]);
-    let held = PathBuf::from(living.line().await.unwrap());
+    let file_in_use = PathBuf::from(running.line().await.unwrap());
     wrapper.kill().await;
-    eventually("the command has ended", async || (alive(|pid, _| pid == command) == 0).then_some(())).await;
+    eventually("the command has ended", async || {
+        (count_processes(|pid, _| pid == command) == 0).then_some(())
+    })
+    .await;
     assert!(file.exists(), "the killed process could not remove its file");
 
-    // Files younger than a minute aren't removed, because their owner may not have locked them yet.
-    age(&file);
-    age(&held);
-    assert_eq!(super::wrapper::code(&live, &["third", "--", "true"]).await, Some(0));
+    // Files younger than a minute aren't removed, because their owner may not have taken its file lock yet. That file lock
+    // is what shows that a sequencer file is still in use.
+    backdate(&file);
+    backdate(&file_in_use);
+    assert_eq!(super::wrapper::run_lock(&live, &["third", "--", "true"]).await, Some(0));
     assert!(!file.exists(), "the next process removes the file");
-    assert!(held.exists(), "a file that is in use stays");
-    living.signal(Signal::TERM);
-    assert_eq!(living.code().await, Some(143));
+    assert!(file_in_use.exists(), "a file that is in use stays");
+    running.signal(Signal::TERM);
+    assert_eq!(running.code().await, Some(143));
 }
 
-/// Makes a file five minutes older.
-fn age(file: &Path) {
+/// Sets the modification time of a file to five minutes ago.
+fn backdate(file: &Path) {
     let file = std::fs::OpenOptions::new().append(true).open(file).unwrap();
     file.set_modified(SystemTime::now() - Duration::from_secs(300)).unwrap();
 }

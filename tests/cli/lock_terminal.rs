@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::terminal::Terminal;
-use super::wrapper::{Wrapper, messages};
+use super::wrapper::{Wrapper, code_and_stderr};
 use crate::live::{Live, eventually, hold, holder, name, soon};
 
 /// A script that reads a line, and prints it in angle brackets. So tests can distinguish it from the typed text, which the
@@ -64,7 +64,8 @@ async fn ctrl_z_stops_the_job_and_fg_continues_it() {
     let script = "'for i in 1 2; do read line; echo \"<$line>\"; done'";
     terminal.type_text(&format!("palisade lock jobs --ttl 60s sh -c {script}\n"));
     terminal.shows("acquired jobs").await;
-    // The command starts after this message. Its first response proves that it runs and has the terminal.
+    // The command only starts after this message. Before Ctrl-Z, wait for a response that proves that it runs and owns the
+    // terminal.
     terminal.type_text("first\n");
     terminal.shows("<first>").await;
     terminal.type_text("\x1a");
@@ -100,7 +101,7 @@ async fn only_a_terminal_shows_who_holds_the_lock() {
     first.type_text("\x03");
     assert_eq!(first.code().await, Some(130));
     second.shows("waiting for jobs, position 1, held by").await;
-    let (_, errors) = messages(&live, &["lock", "jobs", "--wait", "2s", "--", "true"]).await;
+    let (_, errors) = code_and_stderr(&live, &["lock", "jobs", "--wait", "2s", "--", "true"]).await;
     assert!(!errors.contains("waiting for"), "{errors}");
     guard.release().await.unwrap();
     assert_eq!(second.code().await, Some(0));
@@ -122,8 +123,9 @@ async fn lock_without_a_command_is_held_until_ctrl_c() {
     // Supervisors such as systemd send SIGTERM instead of Ctrl-C.
     let mut command = live.palisade();
     command.args(["lock", "jobs"]).stderr(Stdio::piped());
-    let mut wrapper = Wrapper::of(command);
-    // The node shows the grant before the process has it. Until then, a signal ends the wait with another exit code.
+    let mut wrapper = Wrapper::from_command(command);
+    // Wait for the message of the process instead of asking the node, which knows of the grant earlier. A signal before the
+    // process has received the grant would interrupt its wait, and cause another exit code.
     let mut lines = BufReader::new(wrapper.stderr()).lines();
     while !soon("a message", lines.next_line()).await.unwrap().unwrap().contains("holding jobs") {}
     wrapper.signal(rustix::process::Signal::TERM);

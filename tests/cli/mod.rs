@@ -1,4 +1,6 @@
-//! Tests of the `palisade` program as a process with arguments, streams and an exit code.
+//! Tests the command line: runs the `palisade` program as a process, and checks its output and its exit code.
+//!
+//! The modules `terminal` and `wrapper` contain only helpers.
 
 mod admin;
 mod bench;

@@ -1,4 +1,4 @@
-//! A program on a pseudo-terminal, as if a person had started it.
+//! A helper that runs a program on a pseudo-terminal, as if a person had started it. Tests can type keys and read the output.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -16,10 +16,11 @@ use crate::live::{Live, eventually, soon};
 /// The width of the terminal.
 pub(super) const COLUMNS: u16 = 70;
 
-/// A session with its own terminal. Dropping it kills the first process and hangs up the terminal.
+/// A process in a new Unix session with its own terminal. Dropping it kills the process, which hangs up the terminal.
 pub(super) struct Terminal {
     child: Child,
     keyboard: File,
+    /// Everything that was written to the terminal so far, including escape codes.
     screen: Arc<Mutex<String>>,
     reader: JoinHandle<()>,
 }
@@ -45,10 +46,12 @@ impl Terminal {
     fn start(live: &Live, words: &[&str]) -> Self {
         let size = Winsize { ws_row: 24, ws_col: COLUMNS, ws_xpixel: 0, ws_ypixel: 0 };
         let mut pty = openpty(Some(&size), None).unwrap();
-        // Only a copy has close-on-exec. A node of another test would inherit the original, and keep the terminal open.
+        // Replace the descriptor by a copy, because `try_clone` sets close-on-exec and `openpty` doesn't. Otherwise a node
+        // that another test starts would inherit the descriptor, and keep the terminal open.
         pty.slave = pty.slave.try_clone().unwrap();
         let mut command = Command::new("setsid");
-        // A background job of a script ignores Ctrl-C, and its children inherit that. The tests can be such a job.
+        // A background job of a script ignores Ctrl-C, and its children inherit that. The tests may run as such a job,
+        // so `env` resets the signals.
         command.args(["--ctty", "env", "--default-signal=INT,QUIT"]).args(words);
         command.env("PALISADE_ENDPOINTS", live.cluster.endpoints().join(",")).env_remove("PALISADE_HELD");
         command.env_remove("PALISADE_CONTEXT");
@@ -56,7 +59,8 @@ impl Terminal {
         command.stdin(Stdio::from(pty.slave.try_clone().unwrap()));
         command.stdout(Stdio::from(pty.slave.try_clone().unwrap())).stderr(Stdio::from(pty.slave));
         let child = command.spawn().unwrap();
-        // The command has copies of the terminal. If they stayed open, the reader below would never see the end.
+        // `command` still owns descriptors of the terminal. If they stayed open, the reader below would never see the end of
+        // the output.
         drop(command);
         let (keyboard, mut output) = (File::from(pty.master.try_clone().unwrap()), File::from(pty.master));
         let screen = Arc::new(Mutex::new(String::new()));
@@ -87,7 +91,7 @@ impl Terminal {
         }
     }
 
-    /// Waits until the latest page of `palisade top` is as wanted.
+    /// Waits until `wanted` returns true for the latest complete page that `palisade top` has drawn.
     pub(super) async fn page(&self, wanted: impl Fn(&str) -> bool) {
         eventually("a page", async || {
             let screen = self.screen.lock();
@@ -113,7 +117,7 @@ impl Terminal {
     /// Waits until the program ends, and returns its exit code.
     pub(super) async fn code(&mut self) -> Option<i32> {
         let ended = eventually("the program ends", async || self.child.try_wait().unwrap()).await;
-        // A shell reports signals in the same way.
+        // Like a shell, report a death by a signal as 128 plus the number of the signal.
         ended.code().or(ended.signal().map(|signal| 128 + signal))
     }
 }

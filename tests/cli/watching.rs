@@ -1,4 +1,5 @@
-//! Tests commands that run until they are stopped (`--watch`, `top` and `watch`), and what commands do without a reader.
+//! Tests commands that run until they are stopped (`--watch`, `top` and `watch`). Also tests what commands do if their stdout
+//! is closed or no node listens, and where the pauses of a holder are shown.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -80,6 +80,7 @@ fn errors_and_exit_codes_are_explained() {
     );
     assert!(text(&["explain", "6"]).contains("LOCK_HELD"));
     assert!(text(&["explain"]).lines().count() > 20);
+    // The exit code 5 means that something was not found.
     assert_eq!(palisade().args(["explain", "NO_SUCH_NAME"]).output().unwrap().status.code(), Some(5));
     assert_eq!(palisade().args(["explain", "42"]).output().unwrap().status.code(), Some(5));
 }

@@ -1,4 +1,5 @@
-//! Runs `palisade lock` and `palisade elect` as processes.
+//! Helpers that run `palisade lock` and `palisade elect` as processes. The tests call both *wrappers*, because each runs another
+//! command while it holds a lock. That command shares the wrapper's stdout, so a test can read what it prints.
 
 use std::process::{Command, Stdio};
 
@@ -20,9 +21,8 @@ impl Wrapper {
         Self::start_as("lock", live, arguments)
     }
 
-    /// Starts `lock` or `elect` with these arguments.
-    pub(super) fn start_as(command: &str, live: &Live, arguments: &[&str]) -> Self {
-        let wrapper = command;
+    /// Starts `palisade` with the subcommand `wrapper`, which is `"lock"` or `"elect"`, and these arguments.
+    pub(super) fn start_as(wrapper: &str, live: &Live, arguments: &[&str]) -> Self {
         // If the tests run in the background of a shell, they ignore SIGINT and SIGQUIT. `env` resets that for `palisade`.
         let mut command = Command::new("env");
         command.env_remove("PALISADE_CONTEXT").env_remove("PALISADE_SEQUENCER").env_remove("PALISADE_HELD");
@@ -30,11 +30,11 @@ impl Wrapper {
         command
             .args(["--quiet", "--endpoints", &live.cluster.endpoints().join(","), wrapper])
             .args(arguments);
-        Self::of(command)
+        Self::from_command(command)
     }
 
     /// Starts a prepared command.
-    pub(super) fn of(mut command: Command) -> Self {
+    pub(super) fn from_command(mut command: Command) -> Self {
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut command = tokio::process::Command::from(command);
         let mut child = command.kill_on_drop(true).spawn().unwrap();
@@ -47,13 +47,13 @@ impl Wrapper {
         soon("the command prints a line", self.lines.next_line()).await.unwrap()
     }
 
-    /// Returns the process ID in the next line.
-    pub(super) async fn process(&mut self) -> Pid {
+    /// Reads the next line of stdout as a process ID. Test scripts print theirs with `echo $$`.
+    pub(super) async fn read_pid(&mut self) -> Pid {
         let line = self.line().await.expect("the command prints a process ID");
         Pid::from_raw(line.trim().parse().unwrap()).unwrap()
     }
 
-    /// Returns stderr, if the prepared command redirects it to a pipe.
+    /// Takes the stderr of the process. Panics unless the prepared command redirects it to a pipe.
     pub(super) fn stderr(&mut self) -> ChildStderr {
         self.child.stderr.take().expect("stderr is a pipe")
     }
@@ -63,6 +63,7 @@ impl Wrapper {
         kill_process(Pid::from_raw(id).unwrap(), signal).unwrap();
     }
 
+    /// Waits until the process ends, and returns its exit code. Returns `None` if a signal killed it.
     pub(super) async fn code(&mut self) -> Option<i32> {
         soon("the process ends", self.child.wait()).await.unwrap().code()
     }
@@ -74,7 +75,7 @@ impl Wrapper {
 }
 
 /// Runs `palisade` until it ends, and returns its exit code and what it printed to stderr.
-pub(super) async fn messages(live: &Live, arguments: &[&str]) -> (Option<i32>, String) {
+pub(super) async fn code_and_stderr(live: &Live, arguments: &[&str]) -> (Option<i32>, String) {
     let mut command = tokio::process::Command::from(super::palisade());
     command.env("PALISADE_ENDPOINTS", live.cluster.endpoints().join(",")).args(arguments);
     command.stdin(Stdio::null()).kill_on_drop(true);
@@ -86,23 +87,23 @@ pub(super) async fn messages(live: &Live, arguments: &[&str]) -> (Option<i32>, S
 pub(super) const WRAPPERS: [&str; 2] = ["lock", "elect"];
 
 /// Runs `palisade lock` until it ends, and returns its exit code. `palisade help exit-codes` explains the codes.
-pub(super) async fn code(live: &Live, arguments: &[&str]) -> Option<i32> {
+pub(super) async fn run_lock(live: &Live, arguments: &[&str]) -> Option<i32> {
     Wrapper::start(live, arguments).code().await
 }
 
 /// Runs `lock` or `elect` until it ends, and returns its exit code.
-pub(super) async fn code_of(command: &str, live: &Live, arguments: &[&str]) -> Option<i32> {
+pub(super) async fn run_wrapper(command: &str, live: &Live, arguments: &[&str]) -> Option<i32> {
     Wrapper::start_as(command, live, arguments).code().await
 }
 
-/// Counts the living processes for which `wanted(process, group)` returns true.
+/// Counts the processes for which `wanted(process ID, process group ID)` returns true. Zombies don't count.
 #[cfg(target_os = "linux")]
-pub(super) fn alive(wanted: impl Fn(Pid, Pid) -> bool) -> usize {
+pub(super) fn count_processes(wanted: impl Fn(Pid, Pid) -> bool) -> usize {
     let processes = std::fs::read_dir("/proc").unwrap().filter_map(Result::ok);
     let stats = processes.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
     let found = stats.filter(|stat| {
         let pid = stat.split(' ').next().and_then(|id| Pid::from_raw(id.parse().ok()?));
-        // The name can contain spaces and parentheses. State, parent and group follow it.
+        // The line is `pid (name) state parent group ...`, and the name can contain spaces and parentheses.
         let mut rest = stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ');
         let state = rest.next();
         let group = rest.nth(1).and_then(|id| Pid::from_raw(id.parse().ok()?));

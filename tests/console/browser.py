@@ -1,4 +1,7 @@
-"""Opens the console in Chromium. Tests derive from `ConsoleTest`, and fail if the browser reports an error."""
+"""Opens the console in Chromium. Tests derive from `ConsoleTest`, and fail if the browser reports an error.
+
+The module `cluster`, which starts the nodes, is clients/conformance/cluster.py.
+"""
 
 import contextlib
 import json
@@ -16,15 +19,15 @@ from cluster import PROGRAM, REPOSITORY, Cluster, wait_until
 from playwright.sync_api import Error, expect, sync_playwright
 
 SOURCES = REPOSITORY / "crates/server/ui"
-PATIENCE_MS = 60_000
+TIMEOUT_MS = 60_000
 # Chromium logs each failed request. These can happen in any test: at sign-in, and while a node is down or not the leader.
 TOLERATED = r"Failed to load resource: (net::|the server responded with a status of (401|429|503|504))"
 
-expect.set_options(timeout=PATIENCE_MS)
+expect.set_options(timeout=TIMEOUT_MS)
 
 
 def stop_all_processes(*_):
-    """Ends an interrupted run, for which unittest does no cleanup."""
+    """Stops the clusters on SIGINT or SIGTERM, because unittest does no cleanup when it is interrupted."""
     for cluster in ConsoleTest.clusters:
         cluster.__exit__()
     raise KeyboardInterrupt
@@ -40,7 +43,7 @@ def trust_authority(cluster):
 
 @contextlib.contextmanager
 def chromium(home):
-    # Ubuntu's Chromium is a snap, which can't use another home folder.
+    # Prefer Google Chrome, because Ubuntu's Chromium is a snap, which can't use another home folder.
     program = os.environ.get("CHROMIUM") or shutil.which("google-chrome") or shutil.which("chromium")
     if not program:
         raise RuntimeError("there is no chromium; install it, or set CHROMIUM")
@@ -62,7 +65,7 @@ class Tab:
     def __init__(self, browser, cluster, **options):
         self.cluster, self.errors, self.requests = cluster, [], []
         self.page = browser.new_page(viewport={"width": 1440, "height": 900}, timezone_id="UTC", **options)
-        self.page.set_default_timeout(PATIENCE_MS)
+        self.page.set_default_timeout(TIMEOUT_MS)
         self.page.on("console", lambda line: line.type == "error" and self.errors.append(line.text))
         self.page.on("pageerror", lambda error: self.errors.append(error.stack))
         self.page.on("request", lambda request: self.requests.append(request.url))
@@ -72,14 +75,15 @@ class Tab:
     def load(self, path=""):
         def is_loaded():
             # Chromium cancels all requests when a network interface appears, for example that of a container.
-            known = len(self.errors)
+            # The error is then ERR_NETWORK_CHANGED, and the page is loaded again.
+            earlier_errors = len(self.errors)
             try:
                 self.page.goto(f"https://{self.cluster.endpoints[0]}/ui/{path}")
             except Error as error:
                 if "_CHANGED" not in error.message and "interrupted by another navigation" not in error.message:
                     raise
                 return False
-            return not any("_CHANGED" in error for error in self.errors[known:])
+            return not any("_CHANGED" in error for error in self.errors[earlier_errors:])
 
         wait_until(is_loaded, "the page is loaded")
 
@@ -94,6 +98,7 @@ class Tab:
         self.sees("Sign out", ".top")
 
     def sees(self, text, where="main"):
+        """Waits until the element with the CSS selector `where` contains the text."""
         expect(self.page.locator(where)).to_contain_text(text)
 
     def click(self, role, name):
@@ -124,6 +129,7 @@ class ConsoleTest(unittest.TestCase):
     def setUp(self):
         self.tab = Tab(self.browser, self.cluster)
         self.page = self.tab.page
+        # Patterns of the browser errors that don't fail the test. A test can add more.
         self.tolerated = [TOLERATED]
         self.addCleanup(self.page.close)
 
@@ -133,11 +139,11 @@ class ConsoleTest(unittest.TestCase):
             self.assertTrue(address.startswith(f"https://{self.cluster.endpoints[0]}/"), address)
             self.assertNotRegex(address, r"pal1\.|eyJ", "an address has an access token or a sequencer")
 
-    def inspect(self, name, looks=(("dark", 420), ("light", 1440))):
-        """Checks the accessibility and the layout of the current page, in each of these themes and widths."""
+    def inspect(self, name, variants=(("dark", 420), ("light", 1440))):
+        """Checks the accessibility and the layout of the current page, for each pair of a theme and a width in pixels."""
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate(Axe().axe_script)
-        for theme, width in looks:
+        for theme, width in variants:
             self.page.emulate_media(color_scheme=theme)
             self.tab.resize(width)
             if folder := os.environ.get("CONSOLE_SCREENSHOTS"):
@@ -145,7 +151,8 @@ class ConsoleTest(unittest.TestCase):
             self.assertEqual(self.page.evaluate(FIND_FLAWS), [], f"{name}, {theme}, {width} px")
 
 
-# axe works in several steps, so the page must stand still meanwhile.
+# Returns the flaws of a page: violations that the accessibility checker axe finds, horizontal scrolling, and leaked values
+# such as `undefined`. axe works in several steps, so `isFrozen` keeps the console from updating the page meanwhile.
 FIND_FLAWS = """async () => {
     const parts = document.querySelectorAll('main, .top');
     parts.forEach((part) => (part.isFrozen = true));

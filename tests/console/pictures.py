@@ -1,4 +1,4 @@
-"""Plays an incident, and saves the pictures of docs/console.md."""
+"""Freezes a holder in a test cluster until it loses its lock, and saves the screenshots for docs/console.md."""
 
 import scenes
 from browser import Tab, chromium, lock_page, trust_authority
@@ -9,7 +9,7 @@ FONT = "document.body.style.fontFamily = 'Inter, system-ui'"
 
 
 def save(tab, name, last):
-    """Saves the page down to the element `last`."""
+    """Saves a screenshot of the page, from its top down to the element with the CSS selector `last`."""
     tab.page.evaluate(FONT)
     tab.resize(1200)
     box = tab.page.locator(last).bounding_box()

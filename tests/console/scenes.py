@@ -1,4 +1,4 @@
-"""Makes things happen in a cluster, so that the console has something to show."""
+"""Creates holders, queues and incidents in a cluster, so that the console has something to show."""
 
 import contextlib
 import json
@@ -27,12 +27,15 @@ def open_session(cluster, client):
 
 
 def request(cluster, client, *parts):
-    """Lets a new session hold these locks or wait for them, and returns it. The client's name must be new for them."""
+    """Opens a session that acquires these locks or waits for them, and returns the session.
+
+    No holder or waiter of these locks may have the name `client` yet, because the name shows that the request has arrived.
+    """
     session = open_session(cluster, client)
     body = json.dumps({"key": session["key"], "number": 1, "locks": parts, "wait": True})
 
     def has_arrived():
-        # The response only comes with the grant. The request stays in the queue without its connection.
+        # Don't wait for the response, which only comes with the grant. The request stays queued when its connection closes.
         with contextlib.suppress(OSError), contextlib.closing(cluster.connect(0)) as connection:
             connection.request("POST", "/v1/acquire", body, cluster.headers())
             return any(json.dumps(client) in json.dumps(cluster.lock(parts[0]["lock"])) for _ in range(20))
@@ -51,8 +54,13 @@ def break_lock(cluster, lock, token, **options):
 
 
 def recorded_reports(cluster, *locks):
-    """Returns the number of rows of reported writes for each lock, once a change of the leader can't lose them."""
-    # The leader writes reports to the log a second after its previous ones. Each new session waits for all earlier entries.
+    """Returns for each lock how many records of accepted and rejected writes the cluster has.
+
+    Resources report their writes to the leader. This first waits until the reports are in the log, where a change of the
+    leader can't lose them.
+    """
+    # The leader writes reports to the log a second after its previous ones. Opening a session adds a log
+    # entry, so its response proves that all earlier entries are committed.
     open_session(cluster, "")
     time.sleep(1.2)
     open_session(cluster, "")
@@ -60,7 +68,10 @@ def recorded_reports(cluster, *locks):
 
 
 def report(cluster, lock, **fields):
-    """Sends the first report about a lock, and repeats it if a change of the leader has lost it."""
+    """Reports writes as a resource does, and repeats that if a change of the leader has lost the report.
+
+    The lock must have no earlier reports, because any record counts as success.
+    """
 
     def is_recorded():
         cluster.call("report_rejections", **fields)
@@ -70,6 +81,7 @@ def report(cluster, lock, **fields):
 
 
 def everyday_locks(cluster):
+    """Creates typical locks: 11 held shards, a queue of 6, a shared lock, a semaphore, and a broken lock in its lock-delay."""
     for shard in range(1, 12):
         hold(cluster, f"orders/shard-{shard}", f"orders-{shard % 4 + 1}")
     hold(cluster, "deploy/api", "runner-1", metadata="release 4.2")
@@ -83,6 +95,7 @@ def everyday_locks(cluster):
 
 @contextlib.contextmanager
 def worker(cluster, client, ttl_ms):
+    """Runs worker.py, which acquires `INVOICES`. For each line of input, it writes and prints `accepted` or `rejected`."""
     program = Path(__file__).with_name("worker.py")
     command = [sys.executable, program, INVOICES, client, str(ttl_ms), cluster.folder / "invoices-db"]
     with subprocess.Popen(command, env=cluster.environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -113,7 +126,7 @@ def frozen_holder(cluster, pause=0):
 
 
 def drill(cluster, lock, *, is_fenced):
-    """Runs `palisade drill` with a file as the resource, and returns the page that it recommends."""
+    """Runs `palisade drill` with a file as the resource, and returns the path of the console page that it links to."""
     script = 'echo $PALISADE_TOKEN > "$0"; [ $PALISADE_DRILL != first ] || kill -STOP 0'
     if is_fenced:
         script += '; [ $PALISADE_TOKEN -ge $(cat "$0") ]'

@@ -1,4 +1,4 @@
-"""Signing in, rights, the actions of admins, and attacks through names."""
+"""Tests signing in, rights, the actions of admins, and names that try to inject code into the console."""
 
 import json
 
@@ -9,7 +9,7 @@ from cluster import wait_until
 
 class Access(ConsoleTest):
     def confirm(self, verb):
-        """Confirms the dialog until the cluster gives a final answer."""
+        """Clicks the dialog's button with the label `verb`. Repeats that while the dialog says that the outcome is unknown."""
         dialog = self.page.locator("dialog")
 
         def is_answered():
@@ -80,6 +80,7 @@ class Access(ConsoleTest):
         self.assertEqual(self.cluster.call("get_history", lock="stuck")["holds"][0]["ended"], "broken")
 
     def test_late_confirmation_spares_the_next_holder(self):
+        """The lock passes to the next holder while the dialog is open. Confirming must not break that holder's lock."""
         first = scenes.hold(self.cluster, "moving", "first")
         scenes.request(self.cluster, "second", {"lock": "moving"})
         self.tab.open(lock_page("moving"))
@@ -126,7 +127,8 @@ class Access(ConsoleTest):
             self.tab.click("link", page)
             self.tab.sees(names[0])
             self.inspect(f"hostile-{page.lower()}", [("light", 420)])
-        # Both holders, the lock and the resource have their own direction, so they can't reorder the sentence.
+        # The names of both holders, the lock and the resource are right-to-left text. Each is in an element with its own
+        # direction, so that it can't reorder the sentence around it.
         expect(self.page.locator(".attention :dir(rtl)")).to_have_text([names[1]] * 4)
 
     def test_policy_blocks_injected_code_and_other_hosts(self):

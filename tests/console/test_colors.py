@@ -1,13 +1,17 @@
-"""The contrast of the colors, by the formula of WCAG 2. axe can't judge text and signs in the timeline."""
+"""Tests the contrast of the colors in console.css, by the formula of WCAG 2.
+
+The other tests use the accessibility checker axe, but it can't judge the text and the symbols in the timeline.
+"""
 
 import re
 import unittest
 
 from browser import SOURCES
 
+# Pairs of a foreground and a background color, by the names of their CSS variables.
 TEXT = [(ink, back) for ink in ("ink", "soft", "warn", "bad", "held") for back in ("page", "raised")]
 TEXT += [("ink", fill) for fill in ("held-fill", "warn-fill", "bad-fill")]
-SIGNS = [("good", "page"), ("bad", "held-fill")]
+SYMBOLS = [("good", "page"), ("bad", "held-fill")]
 
 
 def luminance(color):
@@ -20,7 +24,7 @@ class Colors(unittest.TestCase):
     def test_both_themes_have_enough_contrast(self):
         definitions = re.findall(r"--([\w-]+): light-dark\(#(\w+), #(\w+)\)", (SOURCES / "console.css").read_text())
         colors = {name: themes for name, *themes in definitions}
-        for pairs, minimum in ((TEXT, 4.5), (SIGNS, 3)):
+        for pairs, minimum in ((TEXT, 4.5), (SYMBOLS, 3)):
             for front, back in pairs:
                 for pair in zip(colors[front], colors[back], strict=True):
                     low, high = sorted(map(luminance, pair))

@@ -1,4 +1,8 @@
-"""The list of locks under random events and under load."""
+"""Tests the console's list of locks under random events and under load.
+
+The console keeps its own copy of the locks: it loads a snapshot, and then applies the events of a watch. A *follower* is
+one such copy, which `follow` in locks.js keeps current. The first test compares followers with the cluster after each step.
+"""
 
 import contextlib
 import random
@@ -12,19 +16,22 @@ from cluster import CallFailed, wait_until
 
 CAPACITIES = {"random/a": 1, "random/b": 1, "random/c": 1, "random/pool": 3}
 
-FOLLOW = """async () => {
+# Starts one more follower in the page.
+START_FOLLOWER = """async () => {
     const [{ follow }, state] = [await import('/ui/locks.js'), {}];
     (window.followers ??= []).push(state);
     follow({ signal: new AbortController().signal, changed() {} }, state);
 }"""
-FOLLOWED = """() => followers.map(({ data }) => data && Object.fromEntries(
+# Returns the locks of each follower, in the format of `summary`.
+READ_FOLLOWERS = """() => followers.map(({ data }) => data && Object.fromEntries(
     [...data.values()].filter((lock) => lock.name.startsWith('random/')).map((lock) => [lock.name, {
         capacity: lock.holds.length && lock.capacity,
         holds: lock.holds.map(({ id, slot, token, client }) => `${id} ${slot} ${token} ${client}`).sort(),
         delayed: lock.delayedSlots.toSorted(),
         queue: lock.queue.map(({ id }) => id),
     }])))"""
-TIME_TYPING = """() => ['4', '47', '471', ''].map((text) => {
+# Enters four texts into the search field, and returns the milliseconds until each result is laid out.
+MEASURE_TYPING = """() => ['4', '47', '471', ''].map((text) => {
     const [field, begin] = [document.querySelector('input'), performance.now()];
     field.value = text;
     field.dispatchEvent(new Event('input'));
@@ -47,19 +54,19 @@ def summary(lock):
 
 
 class Events(ConsoleTest):
-    def random_step(self, dice, sessions, client):
-        action = dice.choice(["request"] * 3 + ["close"] * 2 + ["end", "break"]) if sessions else "request"
-        names, delay = dice.sample(list(CAPACITIES), dice.choice([1, 1, 2])), dice.choice([0, 300])
+    def random_step(self, rng, sessions, client):
+        action = rng.choice(["request"] * 3 + ["close"] * 2 + ["end", "break"]) if sessions else "request"
+        names, delay = rng.sample(list(CAPACITIES), rng.choice([1, 1, 2])), rng.choice([0, 300])
         if action == "request":
-            mutex, semaphore = {"mode": dice.choice(["shared", "exclusive"])}, {"capacity": 3, "slots": dice.randint(1, 2)}
+            mutex, semaphore = {"mode": rng.choice(["shared", "exclusive"])}, {"capacity": 3, "slots": rng.randint(1, 2)}
             parts = [{"lock": name, "lock_delay_ms": delay} | (semaphore if CAPACITIES[name] > 1 else mutex) for name in names]
             sessions.append(scenes.request(self.cluster, client, *parts))
         elif action == "break":
             for holder in holders(self.cluster.lock(names[0]))[:1]:
                 scenes.break_lock(self.cluster, names[0], holder["token"], slot=holder["slot"], lock_delay_ms=delay)
         else:
-            session = sessions.pop(dice.randrange(len(sessions)))
-            # A repeated call finds the session ended.
+            session = sessions.pop(rng.randrange(len(sessions)))
+            # The call fails if it had to be repeated and its first attempt has already ended the session.
             with contextlib.suppress(CallFailed):
                 if action == "close":
                     self.cluster.call("close_session", key=session["key"])
@@ -70,25 +77,25 @@ class Events(ConsoleTest):
         deadline = time.monotonic() + 60
         while True:
             actual = {lock["name"]: summary(lock) for lock in self.cluster.call("list_locks", prefix="random/")["locks"]}
-            wrong = [locks for locks in self.page.evaluate(FOLLOWED) if locks != actual]
+            wrong = [locks for locks in self.page.evaluate(READ_FOLLOWERS) if locks != actual]
             if not wrong:
                 return
             if time.monotonic() > deadline:
                 self.assertEqual(wrong[0], actual)
 
     def test_applied_events_agree_with_the_cluster(self):
-        dice, sessions = random.Random(17), []
+        rng, sessions = random.Random(17), []
         self.tab.open(lock_page("random/a"))
         for step in range(150):
             # Each follower starts from another snapshot.
             if step % 50 == 0:
-                self.page.evaluate(FOLLOW)
-            self.random_step(dice, sessions, f"client-{step}")
+                self.page.evaluate(START_FOLLOWER)
+            self.random_step(rng, sessions, f"client-{step}")
             self.assert_followers_agree()
         scenes.break_lock(self.cluster, "random/delayed", scenes.hold(self.cluster, "random/delayed", "")["token"])
         scenes.hold(self.cluster, "random/resized", "", capacity=2)
         self.cluster.call("set_capacity", lock="random/resized", capacity=5)
-        self.page.evaluate(FOLLOW)
+        self.page.evaluate(START_FOLLOWER)
         self.assert_followers_agree()
         self.inspect("random")
 
@@ -103,6 +110,7 @@ class Events(ConsoleTest):
             self.acquire(key, rounds, [f"load/busy-{rounds}-{i}" for i in range(10)])
             if rounds > 1:
                 self.cluster.call("cancel", key=key, number=rounds - 1)
+        # Each round causes 10 grants and 10 releases.
         rate = 20 * rounds / (time.monotonic() - begin)
         self.cluster.call("close_session", key=key)
         return rate
@@ -130,7 +138,7 @@ class Events(ConsoleTest):
             before = measure()
             self.page.wait_for_timeout(5000)
             used = {name: value - before[name] for name, value in measure().items()}
-            typing = self.page.evaluate(TIME_TYPING)
+            typing = self.page.evaluate(MEASURE_TYPING)
             self.page.get_by_role("searchbox").press_sequentially("shard-4711")
             expect(self.page.locator("tbody th")).to_have_text(["load/shard-4711"])
         self.page.get_by_role("searchbox").fill("load/")

@@ -1,4 +1,8 @@
-"""Each page, after a holder was frozen past its lease."""
+"""Tests each page of the console.
+
+All tests share one cluster. In it, billing-1 was frozen past its lease, billing-2 took over, and the late writes of
+billing-1 were rejected. The cluster also has typical locks and two drills (see scenes.py).
+"""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +13,7 @@ from browser import ConsoleTest, expect, lock_page
 from cluster import wait_until
 from scenes import INVOICES
 
-ALL_LOOKS = [(theme, width) for width in (420, 1440) for theme in ("dark", "light")]
+THEMES_AND_WIDTHS = [(theme, width) for width in (420, 1440) for theme in ("dark", "light")]
 STEPS = ["Lock granted", "Holder went silent", "Lock lost", "New holder", "Late write rejected"]
 # After a change of the leader, a report can be missing or count twice.
 REJECTED = re.compile(r"invoices-db rejected [1-9] late write")
@@ -18,25 +22,26 @@ REJECTED = re.compile(r"invoices-db rejected [1-9] late write")
 class Pages(ConsoleTest):
     @classmethod
     def setUpClass(cls):
-        # A change of the leader loses the reports of the last second. The incidents are then played in a new cluster.
+        # A change of the leader loses the reports of the last second. The setup then starts again with a new cluster.
         for _ in range(4):
             super().setUpClass()
-            cls.play_incidents()
+            cls.create_incidents()
             rows = scenes.recorded_reports(cls.cluster, INVOICES, "drill/fenced", "drill/unfenced")
+            # Each lock has a record for the late write and one for the new holder. billing-1 also wrote before it froze.
             if rows == [3, 2, 2]:
                 return
             cls.doClassCleanups()
         raise AssertionError(f"reports are missing; the locks have {rows} rows")
 
     @classmethod
-    def play_incidents(cls):
+    def create_incidents(cls):
         scenes.everyday_locks(cls.cluster)
         with ThreadPoolExecutor() as pool:
             fenced = pool.submit(scenes.drill, cls.cluster, "drill/fenced", is_fenced=True)
             unfenced = pool.submit(scenes.drill, cls.cluster, "drill/unfenced", is_fenced=False)
             scenes.frozen_holder(cls.cluster)
         cls.fenced_drill, cls.unfenced_drill = fenced.result(), unfenced.result()
-        [cls.lost] = cls.cluster.call("get_history", lock=INVOICES)["holds"]
+        [cls.lost_hold] = cls.cluster.call("get_history", lock=INVOICES)["holds"]
 
     def assert_reading_order(self, *lines):
         """Checks the order in Chromium's accessibility tree, which is what a screen reader gets."""
@@ -66,7 +71,7 @@ class Pages(ConsoleTest):
             *("link Skip", "banner", "navigation Pages", "main", "heading", "heading Needs attention"),
             *("link billing/invoices", "heading Nodes", "columnheader Role", "rowheader n1"),
         )
-        self.inspect("overview", ALL_LOOKS)
+        self.inspect("overview", THEMES_AND_WIDTHS)
 
     def test_locks_can_be_sorted_and_searched(self):
         self.tab.open("locks")
@@ -74,7 +79,7 @@ class Pages(ConsoleTest):
         expect(names.first).to_have_text("deploy/api")
         for text in ("3 of 4 slots", "3 clients, shared", "In lock-delay"):
             self.tab.sees(text)
-        self.inspect("locks", ALL_LOOKS)
+        self.inspect("locks", THEMES_AND_WIDTHS)
         self.tab.click("link", "Held for")
         expect(names.last).to_have_text("migrations/users")
         self.tab.click("link", "Lock")
@@ -99,7 +104,7 @@ class Pages(ConsoleTest):
             *("list Steps of the incident", *STEPS, "heading Holder", "heading Queue", "heading Events"),
             *("cell invoices-db rejected", "cell billing-2 got the lock", "cell billing-1 lost the lock"),
         )
-        self.inspect("lock", ALL_LOOKS)
+        self.inspect("lock", THEMES_AND_WIDTHS)
 
     def test_drill_links_to_its_rejected_or_accepted_write(self):
         self.tab.open(self.fenced_drill)
@@ -113,6 +118,7 @@ class Pages(ConsoleTest):
         expect(self.page.locator(".attention li", has_text="accepted a late write")).to_contain_text("drill/unfenced")
 
     def test_small_clock_skew_at_a_handover_is_no_incident(self):
+        """The new holder's write seems 100 µs older than that of the old holder. The console must not call that a late write."""
         first = scenes.hold(self.cluster, "skewed", "first")
         self.cluster.call("unlock", key=first["key"])
         second = scenes.hold(self.cluster, "skewed", "second")
@@ -128,7 +134,7 @@ class Pages(ConsoleTest):
         expect(self.page.locator(".story")).to_have_count(0)
 
     def test_dragging_zooms_to_the_selected_time(self):
-        granted, lost = self.lost["granted_at_us"] // 1000, self.lost["ended_at_us"] // 1000
+        granted, lost = self.lost_hold["granted_at_us"] // 1000, self.lost_hold["ended_at_us"] // 1000
         self.tab.open(lock_page(INVOICES, **{"from": granted, "to": lost + 2000}))
         self.tab.sees("lock-delay", ".timeline")
         picture = self.page.locator(".timeline")
@@ -143,7 +149,7 @@ class Pages(ConsoleTest):
         self.assertEqual(self.shown_range(), (start, end))
 
     def test_long_time_without_events_is_shortened(self):
-        lost = self.lost["ended_at_us"] // 1000
+        lost = self.lost_hold["ended_at_us"] // 1000
         self.tab.open(lock_page(INVOICES, **{"from": lost - 7_300_000, "to": lost + 20_000}))
         self.tab.sees("Nothing happened for 2 h", ".timeline")
         self.assertGreater(self.page.locator(".silent rect").bounding_box()["width"], 50)
@@ -165,7 +171,7 @@ class Pages(ConsoleTest):
     def test_incident_links_to_its_timeline(self):
         self.tab.open("incidents")
         self.tab.sees("migrator-1 lost migrations/users: an admin broke the lock")
-        self.inspect("incidents", ALL_LOOKS)
+        self.inspect("incidents", THEMES_AND_WIDTHS)
         self.tab.load("incidents?prefix=billing/")
         self.tab.click("link", "All")
         expect(self.page.locator(".attention li")).to_have_text([REJECTED])
@@ -185,15 +191,15 @@ class Pages(ConsoleTest):
             (self.cluster.root["token"], "This is an access token"),
             (readers[0]["token"], "late holds read"),
             (7, "Token 7 is unknown"),
-            (self.lost["session"], f"Token {self.lost['session']} is unknown"),
+            (self.lost_hold["session"], f"Token {self.lost_hold['session']} is unknown"),
             (10**30, f"Token {10**30} is unknown"),
-            (self.lost["token"], "billing-1 no longer holds billing/invoices"),
+            (self.lost_hold["token"], "billing-1 no longer holds billing/invoices"),
         ]:
             self.page.get_by_label("Fencing token or sequencer").fill(str(text))
             self.page.keyboard.press("Enter")
             self.tab.sees(answer, ".result")
             self.assertEqual(self.page.evaluate("location.search"), f"?token={text}" if isinstance(text, int) else "")
-        self.inspect("token", ALL_LOOKS)
+        self.inspect("token", THEMES_AND_WIDTHS)
 
     def test_keyboard_finds_a_lock_and_keeps_the_focus(self):
         self.tab.open()

@@ -20,7 +20,7 @@ use palisade_testkit::sim::{Report, Scenario, run};
 use tempfile::TempDir;
 
 /// Number of seeds of `cargo test`. `.ci/run` sets a higher one.
-const SEEDS: u64 = 10;
+const SEEDS: u64 = 4;
 /// One of this many seeds runs twice, and must give the same history.
 const REPLAY_EVERY: u64 = 4;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.

@@ -125,7 +125,11 @@ impl Load {
     /// Stops the workers, checks that their locks are free, and releases the locks of the keepers.
     pub(crate) async fn finish(mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        let all = async { while self.workers.join_next().await.is_some_and(|ended| ended.is_ok()) {} };
+        let all = async {
+            while let Some(ended) = self.workers.join_next().await {
+                ended.expect("no worker panics");
+            }
+        };
         tokio::time::timeout(WAIT_TIMEOUT, all).await.expect("the workers end");
         self.check().await;
         let locks = self.acknowledged.lock().unwrap().released.keys().cloned().collect::<Vec<_>>();

@@ -1,7 +1,7 @@
 //! Runs the conformance tests (fixed scenarios and random runs, see `palisade_fence::conformance`) for all adapters that need no
 //! server. `tests/suites/stores` tests the other adapters.
 //!
-//! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 1,000.
+//! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 200, and `.ci/run` sets 1,000.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod file;
@@ -17,7 +17,7 @@ use palisade_fence::fence::Scope;
 use tempfile::TempDir;
 
 fn random_runs<S: Subject>(name: &str, make: impl Fn(Scope) -> S) {
-    let runs = std::env::var("PALISADE_FENCE_RUNS").map_or(1_000, |runs| runs.parse().unwrap());
+    let runs = std::env::var("PALISADE_FENCE_RUNS").map_or(200, |runs| runs.parse().unwrap());
     let (fenced, unfenced) = check(make, runs);
     println!("{name}: {fenced:?}");
     println!("{name}, without a fence: {unfenced:?}");

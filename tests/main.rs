@@ -1,4 +1,5 @@
-//! The integration tests that need only Rust. Tests that need more are separate targets, below `tests/suites`.
+//! The integration tests that need only the Rust toolchain. Rust tests that need other programs are separate targets, below
+//! `tests/suites`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod admin;

@@ -5,7 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-// Without this flag, tokio draws from its own random numbers, and a seed doesn't repeat its run.
+// Without this flag, tokio's random number generator can't be seeded, so two runs with the same seed would differ.
 #[cfg(not(tokio_unstable))]
 compile_error!(
     "this test needs `--cfg tokio_unstable`, which .cargo/config.toml sets. A RUSTFLAGS variable replaces that \
@@ -21,27 +21,27 @@ use tempfile::TempDir;
 
 /// Number of seeds of `cargo test`. `.ci/run` sets a higher one.
 const SEEDS: u64 = 4;
-/// One of this many seeds runs twice, and must give the same history.
+/// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 4;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.
 const CAN_FREEZE_CLOCK: bool = cfg!(all(target_os = "linux", target_env = "gnu"));
 /// This variable tells a child process its seed.
 const CHILD_SEED: &str = "PALISADE_SIM_CHILD_SEED";
 
-fn variable(name: &str) -> Option<u64> {
+fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// Runs a seed on its own thread, so that thread-local state of earlier runs has no influence.
-fn play(seed: u64) -> Report {
+fn simulate(seed: u64) -> Report {
     thread::spawn(move || run(Scenario::new(seed))).join().unwrap()
 }
 
 fn check(seed: u64) {
-    let report = play(seed);
+    let report = simulate(seed);
     assert!(report.violations.is_empty(), "{report:#?}");
     if CAN_FREEZE_CLOCK && seed.is_multiple_of(REPLAY_EVERY) {
-        assert_eq!(report, play(seed), "the same seed must give the same history");
+        assert_eq!(report, simulate(seed), "the same seed must give the same history");
     }
     let Report { trace, entries, grants, rejected, faults, changes, timeline, .. } = report;
     println!("\n{}", timeline.join("\n"));
@@ -51,8 +51,8 @@ fn check(seed: u64) {
     );
 }
 
-/// Builds a library that stops the real clock. The crate `h2` forgets a canceled stream after one real second, and then
-/// answers late frames differently. So a run would depend on the speed of the machine.
+/// Builds a library for `LD_PRELOAD` that stops the real clock. The crate `h2` forgets a canceled stream after one real second,
+/// and then answers late frames differently. So with a running clock, a run would depend on the speed of the machine.
 fn build_frozen_clock() -> TempDir {
     let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (source, library) =
@@ -75,7 +75,7 @@ fn passes(seed: u64, frozen_clock: Option<&TempDir>) -> bool {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let summary = stdout.lines().find(|line| line.starts_with("seed ")).filter(|_| output.status.success());
     match summary {
-        Some(_) if variable("PALISADE_SIM_SEED").is_some() => println!("{stdout}"),
+        Some(_) if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stdout}"),
         Some(summary) => println!("{summary}"),
         None => println!("PALISADE_SIM_SEED={seed} cargo test --test simulation\n{stderr}"),
     }
@@ -84,12 +84,12 @@ fn passes(seed: u64, frozen_clock: Option<&TempDir>) -> bool {
 
 #[test]
 fn faults_cause_no_conflicts_and_lose_nothing() {
-    if let Some(seed) = variable(CHILD_SEED) {
+    if let Some(seed) = number_from_env(CHILD_SEED) {
         return check(seed);
     }
-    let (first, end) = match variable("PALISADE_SIM_SEED") {
+    let (first, end) = match number_from_env("PALISADE_SIM_SEED") {
         Some(seed) => (seed, seed + 1),
-        None => (0, variable("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)),
+        None => (0, number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)),
     };
     let (next, frozen_clock) = (AtomicU64::new(first), CAN_FREEZE_CLOCK.then(build_frozen_clock));
     let work = || {

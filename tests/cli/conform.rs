@@ -152,7 +152,7 @@ async fn scenarios_without_their_option_are_skipped() {
     // Each of the 13 scenarios contains a write of the current holder. If the service had accepted a late write,
     // the tokens of its stored orders would not be sorted.
     let tokens: Vec<u64> =
-        service.book().iter().map(|line| line.split(' ').next().unwrap().parse().unwrap()).collect();
+        service.orders().iter().map(|line| line.split(' ').next().unwrap().parse().unwrap()).collect();
     assert!(tokens.len() > 12 && tokens.is_sorted(), "{tokens:?}");
 
     let output = conform(&live, &service, &HTTP, &["--lock", "another"]).await;

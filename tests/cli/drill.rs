@@ -45,7 +45,7 @@ async fn drill_service(
     let worker = example("order_worker");
     let command = ["sh", "-ec", WORKER, "worker", worker.to_str().unwrap(), &service.address];
     let output = drill(live, &[&[STOP_LATE], flags].concat(), &command).await;
-    (output, service.book())
+    (output, service.orders())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Runs the example `fenced_service` as a process.
+//! Runs the example `fenced_service` as a process. This HTTP service stores orders, and rejects writes with a stale token.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,13 +9,14 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::{Live, example, soon};
 
-/// A running `fenced_service`. A shell loop starts it again whenever it ends. Dropping this value ends both.
+/// A running `fenced_service`. A shell loop starts it again whenever it ends. Dropping this value kills the loop and the service.
 pub(crate) struct Service {
-    // The shell, which leads the process group. Dropping the value kills the whole group.
+    /// The shell, which leads the process group.
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
     pub(crate) address: String,
     pub(crate) data: PathBuf,
+    /// The file with the process ID of the current service process.
     pid: PathBuf,
 }
 
@@ -25,7 +26,8 @@ const RESTART_LOOP: &str = r#"pid=$1; shift; while :; do "$@" & echo $! > "$pid"
 impl Service {
     /// Starts the service. It stores its orders in the file `data`, protected by `lock`. `more` are further flags.
     pub(crate) async fn start(live: &Live, lock: &str, data: &Path, more: &[&str]) -> Self {
-        // Only this process uses this loopback address, so no other process takes the port while the service restarts.
+        // The loopback address is derived from the test's process ID. So no other process takes the port while the service
+        // restarts.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let listen = format!("127.42.{high}.{low}");
         let port = std::net::TcpListener::bind((listen.as_str(), 0)).unwrap().local_addr().unwrap().port();
@@ -46,14 +48,15 @@ impl Service {
         service
     }
 
-    /// Returns a shell command that ends the current process of the service, and waits for its end.
+    /// Returns a shell command that ends the current process of the service, and waits for its end. The shell loop then
+    /// starts a new process.
     pub(crate) fn restart(&self) -> String {
         let pid = self.pid.display();
         format!("p=$(cat {pid}) && kill $p && while kill -0 $p 2> /dev/null; do sleep 0.02; done")
     }
 
     /// Returns the stored orders, each with its token in front.
-    pub(crate) fn book(&self) -> Vec<String> {
+    pub(crate) fn orders(&self) -> Vec<String> {
         std::fs::read_to_string(&self.data).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 }

@@ -27,7 +27,7 @@ impl Caller {
         Ok(self.service.acquire(v1::AcquireRequest { key: self.key(), ..acquire }).await?.into_inner())
     }
 
-    /// Waits for a lock without a limit. Repeats the request while there is no leader.
+    /// Waits for a lock without a timeout. Repeats the request after transient errors, such as a missing leader.
     pub(crate) async fn wait_for(mut self, acquire: v1::AcquireRequest) -> Result<v1::Grant, Status> {
         loop {
             match self.acquire(acquire.clone()).await {
@@ -60,7 +60,7 @@ impl Caller {
     }
 }
 
-/// Returns the name of a call's error.
+/// Returns the name of a call's error, such as `NOT_LEADER`, or an empty string if it has none.
 pub(crate) fn status_name(status: &Status) -> String {
     error_of(status).map(|error| error.name).unwrap_or_default()
 }
@@ -70,7 +70,7 @@ fn is_transient(status: &Status) -> bool {
     ["", "NOT_LEADER", "NO_QUORUM", "OUTCOME_UNKNOWN", "OVERLOADED"].contains(&status_name(status).as_str())
 }
 
-/// Repeats a call while it fails because there is no leader.
+/// Repeats a call after transient errors, such as a missing leader. `what` describes the call if the test times out.
 pub(crate) async fn insist<T>(
     what: &str,
     mut call: impl AsyncFnMut() -> Result<T, Status>,

@@ -7,39 +7,39 @@ use palisade_core::ids::{LockName, Millis};
 use palisade_core::limits::HISTORY_MAX;
 use palisade_core::reply::{BadArgument, EndReason, LimitName, Refusal, Reply};
 
-use super::endings::Closed;
-use super::reference::{Happened, Reference, State};
+use super::endings::DelayChoice;
+use super::reference::{ModelEvent, Reference, State};
 
-/// The sum of the longest TTL and the longest lock-delay.
+/// The longest lock-delay that an admin may choose: the longest TTL plus the longest lock-delay of a request.
 const ADMIN_LOCK_DELAY_MAX: Millis = Millis(86_400_000 + 60_000);
 
 /// Returns the lock-delay after a hold that an admin ends. `named` is the one that the admin has chosen, if any.
-fn closed(named: Option<Millis>) -> Result<Closed, Refusal> {
+fn choose_delay(named: Option<Millis>) -> Result<DelayChoice, Refusal> {
     match named {
-        None => Ok(Closed::LeaseToo),
+        None => Ok(DelayChoice::TtlPlusNormal),
         Some(time) if time > ADMIN_LOCK_DELAY_MAX => Err(Refusal::BadArgument(BadArgument::AdminLockDelay)),
-        Some(time) => Ok(Closed::For(time)),
+        Some(time) => Ok(DelayChoice::ChosenByAdmin(time)),
     }
 }
 
 impl Reference {
     pub(super) fn break_lock(&mut self, broken: &BreakLock) -> Result<Reply, Refusal> {
-        let closed = closed(broken.lock_delay)?;
+        let delay_choice = choose_delay(broken.lock_delay)?;
         let (lock, slot) = (&broken.lock, broken.slot);
         if self.tenure(lock, slot).is_none_or(|(_, token)| token != broken.token) {
-            return Err(Refusal::NotHeld { superseded: self.shown(lock, slot) });
+            return Err(Refusal::NotHeld { superseded: self.first_holder(lock, slot) });
         }
-        self.happened.push(Happened::Broken(lock.clone(), slot, broken.token, broken.by.clone()));
+        self.events.push(ModelEvent::Broken(lock.clone(), slot, broken.token, broken.by.clone()));
         let holders = self.holders(lock, slot);
         let views = holders
             .iter()
             .filter_map(|request| Some(self.view(request, request.holds_slot(lock, slot)?)))
             .collect();
-        if let Closed::For(_) = closed {
-            // The choice of the admin also replaces the lock-delay for earlier holders of the tenure.
+        if let DelayChoice::ChosenByAdmin(_) = delay_choice {
+            // A shared holder that expired earlier in this tenure may still require a lock-delay. The admin's choice replaces it.
             let holds = self.requests.iter_mut().flat_map(|request| &mut request.holds);
             for hold in holds.filter(|hold| hold.lock == *lock && hold.token == broken.token) {
-                hold.owed = hold.owed.map(|_| Millis(0));
+                hold.required_delay = hold.required_delay.map(|_| Millis(0));
             }
         }
         let holders = self.holders(lock, slot);
@@ -47,29 +47,29 @@ impl Reference {
         for id in ids {
             let at = self.requests.iter().position(|request| request.id == id);
             let hold = at.and_then(|at| {
-                let is_it = |hold: &super::reference::Hold| {
+                let is_wanted = |hold: &super::reference::Hold| {
                     hold.end.is_none() && hold.lock == *lock && hold.slot == slot
                 };
-                Some((at, self.requests[at].holds.iter().position(is_it)?))
+                Some((at, self.requests[at].holds.iter().position(is_wanted)?))
             });
             if let Some((at, hold)) = hold {
-                self.end_hold(at, hold, EndReason::Broken, closed);
+                self.end_hold(at, hold, EndReason::Broken, delay_choice);
             }
         }
-        let closed = self.delay(lock, slot).map_or(Millis(0), |delay| delay.delay);
-        Ok(Reply::Broken { holders: views, lock_delay: closed })
+        let lock_delay = self.delay(lock, slot).map_or(Millis(0), |delay| delay.delay);
+        Ok(Reply::Broken { holders: views, lock_delay })
     }
 
-    pub(super) fn stop(&mut self, end: &EndSession) -> Result<Reply, Refusal> {
-        let closed = closed(end.lock_delay)?;
+    pub(super) fn end_session_by_admin(&mut self, end: &EndSession) -> Result<Reply, Refusal> {
+        let delay_choice = choose_delay(end.lock_delay)?;
         if self.session(end.session).is_none() {
-            return Err(self.gone(end.session, None));
+            return Err(self.refusal_without_session(end.session, None));
         }
-        let of_it = self.requests.iter().filter(|request| request.id.session == end.session);
+        let of_session = self.requests.iter().filter(|request| request.id.session == end.session);
         let (held, waited): (Vec<_>, Vec<_>) =
-            of_it.filter(|request| request.is_open()).partition(|request| request.state == State::Holds);
+            of_session.filter(|request| request.is_open()).partition(|request| request.state == State::Holds);
         let (held, waited) = (held.len() as u32, waited.len() as u32);
-        self.end_session(end.session, EndReason::ByAdmin, closed);
+        self.end_session(end.session, EndReason::ByAdmin, delay_choice);
         Ok(Reply::SessionEnded { held, waited })
     }
 
@@ -86,15 +86,15 @@ impl Reference {
             (capacity.slots, capacity.set) = (set.capacity, true);
         }
         if before != set.capacity {
-            self.happened.push(Happened::CapacitySet(set.lock.clone(), set.capacity));
+            self.events.push(ModelEvent::CapacitySet(set.lock.clone(), set.capacity));
         }
         // End the waits whose requests would be refused with the new capacity.
         for at in 0..self.requests.len() {
             let request = &self.requests[at];
             let part = request.parts.iter().find(|part| part.lock == set.lock);
-            let unsuited = part.and_then(|part| self.suits(part).err());
-            if let Some(refusal) = unsuited.filter(|_| request.state == State::Waits) {
-                self.end(at, EndReason::Refused, Closed::AsEnded);
+            let mismatch = part.and_then(|part| self.check_capacity(part).err());
+            if let Some(refusal) = mismatch.filter(|_| request.state == State::Waits) {
+                self.end(at, EndReason::Refused, DelayChoice::Normal);
                 self.requests[at].state = State::Refused(refusal);
             }
         }
@@ -104,13 +104,14 @@ impl Reference {
         Ok(Reply::Done)
     }
 
-    /// Ends waits until no deadlock is left, because a lower capacity can cause deadlocks. The table chooses which waits end.
+    /// Ends waits until no deadlock is left, because a lower capacity can cause deadlocks. The specification doesn't say which
+    /// waits end. So this ends those that the real table has ended (`self.deadlocked`), if they really are in a deadlock.
     fn break_cycles(&mut self, lock: &LockName) {
         for id in std::mem::take(&mut self.deadlocked) {
             let at = self.requests.iter().position(|r| r.id == id && r.state == State::Waits);
             let in_cycle = |at: &usize| self.requests[*at].task().is_some_and(|task| self.is_in_cycle(&task));
             if let Some(at) = at.filter(in_cycle) {
-                self.end(at, EndReason::Deadlocked, Closed::AsEnded);
+                self.end(at, EndReason::Deadlocked, DelayChoice::Normal);
             }
         }
         for at in 0..self.requests.len() {
@@ -118,7 +119,7 @@ impl Reference {
             let task = self.requests[at].task().filter(|_| waits);
             if task.is_some_and(|task| self.is_in_cycle(&task)) {
                 // The table should have ended this wait, but hasn't. Ending it here makes the comparison fail.
-                self.end(at, EndReason::Deadlocked, Closed::AsEnded);
+                self.end(at, EndReason::Deadlocked, DelayChoice::Normal);
             }
         }
     }
@@ -173,8 +174,8 @@ impl Reference {
         }
         self.past.resize(set.history);
         self.limits = limits.clone();
-        self.cut_ended();
-        self.cut_slots();
+        self.trim_ended_sessions();
+        self.trim_slot_memories();
         Ok(Reply::Done)
     }
 
@@ -188,20 +189,20 @@ impl Reference {
 
     pub(super) fn confirm(&mut self, confirm: &ConfirmFloor) -> Result<Reply, Refusal> {
         let base = self.base;
-        let asked = self
+        let unconfirmed = self
             .delays
             .iter_mut()
             .find(|delay| (&delay.lock, delay.slot) == (&confirm.lock, confirm.slot))
-            .filter(|delay| delay.guards.contains(&confirm.resource))
+            .filter(|delay| delay.resources.contains(&confirm.resource))
             .filter(|delay| !delay.confirmed.contains(&confirm.resource));
-        let Some(delay) = asked else { return Ok(Reply::Done) };
-        // A floor from before the lock-delay may still allow the token of the last holder.
+        let Some(delay) = unconfirmed else { return Ok(Reply::Done) };
+        // The resource must reject the last holder's token. Only a floor from the start of the lock-delay or later proves that.
         if confirm.floor < base.token(delay.began) {
             return Err(Refusal::BadArgument(BadArgument::Floor));
         }
         delay.confirmed.push(confirm.resource.clone());
-        self.happened.push(Happened::Confirmed(confirm.lock.clone(), confirm.slot, confirm.resource.clone()));
-        self.open_confirmed();
+        self.events.push(ModelEvent::Confirmed(confirm.lock.clone(), confirm.slot, confirm.resource.clone()));
+        self.finish_confirmed_delays();
         Ok(Reply::Done)
     }
 }

@@ -1,4 +1,7 @@
-//! Turns the random steps of a test into commands that fit the current state.
+//! Turns the random steps of `steps.rs` into commands for the lock table.
+//!
+//! A step only says something like "release the second newest hold". `Past::command` looks up the IDs and tokens for it, in the
+//! state of the reference implementation (`model`) and in the earlier commands.
 
 use palisade_core::command::{
     Acquire, AcquirePart, BreakLock, Cancel, CloseSession, ClusterVersion, Command, ConfirmFloor,
@@ -15,8 +18,8 @@ use palisade_core::mode::Mode;
 use palisade_core::table::ClaimedHold;
 use palisade_core::token::Token;
 
-use super::reference::{Happened, Reference, State};
-use super::steps::{Held, LOCKS, Number, Part, Pick, Step};
+use super::reference::{ModelEvent, Reference, State};
+use super::steps::{HoldChoice, LOCKS, Number, Part, Pick, Step};
 
 /// The commands and grants so far. Later steps refer to them.
 #[derive(Default)]
@@ -32,10 +35,10 @@ pub(super) fn lock(pick: Pick) -> LockName {
     LockName::new(LOCKS[usize::from(pick) % LOCKS.len()]).expect("a lock name")
 }
 
-/// Returns an item, counted from the end: 0 is the last one. After the first item, the count continues at the end.
-fn recent<T>(things: &[T], pick: Pick) -> Option<&T> {
-    let back = usize::from(pick).checked_rem(things.len())?;
-    things.get(things.len() - 1 - back)
+/// Returns an item, counted from the end: 0 is the last one. A `pick` beyond the first item wraps around.
+fn recent<T>(items: &[T], pick: Pick) -> Option<&T> {
+    let back = usize::from(pick).checked_rem(items.len())?;
+    items.get(items.len() - 1 - back)
 }
 
 fn id(session: SessionId, number: u64) -> AcquisitionId {
@@ -47,13 +50,13 @@ fn anonymous() -> Principal {
 }
 
 impl Past {
-    pub(super) fn remember(&mut self, command: &Command, happened: &[Happened], model: &Reference) {
+    pub(super) fn remember(&mut self, command: &Command, events: &[ModelEvent], model: &Reference) {
         if let Command::Acquire(acquire) = command {
             self.acquires.push(acquire.clone());
         }
         self.sent.push(command.clone());
-        for event in happened {
-            let Happened::Granted(acquisition, parts) = event else { continue };
+        for event in events {
+            let ModelEvent::Granted(acquisition, parts) = event else { continue };
             for (lock, slot, mode, token) in parts.iter().cloned() {
                 self.grants.push(ClaimedHold { lock, slot, mode, token, acquisition: *acquisition });
             }
@@ -69,8 +72,8 @@ impl Past {
         recent(&self.epochs, u8::from(old)).copied().unwrap_or_default()
     }
 
-    /// Returns a current or earlier hold. Its token is sometimes wrong by 1.
-    fn held(&self, model: &Reference, held: Held) -> ClaimedHold {
+    /// Returns a current or earlier hold, or an invented one if there is none. Its token is sometimes wrong by 1.
+    fn held(&self, model: &Reference, held: HoldChoice) -> ClaimedHold {
         let now = model.requests.iter().flat_map(|request| {
             request.held().map(|hold| ClaimedHold {
                 lock: hold.lock.clone(),
@@ -81,7 +84,8 @@ impl Past {
             })
         });
         let now: Vec<_> = now.collect();
-        let found = if held.ever { recent(&self.grants, held.pick) } else { recent(&now, held.pick) };
+        let found =
+            if held.include_ended { recent(&self.grants, held.pick) } else { recent(&now, held.pick) };
         let mut found = found.cloned().unwrap_or(ClaimedHold {
             lock: lock(held.pick),
             slot: Slot(0),
@@ -101,7 +105,7 @@ impl Past {
             let known = recent(&model.sessions, pick).map(|session| session.id);
             known.filter(|_| pick < 5).unwrap_or(SessionId(1_000_000))
         };
-        let held = |held: &Held| self.held(model, *held);
+        let held = |held: &HoldChoice| self.held(model, *held);
         match step.clone() {
             Step::Open { key, other_principal, ttl } => {
                 Command::OpenSession(OpenSession { principal: principal(other_principal), ..open(key, ttl) })
@@ -118,7 +122,7 @@ impl Past {
                     let last =
                         model.session(session(pick)).map_or(LogIndex(0), |session| session.last_command);
                     let last_command = if right { last } else { LogIndex(last.0.wrapping_sub(1)) };
-                    // Any time will do, if it differs between sessions and is sometimes unknown.
+                    // The table only copies this time into its history. So any value will do that varies and is sometimes `None`.
                     let silence = (!last.0.is_multiple_of(3)).then_some(Millis(last.0));
                     Expiry { session: session(pick), last_command, silence }
                 });
@@ -131,11 +135,11 @@ impl Past {
                 }
                 Command::ExpireSessions(ExpireSessions { epoch, sessions: named.collect() })
             }
-            Step::Keep(picks) => Command::RecordKeepalives(RecordKeepalives {
+            Step::Keepalives(picks) => Command::RecordKeepalives(RecordKeepalives {
                 sessions: picks.into_iter().map(session).collect(),
             }),
             Step::Tick(stale) => {
-                let previous = if stale.off { Some(LogIndex(1)) } else { model.ticks.last };
+                let previous = if stale.wrong_index { Some(LogIndex(1)) } else { model.ticks.last };
                 Command::Tick(Tick { epoch: self.epoch(stale.old_epoch), previous })
             }
             Step::Acquire {
@@ -167,24 +171,24 @@ impl Past {
                     parts: parts.iter().map(self::part).collect(),
                     wait,
                     // 0 stands for a request without a task.
-                    task: task.checked_sub(1).map(label),
+                    task: task.checked_sub(1).map(task_name),
                     options,
                 };
                 Command::Acquire(invalidate(acquire, invalid))
             }
-            Step::Again { sent, first_incomplete } => match recent(&self.acquires, sent) {
+            Step::RetryAcquire { sent, first_incomplete } => match recent(&self.acquires, sent) {
                 Some(sent) => {
                     let first_incomplete = sent.first_incomplete.max(RequestNumber(first_incomplete));
                     Command::Acquire(Acquire { first_incomplete, ..sent.clone() })
                 }
                 None => Command::Cancel(Cancel { acquisition: id(session(0), first_incomplete) }),
             },
-            Step::Copy(pick) => match recent(&self.sent, pick) {
+            Step::Duplicate(pick) => match recent(&self.sent, pick) {
                 Some(sent) => sent.clone(),
                 None => Command::Cancel(Cancel { acquisition: id(session(0), 1) }),
             },
             Step::Release { held: what, part } => release(&held(&what), part),
-            Step::Leave { open, cancels } => leave(model, open, cancels),
+            Step::ReleaseOrCancel { open, cancels } => release_or_cancel(model, open, cancels),
             Step::Cancel { session: pick, number } => {
                 Command::Cancel(Cancel { acquisition: id(session(pick), number) })
             }
@@ -214,7 +218,7 @@ impl Past {
                 let report = request.and_then(|request| request.reports.1).filter(|_| !old_report);
                 let missed =
                     if maximum { MissedDeadline::HoldMax } else { MissedDeadline::Progress { report } };
-                let grant = LogIndex(grant.0.wrapping_sub(u64::from(stale.off)));
+                let grant = LogIndex(grant.0.wrapping_sub(u64::from(stale.wrong_index)));
                 Command::EndOverdue(EndOverdue {
                     epoch: self.epoch(stale.old_epoch),
                     acquisition,
@@ -224,7 +228,7 @@ impl Past {
             }
             Step::EndLockDelay { delay, stale } => {
                 let (name, slot, began) = self::delay(model, delay);
-                let began = LogIndex(began.0.wrapping_sub(u64::from(stale.off)));
+                let began = LogIndex(began.0.wrapping_sub(u64::from(stale.wrong_index)));
                 let epoch = self.epoch(stale.old_epoch);
                 Command::EndLockDelay(EndLockDelay { epoch, lock: name, slot, began })
             }
@@ -237,29 +241,27 @@ impl Past {
             Step::Leader { term, nonce } => {
                 Command::LeaderReady(LeaderReady { term: Term(term), node: NodeId(1), nonce })
             }
-            Step::Break { held: what, closed } => {
+            Step::Break { held: what, lock_delay } => {
                 let ClaimedHold { lock, slot, token, .. } = held(&what);
-                Command::BreakLock(BreakLock { lock, slot, token, lock_delay: closed, by: anonymous() })
+                Command::BreakLock(BreakLock { lock, slot, token, lock_delay, by: anonymous() })
             }
-            Step::Stop { session: pick, closed } => Command::EndSession(EndSession {
-                session: session(pick),
-                lock_delay: closed,
-                by: anonymous(),
-            }),
+            Step::EndSession { session: pick, lock_delay } => {
+                Command::EndSession(EndSession { session: session(pick), lock_delay, by: anonymous() })
+            }
             Step::Capacity { lock: pick, capacity } => {
                 Command::SetCapacity(SetCapacity { lock: lock(pick), capacity })
             }
-            Step::Rule { prefix, bounds, guards } => {
+            Step::Rule { prefix, bounds, resources } => {
                 let prefix = LockPrefix::new(prefix).expect("a prefix");
-                let rule = bounds.map(|(least, most)| DelayRule { least, most, fenced_by: guards });
+                let rule = bounds.map(|(least, most)| DelayRule { least, most, fenced_by: resources });
                 Command::SetDelayRule(SetDelayRule { prefix, rule })
             }
             Step::Limits(limits, history) => Command::SetLimits(SetLimits { limits, history }),
-            Step::Confirm { delay, guard, off } => {
+            Step::Confirm { delay, resource, off } => {
                 let (lock, slot, began) = self::delay(model, delay);
-                let asked = model.base.token(began);
-                let floor = Token::new(asked.get().saturating_add_signed(off)).unwrap_or(asked);
-                Command::ConfirmFloor(ConfirmFloor { resource: guard, lock, slot, floor, by: anonymous() })
+                let required = model.base.token(began);
+                let floor = Token::new(required.get().saturating_add_signed(off)).unwrap_or(required);
+                Command::ConfirmFloor(ConfirmFloor { resource, lock, slot, floor, by: anonymous() })
             }
             Step::History(history) => Command::SetLimits(SetLimits { limits: model.limits.clone(), history }),
             Step::Version(version) => Command::SetVersion(SetVersion { version: ClusterVersion(version) }),
@@ -280,7 +282,7 @@ fn open(key: u8, ttl: u64) -> OpenSession {
     }
 }
 
-fn label(pick: u8) -> TaskName {
+fn task_name(pick: u8) -> TaskName {
     TaskName::new(["t", "u", "v"][usize::from(pick) % 3]).expect("a label")
 }
 
@@ -291,7 +293,7 @@ fn part(part: &Part) -> AcquirePart {
         capacity: part.capacity,
         slots: part.slots,
         delay: part.delay,
-        fenced_by: part.guards.clone(),
+        fenced_by: part.resources.clone(),
     }
 }
 
@@ -310,7 +312,7 @@ fn invalidate(mut acquire: Acquire, invalid: u8) -> Acquire {
     acquire
 }
 
-/// Returns a current lock-delay, or a lock that isn't in one.
+/// Returns the lock, slot and first entry of a current lock-delay. Invents them if there is none, or for the highest pick, 5.
 fn delay(model: &Reference, pick: Pick) -> (LockName, Slot, LogIndex) {
     match recent(&model.delays, pick).filter(|_| pick < 5) {
         Some(delay) => (delay.lock.clone(), delay.slot, delay.began),
@@ -318,7 +320,8 @@ fn delay(model: &Reference, pick: Pick) -> (LockName, Slot, LogIndex) {
     }
 }
 
-/// Returns a release of the whole acquisition, of a wrong lock or slot, or of exactly this hold.
+/// Returns a release. `part` selects what it names: the whole acquisition (0, 1), a lock that is often wrong (2), a slot that is
+/// often wrong (3), or exactly this hold.
 fn release(held: &ClaimedHold, part: u8) -> Command {
     let part = match part {
         0 | 1 => None,
@@ -329,8 +332,8 @@ fn release(held: &ClaimedHold, part: u8) -> Command {
     Command::Release(Release { acquisition: held.acquisition, part, token: held.token })
 }
 
-/// Returns a valid release or cancellation of an open request.
-fn leave(model: &Reference, open: Pick, cancels: bool) -> Command {
+/// Returns a valid release or cancellation of an open request, which is one that waits or holds locks.
+fn release_or_cancel(model: &Reference, open: Pick, cancels: bool) -> Command {
     let opened: Vec<_> = model.requests.iter().filter(|request| request.is_open()).collect();
     let Some(request) = recent(&opened, open) else {
         return Command::Cancel(Cancel { acquisition: id(SessionId(1), 1) });

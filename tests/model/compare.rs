@@ -1,4 +1,5 @@
-//! Compares the lock table with the reference after each entry and at the end.
+//! Compares the lock table (`table`) with the reference implementation (`model`). `check_all` runs after each log entry.
+//! `check_claims`, `check_views` and `check_pages` run once, at the end of a test case.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +18,9 @@ use proptest::test_runner::TestCaseError;
 
 use super::commands::lock;
 use super::property::{Checked, Run};
-use super::reference::{Happened, State};
+use super::reference::{ModelEvent, State};
 use super::steps::LOCKS;
-use super::truths::Truth;
+use super::truths::ExpectedResult;
 
 /// Higher than the number of slots of any lock in the test.
 const SLOTS: u32 = 5;
@@ -47,8 +48,8 @@ impl Run {
         let queue = lock.map(|lock| lock.queue.iter().map(|(_, id)| id).collect::<Vec<_>>());
         prop_assert_eq!(queue.unwrap_or_default(), self.model.waiters(name), "wrong waiters of {}", name);
         let capacity = self.model.capacity(name).map(|capacity| (capacity.slots, capacity.set));
-        let told = lock.map(|lock| (lock.capacity, lock.capacity_set));
-        prop_assert_eq!(told, capacity, "wrong capacity of {}", name);
+        let actual = lock.map(|lock| (lock.capacity, lock.capacity_set));
+        prop_assert_eq!(actual, capacity, "wrong capacity of {}", name);
         let busy = lock.map(|lock| lock.slots.keys().copied().collect::<Vec<_>>());
         prop_assert_eq!(busy.unwrap_or_default(), self.model.busy(name), "wrong busy slots of {}", name);
         Ok(())
@@ -58,8 +59,8 @@ impl Run {
         let state = self.table.lock(name).and_then(|lock| lock.slots.get(&slot));
         let tenure = state.and_then(SlotState::tenure);
         let holders = self.model.holders(name, slot).iter().map(|request| request.id).collect::<Vec<_>>();
-        let told: Vec<_> = tenure.iter().flat_map(|tenure| tenure.holders.keys().copied()).collect();
-        prop_assert_eq!(told, holders, "wrong holders of slot {} of {}", slot, name);
+        let actual: Vec<_> = tenure.iter().flat_map(|tenure| tenure.holders.keys().copied()).collect();
+        prop_assert_eq!(actual, holders, "wrong holders of slot {} of {}", slot, name);
         let held = tenure.map(|tenure| (tenure.mode, tenure.token));
         prop_assert_eq!(held, self.model.tenure(name, slot), "wrong tenure of slot {} of {}", slot, name);
         let delay = match state {
@@ -73,7 +74,7 @@ impl Run {
         let expected = self.model.delay(name, slot).map(|delay| {
             let mut confirmed = delay.confirmed.clone();
             confirmed.sort();
-            let rest = (delay.ended, delay.guards.clone(), confirmed);
+            let rest = (delay.ended, delay.resources.clone(), confirmed);
             (delay.began, delay.delay, rest)
         });
         prop_assert_eq!(delay, expected, "wrong lock-delay of slot {} of {}", slot, name);
@@ -92,11 +93,11 @@ impl Run {
     fn check_token(&mut self, name: &LockName, slot: Slot, held: Option<(Token, Mode)>) -> Checked {
         let last = self.tenures.get_mut(&(name.clone(), slot));
         match (held, last) {
-            (None, Some((_, _, over))) => *over = true,
+            (None, Some((_, _, has_ended))) => *has_ended = true,
             (None, None) => {}
             (Some((token, mode)), last) => {
-                if let Some((before, same, over)) = last {
-                    let goes_on = token == *before && mode == *same && !*over;
+                if let Some((before, mode_before, has_ended)) = last {
+                    let goes_on = token == *before && mode == *mode_before && !*has_ended;
                     prop_assert!(
                         goes_on || token > *before,
                         "wrong token {} of {} after {}",
@@ -121,22 +122,22 @@ impl Run {
                     known.id
                 )));
             };
-            let told = (session.first_incomplete, session.last_command, session.highest, session.ticks);
+            let actual = (session.first_incomplete, session.last_command, session.highest, session.ticks);
             let expected = (known.first_incomplete, known.last_command, known.highest, known.ticks);
-            prop_assert_eq!(told, expected, "wrong counters of session {}", known.id);
+            prop_assert_eq!(actual, expected, "wrong counters of session {}", known.id);
         }
         prop_assert_eq!(self.table.session_count(), live);
         for request in self.model.requests.iter().filter(|request| request.is_open()) {
             let session = self.table.session(request.id.session);
-            let Some(told) = session.and_then(|session| session.acquisitions.get(request.id.number)) else {
+            let Some(actual) = session.and_then(|session| session.acquisitions.get(request.id.number)) else {
                 return Err(TestCaseError::fail(format!("wrong state of {}: it is missing", request.id)));
             };
-            let metadata = (&told.options.metadata, told.metadata_revision);
+            let metadata = (&actual.options.metadata, actual.metadata_revision);
             let expected = (&request.metadata, request.metadata_revision);
             prop_assert_eq!(metadata, expected, "wrong metadata of {}", request.id);
             let grant = (request.state == State::Holds).then(|| self.model.grant_of(request));
             prop_assert_eq!(self.table.grant(request.id), grant, "wrong grant of {}", request.id);
-            let reports = match &told.state {
+            let reports = match &actual.state {
                 AcquisitionState::Holding { reports, .. } => (reports.first, reports.last, reports.number),
                 _ => (None, None, 0),
             };
@@ -147,9 +148,9 @@ impl Run {
 
     fn check_cluster(&self) -> Checked {
         let (table, model) = (&self.table, &self.model);
-        let told = (table.ticks(), table.header().version, &table.header().limits);
+        let actual = (table.ticks(), table.header().version, &table.header().limits);
         let expected = (model.ticks, model.version, &model.limits);
-        prop_assert_eq!(told, expected, "wrong settings");
+        prop_assert_eq!(actual, expected, "wrong settings");
         let rules: Vec<_> = table.delay_rules().iter().map(|(a, b)| (a.clone(), b.clone())).collect();
         let mut expected = model.rules.clone();
         expected.sort_by(|a, b| a.0.cmp(&b.0));
@@ -161,9 +162,9 @@ impl Run {
         let history = self.table.history();
         let past = &self.model.past;
         prop_assert!(history.expired().eq(&past.lost.holds), "wrong history of expired holds");
-        prop_assert!(history.others().eq(&past.given.holds), "wrong history of released holds");
+        prop_assert!(history.others().eq(&past.others.holds), "wrong history of released holds");
         let known_after = (history.expired_known_after(), history.others_known_after());
-        prop_assert_eq!(known_after, (past.lost.known_after, past.given.known_after));
+        prop_assert_eq!(known_after, (past.lost.known_after, past.others.known_after));
         Ok(())
     }
 
@@ -171,19 +172,19 @@ impl Run {
     pub(super) fn check_pages(&self) -> Checked {
         for name in locks() {
             let past = &self.model.past;
-            let both = past.lost.holds.iter().chain(&past.given.holds);
+            let both = past.lost.holds.iter().chain(&past.others.holds);
             let mut expected: Vec<_> = both.filter(|hold| hold.lock == name).cloned().collect();
             expected.sort_by_key(|hold| std::cmp::Reverse(hold.number));
-            let mut told = Vec::new();
+            let mut actual = Vec::new();
             loop {
-                let before = told.last().map(|hold: &EndedHold| hold.number);
+                let before = actual.last().map(|hold: &EndedHold| hold.number);
                 let page = self.table.history().of_lock(&name, before, 2);
-                told.extend(page.holds);
+                actual.extend(page.holds);
                 if !page.more {
                     break;
                 }
             }
-            prop_assert_eq!(told, expected, "wrong history of {}", name);
+            prop_assert_eq!(actual, expected, "wrong history of {}", name);
         }
         Ok(())
     }
@@ -197,8 +198,8 @@ impl Run {
             let rule = self.model.rule(&name).cloned();
             prop_assert_eq!(view.delay_rule, rule, "wrong delay rule in the view of {}", &name);
             for (slot, checkpoint) in view.checkpoints {
-                let left = self.model.slots.get(&name, slot).and_then(|memory| memory.checkpoint.clone());
-                prop_assert_eq!(Some(checkpoint), left, "wrong checkpoint in the view of {}", &name);
+                let saved = self.model.slots.get(&name, slot).and_then(|memory| memory.checkpoint.clone());
+                prop_assert_eq!(Some(checkpoint), saved, "wrong checkpoint in the view of {}", &name);
             }
             let busy = self.model.busy(&name);
             prop_assert_eq!(view.slots.len(), busy.len(), "wrong number of slots in the view of {}", &name);
@@ -238,7 +239,7 @@ impl Run {
         Ok(())
     }
 
-    /// Checks the result for each grant of the test, and for claims that differ from a grant in one field.
+    /// Asks the table whether each hold of this test case is current. Also asks about made-up holds that differ in one field.
     pub(super) fn check_claims(&self) -> Checked {
         for claim in &self.past.grants {
             self.check_claim(claim)?;
@@ -259,32 +260,34 @@ impl Run {
     }
 
     fn check_claim(&self, claim: &ClaimedHold) -> Checked {
-        let truth = self.model.truth(claim);
+        let expected = self.model.expected_result(claim);
         let remembered =
             self.model.is_remembered(claim.acquisition) && !self.model.lost_parts(claim.acquisition);
         let result = self.table.check(claim);
         let token = self.model.tenure(&claim.lock, claim.slot).map(|(_, token)| token);
         let delayed = self.model.delay(&claim.lock, claim.slot).is_some();
-        let right = match (&truth, result) {
-            (Truth::Current, result) => result == CheckResult::Current,
+        let right = match (&expected, result) {
+            (ExpectedResult::Current, result) => result == CheckResult::Current,
             (_, CheckResult::Current) => false,
-            (Truth::Over(how), CheckResult::Ended { ended, superseded_by, in_lock_delay }) => {
+            (ExpectedResult::Ended(how), CheckResult::Ended { ended, superseded_by, in_lock_delay }) => {
                 // The table may answer `Forgotten` only for a request whose result it may have dropped.
-                let told = ended == *how || (ended == EndReason::Forgotten && !remembered);
-                told && superseded_by == token.filter(|now| *now > claim.token) && in_lock_delay == delayed
+                let is_right_reason = ended == *how || (ended == EndReason::Forgotten && !remembered);
+                is_right_reason
+                    && superseded_by == token.filter(|now| *now > claim.token)
+                    && in_lock_delay == delayed
             }
-            (Truth::Over(_), CheckResult::NeverGranted) => false,
-            (Truth::Never, CheckResult::NeverGranted) => true,
-            // The table may have forgotten the details.
-            (Truth::Never, CheckResult::Ended { ended, .. }) => {
+            (ExpectedResult::Ended(_), CheckResult::NeverGranted) => false,
+            (ExpectedResult::Never, CheckResult::NeverGranted) => true,
+            // A table that has forgotten the holds of a request can't know that this one never existed.
+            (ExpectedResult::Never, CheckResult::Ended { ended, .. }) => {
                 !remembered || (ended == EndReason::Forgotten && self.model.held_something(claim))
             }
         };
-        prop_assert!(right, "wrong check result {:?} for {:?}, expected {:?}", result, claim, truth);
+        prop_assert!(right, "wrong check result {:?} for {:?}, expected {:?}", result, claim, expected);
         Ok(())
     }
 
-    /// Checks that a reported deadlock has steps, and contains each task only once.
+    /// Checks that the cycle of a reported deadlock isn't empty, and contains each task only once.
     pub(super) fn check_cycle(&self, command: &Command, reply: &Reply) -> Checked {
         let Reply::Refused(Refusal::WouldDeadlock(cycle)) = reply else { return Ok(()) };
         prop_assert!(!cycle.steps.is_empty(), "wrong deadlock for {:?}: it has no steps", command);
@@ -297,7 +300,7 @@ impl Run {
     }
 }
 
-/// Removes the steps of a deadlock from a reply, because the reference only knows whether there is one.
+/// Removes the cycle of a deadlock from a reply, because the reference only knows whether there is a deadlock.
 pub(super) fn without_cycle(reply: Reply) -> Reply {
     match reply {
         Reply::Refused(Refusal::WouldDeadlock(_)) => {
@@ -319,44 +322,44 @@ pub(super) fn deadlocked(applied: &Applied) -> Vec<AcquisitionId> {
 }
 
 /// Converts the events of an entry to those of the reference.
-pub(super) fn happenings(applied: &Applied) -> Vec<Happened> {
-    let mut happened: Vec<_> = applied.events.iter().filter_map(happened).collect();
-    happened.sort();
-    happened
+pub(super) fn convert_events(applied: &Applied) -> Vec<ModelEvent> {
+    let mut events: Vec<_> = applied.events.iter().filter_map(convert_event).collect();
+    events.sort();
+    events
 }
 
 /// Returns `None` for events that the reference leaves out.
-fn happened(event: &Event) -> Option<Happened> {
+fn convert_event(event: &Event) -> Option<ModelEvent> {
     Some(match event.clone() {
-        Event::Session(SessionEvent::Opened { session, .. }) => Happened::Opened(session),
-        Event::Session(SessionEvent::Ended { session, ended }) => Happened::SessionEnded(session, ended),
-        Event::Session(SessionEvent::KeepaliveRecorded { session }) => Happened::Kept(session),
-        Event::Lock(LockEvent::Queued { acquisition, locks, .. }) => Happened::Queued(acquisition, locks),
+        Event::Session(SessionEvent::Opened { session, .. }) => ModelEvent::Opened(session),
+        Event::Session(SessionEvent::Ended { session, ended }) => ModelEvent::SessionEnded(session, ended),
+        Event::Session(SessionEvent::KeepaliveRecorded { session }) => ModelEvent::KeepaliveRecorded(session),
+        Event::Lock(LockEvent::Queued { acquisition, locks, .. }) => ModelEvent::Queued(acquisition, locks),
         Event::Lock(LockEvent::Granted { grant, .. }) => {
             let parts = grant.parts.into_iter().map(|part| (part.lock, part.slot, part.mode, part.token));
-            Happened::Granted(grant.acquisition, parts.collect())
+            ModelEvent::Granted(grant.acquisition, parts.collect())
         }
         Event::Lock(LockEvent::HoldEnded { acquisition, lock, slot, token, ended }) => {
-            Happened::HoldEnded(acquisition, lock, slot, token, ended)
+            ModelEvent::HoldEnded(acquisition, lock, slot, token, ended)
         }
         Event::Lock(LockEvent::WaitEnded { acquisition, ended, .. }) => {
-            Happened::WaitEnded(acquisition, ended)
+            ModelEvent::WaitEnded(acquisition, ended)
         }
         Event::Lock(LockEvent::DelayStarted { lock, slot, delay, .. }) => {
-            Happened::DelayStarted(lock, slot, delay)
+            ModelEvent::DelayStarted(lock, slot, delay)
         }
-        Event::Lock(LockEvent::DelayEnded { lock, slot, began }) => Happened::DelayEnded(lock, slot, began),
+        Event::Lock(LockEvent::DelayEnded { lock, slot, began }) => ModelEvent::DelayEnded(lock, slot, began),
         Event::Lock(LockEvent::MetadataSet { acquisition, metadata, .. }) => {
-            Happened::Metadata(acquisition, metadata)
+            ModelEvent::Metadata(acquisition, metadata)
         }
-        Event::Session(SessionEvent::ProgressReported { acquisition }) => Happened::Progress(acquisition),
-        Event::Cluster(ClusterEvent::Ticked) => Happened::Ticked,
-        Event::Lock(LockEvent::Broken { lock, slot, token, by }) => Happened::Broken(lock, slot, token, by),
-        Event::Lock(LockEvent::CapacitySet { lock, capacity }) => Happened::CapacitySet(lock, capacity),
+        Event::Session(SessionEvent::ProgressReported { acquisition }) => ModelEvent::Progress(acquisition),
+        Event::Cluster(ClusterEvent::Ticked) => ModelEvent::Ticked,
+        Event::Lock(LockEvent::Broken { lock, slot, token, by }) => ModelEvent::Broken(lock, slot, token, by),
+        Event::Lock(LockEvent::CapacitySet { lock, capacity }) => ModelEvent::CapacitySet(lock, capacity),
         Event::Lock(LockEvent::FloorConfirmed { lock, slot, resource }) => {
-            Happened::Confirmed(lock, slot, resource)
+            ModelEvent::Confirmed(lock, slot, resource)
         }
-        Event::Cluster(ClusterEvent::VersionSet { version }) => Happened::Version(version),
+        Event::Cluster(ClusterEvent::VersionSet { version }) => ModelEvent::Version(version),
         Event::Session(
             SessionEvent::Contended { .. }
             | SessionEvent::Refused { .. }

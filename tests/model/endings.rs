@@ -9,50 +9,50 @@ use palisade_core::ids::{LockName, Millis, Principal, ResourceName, SessionId, S
 use palisade_core::lock::Predecessor;
 use palisade_core::reply::{EndReason, Reply};
 
-use super::reference::{Delay, Happened, Reference, State};
+use super::reference::{Delay, ModelEvent, Reference, State};
 
-/// The lock-delay that follows an end.
+/// Selects the lock-delay that follows the end of a hold.
 #[derive(Clone, Copy)]
-pub(super) enum Closed {
-    /// The normal lock-delay for the end reason.
-    AsEnded,
-    /// The same, for a session that expired after this time without a renewal.
-    AfterSilence(Option<Millis>),
-    /// The TTL plus the normal lock-delay, because the holder may still rely on its local lease.
-    LeaseToo,
+pub(super) enum DelayChoice {
+    /// The lock-delay of the request if the holder lost the lock (see `is_loss`), and otherwise none.
+    Normal,
+    /// Like `Normal`, for an expired session. The value is its time without a keepalive, which the history records.
+    NormalAfterExpiry(Option<Millis>),
+    /// The TTL plus the normal lock-delay. An admin has ended the hold, so the holder may work until its local lease ends.
+    TtlPlusNormal,
     /// The time that an admin has chosen.
-    For(Millis),
+    ChosenByAdmin(Millis),
 }
 
-/// Returns whether a lock-delay follows this end.
-pub(super) fn closes(how: EndReason) -> bool {
+/// Returns whether a hold with this end reason was taken from its holder. Only then does a lock-delay follow.
+pub(super) fn is_loss(how: EndReason) -> bool {
     matches!(how, EndReason::Expired | EndReason::ByAdmin | EndReason::Broken | EndReason::Overdue)
 }
 
 impl Reference {
-    pub(super) fn end_session(&mut self, id: SessionId, how: EndReason, closed: Closed) {
+    pub(super) fn end_session(&mut self, id: SessionId, how: EndReason, delay_choice: DelayChoice) {
         let mut of_session: Vec<usize> =
             (0..self.requests.len()).filter(|at| self.requests[*at].id.session == id).collect();
         of_session.sort_by_key(|at| self.requests[*at].id.number);
         for at in of_session {
-            self.end(at, how, closed);
+            self.end(at, how, delay_choice);
         }
-        if let Some(session) = self.live(id) {
+        if let Some(session) = self.session_mut(id) {
             session.end = Some(how);
         }
         self.ended.push(id);
-        self.cut_ended();
-        self.happened.push(Happened::SessionEnded(id, how));
+        self.trim_ended_sessions();
+        self.events.push(ModelEvent::SessionEnded(id, how));
     }
 
-    /// Ends a request that waits or holds locks. Does nothing if the request has already ended.
-    pub(super) fn end(&mut self, at: usize, how: EndReason, closed: Closed) {
+    /// Ends the request at index `at` of `requests`. Does nothing if the request has already ended.
+    pub(super) fn end(&mut self, at: usize, how: EndReason, delay_choice: DelayChoice) {
         let id = self.requests[at].id;
         match self.requests[at].state {
-            State::Waits => self.happened.push(Happened::WaitEnded(id, how)),
+            State::Waits => self.events.push(ModelEvent::WaitEnded(id, how)),
             State::Holds => {
                 for hold in 0..self.requests[at].holds.len() {
-                    self.end_hold(at, hold, how, closed);
+                    self.end_hold(at, hold, how, delay_choice);
                 }
             }
             State::Ended { .. } | State::Refused(_) => return,
@@ -61,7 +61,7 @@ impl Reference {
     }
 
     /// Ends one hold of a request. The request ends with its last hold.
-    pub(super) fn end_hold(&mut self, at: usize, hold: usize, how: EndReason, closed: Closed) {
+    pub(super) fn end_hold(&mut self, at: usize, hold: usize, how: EndReason, delay_choice: DelayChoice) {
         let id = self.requests[at].id;
         let (ttl, client) = self
             .sessions
@@ -75,19 +75,19 @@ impl Reference {
         }
         held.end = Some((how, now));
         // A client that was never told of its grant can't have used the lock. So this hold needs no lock-delay.
-        held.owed = match closed {
-            Closed::AsEnded | Closed::AfterSilence(_) => {
-                (closes(how) && !self.unnotified.contains(&id)).then_some(held.delay)
+        held.required_delay = match delay_choice {
+            DelayChoice::Normal | DelayChoice::NormalAfterExpiry(_) => {
+                (is_loss(how) && !self.unnotified.contains(&id)).then_some(held.delay)
             }
-            Closed::LeaseToo => Some(Millis(ttl.0 + held.delay.0)),
-            Closed::For(time) => Some(time),
+            DelayChoice::TtlPlusNormal => Some(Millis(ttl.0 + held.delay.0)),
+            DelayChoice::ChosenByAdmin(time) => Some(time),
         };
         let held = held.clone();
         if self.requests[at].held().next().is_none() {
             self.requests[at].state = State::Ended { how, at: now };
         }
-        let silence = if let Closed::AfterSilence(silence) = closed { silence } else { None };
-        let lock_delay = held.owed.unwrap_or(Millis(0));
+        let silence = if let DelayChoice::NormalAfterExpiry(silence) = delay_choice { silence } else { None };
+        let lock_delay = held.required_delay.unwrap_or(Millis(0));
         let ended = EndedHold {
             // `PastHolds` sets the number.
             number: 0,
@@ -103,7 +103,7 @@ impl Reference {
             end: now,
             ended_at: wall,
             requested_at: self.requests[at].arrived_at,
-            loss: closes(how).then(|| Box::new(Loss { ttl, lock_delay, silence })),
+            loss: is_loss(how).then(|| Box::new(Loss { ttl, lock_delay, silence })),
         };
         self.past.end(ended);
         let last = Predecessor {
@@ -115,16 +115,17 @@ impl Reference {
             end: now,
             ended_at: wall,
         };
-        self.slots.held(&held.lock, last);
-        self.cut_slots();
-        self.happened.push(Happened::HoldEnded(id, held.lock.clone(), held.slot, held.token, how));
+        self.slots.record_last_holder(&held.lock, last);
+        self.trim_slot_memories();
+        self.events.push(ModelEvent::HoldEnded(id, held.lock.clone(), held.slot, held.token, how));
         if self.tenure(&held.lock, held.slot).is_none() {
-            self.close_slot(&held.lock, held.slot, held.token);
+            self.start_lock_delay(&held.lock, held.slot, held.token);
         }
     }
 
-    /// Forgets ended sessions above the limit: the oldest one of the principal that has the most.
-    pub(super) fn cut_ended(&mut self) {
+    /// Forgets ended sessions until their number is within the limit. Each time, the principal with the most ended sessions loses
+    /// its oldest one.
+    pub(super) fn trim_ended_sessions(&mut self) {
         while self.ended.len() > self.limits.ended_sessions_max as usize {
             let mut counts: BTreeMap<Principal, usize> = BTreeMap::new();
             for id in &self.ended {
@@ -141,30 +142,33 @@ impl Reference {
         session.map_or_else(Principal::anonymous, |session| session.principal.clone())
     }
 
-    pub(super) fn cut_slots(&mut self) {
-        self.slots.cut(self.limits.slot_memories_max, self.limits.checkpoint_bytes_max);
+    pub(super) fn trim_slot_memories(&mut self) {
+        self.slots.trim(self.limits.slot_memories_max, self.limits.checkpoint_bytes_max);
     }
 
-    /// Starts the lock-delay after the last holder of a tenure. It is the longest one that any holder of the tenure requires.
-    fn close_slot(&mut self, lock: &LockName, slot: Slot, token: palisade_core::token::Token) {
+    /// Starts the lock-delay after a tenure has ended. Its length is the longest that any hold of the tenure requires.
+    fn start_lock_delay(&mut self, lock: &LockName, slot: Slot, token: palisade_core::token::Token) {
         let holds = self.requests.iter().flat_map(|request| &request.holds);
         let of_tenure = holds.filter(|hold| hold.lock == *lock && hold.slot == slot && hold.token == token);
-        let owed: Vec<_> = of_tenure.filter_map(|hold| hold.owed.map(|time| (time, &hold.guards))).collect();
-        let Some(delay) = owed.iter().map(|(time, _)| *time).max().filter(|time| *time > Millis(0)) else {
+        let required: Vec<_> =
+            of_tenure.filter_map(|hold| hold.required_delay.map(|time| (time, &hold.resources))).collect();
+        let Some(delay) = required.iter().map(|(time, _)| *time).max().filter(|time| *time > Millis(0))
+        else {
             return;
         };
-        // Without a list of resources, no confirmation can end the lock-delay early.
+        // If one of these holds named no resources, its holder may write anywhere. Then the lock-delay can't end early.
         let named: BTreeSet<ResourceName> =
-            owed.iter().flat_map(|(_, guards)| guards.iter().cloned()).collect();
-        let guards = if owed.iter().any(|(_, guards)| guards.is_empty()) { BTreeSet::new() } else { named };
-        self.happened.push(Happened::DelayStarted(lock.clone(), slot, delay));
+            required.iter().flat_map(|(_, resources)| resources.iter().cloned()).collect();
+        let resources =
+            if required.iter().any(|(_, resources)| resources.is_empty()) { BTreeSet::new() } else { named };
+        self.events.push(ModelEvent::DelayStarted(lock.clone(), slot, delay));
         self.delays.push(Delay {
             lock: lock.clone(),
             slot,
             began: self.now,
             delay,
             ended: token,
-            guards: guards.into_iter().collect(),
+            resources: resources.into_iter().collect(),
             confirmed: Vec::new(),
         });
     }
@@ -173,27 +177,27 @@ impl Reference {
         if self.is_current_epoch(end.epoch)
             && self.delay(&end.lock, end.slot).is_some_and(|delay| delay.began == end.began)
         {
-            self.open_slot(&end.lock, end.slot);
+            self.finish_lock_delay(&end.lock, end.slot);
         }
         Reply::Done
     }
 
-    /// Ends a lock-delay.
-    pub(super) fn open_slot(&mut self, lock: &LockName, slot: Slot) {
+    pub(super) fn finish_lock_delay(&mut self, lock: &LockName, slot: Slot) {
         let Some(began) = self.delay(lock, slot).map(|delay| delay.began) else { return };
         self.delays.retain(|delay| (&delay.lock, delay.slot) != (lock, slot));
-        self.happened.push(Happened::DelayEnded(lock.clone(), slot, began));
+        self.events.push(ModelEvent::DelayEnded(lock.clone(), slot, began));
     }
 
     /// Ends the lock-delays for which all resources have confirmed the floor.
-    pub(super) fn open_confirmed(&mut self) {
+    pub(super) fn finish_confirmed_delays(&mut self) {
         let confirmed = |delay: &&Delay| {
-            !delay.guards.is_empty() && delay.guards.iter().all(|guard| delay.confirmed.contains(guard))
+            !delay.resources.is_empty()
+                && delay.resources.iter().all(|resource| delay.confirmed.contains(resource))
         };
         let open: Vec<_> =
             self.delays.iter().filter(confirmed).map(|delay| (delay.lock.clone(), delay.slot)).collect();
         for (lock, slot) in open {
-            self.open_slot(&lock, slot);
+            self.finish_lock_delay(&lock, slot);
         }
     }
 
@@ -205,7 +209,7 @@ impl Reference {
                 && matches!(wait, Some(Wait::Timeout(_)))
         });
         if let Some(at) = due.filter(|_| self.is_current_epoch(end.epoch)) {
-            self.end(at, EndReason::TimedOut, Closed::AsEnded);
+            self.end(at, EndReason::TimedOut, DelayChoice::Normal);
         }
         Reply::Done
     }
@@ -213,7 +217,7 @@ impl Reference {
     pub(super) fn end_overdue(&mut self, end: &EndOverdue) -> Reply {
         let due = self.requests.iter().position(|request| {
             let options = request.options();
-            let passed = match end.missed {
+            let has_deadline = match end.missed {
                 MissedDeadline::HoldMax => options.hold_max.is_some(),
                 // If the request set no progress timeout, the first report must arrive within the maximum hold time.
                 MissedDeadline::Progress { report } => {
@@ -222,10 +226,10 @@ impl Reference {
                 }
             };
             let same = request.id == end.acquisition && request.grant == end.grant;
-            same && request.state == State::Holds && passed
+            same && request.state == State::Holds && has_deadline
         });
         if let Some(at) = due.filter(|_| self.is_current_epoch(end.epoch)) {
-            self.end(at, EndReason::Overdue, Closed::AsEnded);
+            self.end(at, EndReason::Overdue, DelayChoice::Normal);
         }
         Reply::Done
     }

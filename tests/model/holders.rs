@@ -6,10 +6,11 @@ use palisade_core::payload::Checkpoint;
 use palisade_core::reply::{EndReason, Refusal, Reply};
 use palisade_core::token::Token;
 
-use super::reference::{Happened, Hold, Reference, State};
+use super::reference::{Hold, ModelEvent, Reference, State};
 
 impl Reference {
-    /// Finds the hold that a command names. Returns the positions of the request and of its hold.
+    /// Finds the hold that a command names. Returns the indexes in `requests` and in the request's `holds`. Fails if the hold
+    /// isn't current.
     fn named_hold(
         &mut self,
         id: AcquisitionId,
@@ -17,28 +18,28 @@ impl Reference {
         token: Token,
     ) -> Result<(usize, usize), Refusal> {
         let part = part.map(|(lock, slot)| (lock.clone(), slot));
-        let session = self.heard(id.session, part.as_ref())?;
-        // The cluster may have forgotten the results of these requests.
-        let passed = id.number < session.first_incomplete && id.number <= session.highest;
-        let superseded = self.superseding(id, part.as_ref());
-        let Some(at) = self.known(id) else {
-            return Err(match passed {
+        let session = self.record_command(id.session, part.as_ref())?;
+        // The table drops the results of requests below `first_incomplete`. A number above `highest` was never used at all.
+        let is_forgotten = id.number < session.first_incomplete && id.number <= session.highest;
+        let superseded = self.other_holder(id, part.as_ref());
+        let Some(at) = self.find_remembered(id) else {
+            return Err(match is_forgotten {
                 true => Refusal::AlreadyEnded { ended: EndReason::Forgotten, superseded },
                 false => Refusal::NotHeld { superseded },
             });
         };
         let request = &self.requests[at];
-        let is_it = |hold: &Hold| {
+        let is_wanted = |hold: &Hold| {
             hold.token == token
                 && part.as_ref().is_none_or(|part| (&part.0, part.1) == (&hold.lock, hold.slot))
         };
-        if let Some(hold) = request.holds.iter().position(|hold| hold.end.is_none() && is_it(hold)) {
+        if let Some(hold) = request.holds.iter().position(|hold| hold.end.is_none() && is_wanted(hold)) {
             return Ok((at, hold));
         }
         if let State::Ended { how: ended, at } = request.state {
-            let last = |hold: &&Hold| is_it(hold) && hold.end.is_some_and(|(_, end)| end == at);
+            let last = |hold: &&Hold| is_wanted(hold) && hold.end.is_some_and(|(_, end)| end == at);
             if let Some(hold) = request.holds.iter().find(last) {
-                let superseded = self.shown(&hold.lock, hold.slot);
+                let superseded = self.first_holder(&hold.lock, hold.slot);
                 return Err(Refusal::AlreadyEnded { ended, superseded });
             }
         }
@@ -46,7 +47,7 @@ impl Reference {
         let before = part.and_then(|(lock, slot)| match request.state {
             State::Refused(_) => None,
             State::Ended { .. } => self.last_end(id, &lock, slot, token),
-            _ => self.part_before(request, &lock, slot, token),
+            _ => self.end_reason_of_part(request, &lock, slot, token),
         });
         if let Some(ended) = before {
             return Err(Refusal::AlreadyEnded { ended, superseded });
@@ -57,12 +58,13 @@ impl Reference {
     pub(super) fn set_metadata(&mut self, set: &SetMetadata) -> Result<Reply, Refusal> {
         let (at, _) = self.named_hold(set.acquisition, None, set.token)?;
         let request = &mut self.requests[at];
-        // Revision 0 stands for the next one. A revision that isn't higher is a late copy, which has no effect.
+        // Revision 0 stands for the next one. A command without a higher revision is a retry or was overtaken, so it
+        // has no effect.
         let revision = if set.revision == 0 { request.metadata_revision + 1 } else { set.revision };
         if revision > request.metadata_revision {
             request.metadata_revision = revision;
             request.metadata = set.metadata.clone();
-            self.happened.push(Happened::Metadata(set.acquisition, set.metadata.clone()));
+            self.events.push(ModelEvent::Metadata(set.acquisition, set.metadata.clone()));
         }
         Ok(Reply::Written { revision: self.requests[at].metadata_revision })
     }
@@ -76,13 +78,13 @@ impl Reference {
             hold.checkpoint_revision = revision;
             let owner = self.session(set.acquisition.session).expect("the holder is live").principal.clone();
             let checkpoint = Checkpoint { token: set.token, data: set.checkpoint.clone(), owner };
-            self.slots.left(
+            self.slots.record_checkpoint(
                 &set.lock,
                 set.slot,
                 Some(checkpoint).filter(|checkpoint| !checkpoint.data.is_empty()),
                 self.base.at(self.now),
             );
-            self.cut_slots();
+            self.trim_slot_memories();
         }
         Ok(Reply::Written { revision: present })
     }
@@ -96,7 +98,7 @@ impl Reference {
             *number = counted;
             *first = first.or(Some(now));
             *last = Some(now);
-            self.happened.push(Happened::Progress(report.acquisition));
+            self.events.push(ModelEvent::Progress(report.acquisition));
         }
         Ok(Reply::Reported)
     }

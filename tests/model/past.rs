@@ -1,4 +1,5 @@
-//! The history of ended holds in the reference implementation. These are lists that lose their oldest items.
+//! What the reference implementation remembers of ended holds: their history (`PastHolds`), and the last holder and checkpoint of
+//! each slot (`PastSlots`). Both drop their oldest items at a limit, as the real lock table does.
 
 use palisade_core::history::{EndedHold, HistorySizes};
 use palisade_core::ids::{LockName, LogIndex, Slot};
@@ -10,18 +11,19 @@ use palisade_core::table::{Change, SlotMemory};
 #[derive(Clone, Default)]
 pub(super) struct PastHolds {
     sizes: HistorySizes,
+    /// The number of holds that have ended so far. It numbers the next one.
     count: u64,
     /// Holds that expired, were overdue, or were ended by an admin.
     pub(super) lost: HoldList,
     /// All other holds, most of which were released.
-    pub(super) given: HoldList,
+    pub(super) others: HoldList,
 }
 
 /// Remembered holds, the oldest first.
 #[derive(Clone, Default)]
 pub(super) struct HoldList {
     pub(super) holds: Vec<EndedHold>,
-    /// The end of the last hold that was removed from the list.
+    /// The entry that ended the newest hold that was dropped from the list, or 0. The list is complete after this entry.
     pub(super) known_after: LogIndex,
 }
 
@@ -33,19 +35,19 @@ impl PastHolds {
             hold.ended,
             EndReason::Expired | EndReason::ByAdmin | EndReason::Broken | EndReason::Overdue
         );
-        let kept = if lost { &mut self.lost } else { &mut self.given };
+        let kept = if lost { &mut self.lost } else { &mut self.others };
         kept.holds.push(EndedHold { number, ..hold });
-        self.cut();
+        self.trim();
     }
 
     pub(super) fn resize(&mut self, sizes: HistorySizes) {
         self.sizes = sizes;
-        self.cut();
+        self.trim();
     }
 
-    fn cut(&mut self) {
+    fn trim(&mut self) {
         for (kept, max) in
-            [(&mut self.lost, self.sizes.expired_max), (&mut self.given, self.sizes.others_max)]
+            [(&mut self.lost, self.sizes.expired_max), (&mut self.others, self.sizes.others_max)]
         {
             while kept.holds.len() > max as usize {
                 kept.known_after = kept.holds.remove(0).end;
@@ -67,19 +69,25 @@ impl PastSlots {
     }
 
     /// Records the end of a hold, which makes it the last one of its slot.
-    pub(super) fn held(&mut self, lock: &LockName, last: Predecessor) {
+    pub(super) fn record_last_holder(&mut self, lock: &LockName, last: Predecessor) {
         let slot = last.slot;
-        self.changed(lock, slot).last = Some(last);
+        self.touch(lock, slot).last = Some(last);
     }
 
-    /// Records the checkpoint of a slot, or its removal.
-    pub(super) fn left(&mut self, lock: &LockName, slot: Slot, checkpoint: Option<Checkpoint>, at: u64) {
-        let memory = self.changed(lock, slot);
+    /// Records the checkpoint of a slot, or its removal. `at` is the log index of the change plus the token base.
+    pub(super) fn record_checkpoint(
+        &mut self,
+        lock: &LockName,
+        slot: Slot,
+        checkpoint: Option<Checkpoint>,
+        at: u64,
+    ) {
+        let memory = self.touch(lock, slot);
         (memory.checkpoint, memory.checkpoint_changed) = (checkpoint, Change { number: at, original: 0 });
     }
 
     /// Moves the slot to the end, and returns its memory.
-    fn changed(&mut self, lock: &LockName, slot: Slot) -> &mut SlotMemory {
+    fn touch(&mut self, lock: &LockName, slot: Slot) -> &mut SlotMemory {
         let known = self.slots.iter().position(|(name, at, _)| name == lock && *at == slot);
         let memory = known.map(|at| self.slots.remove(at).2).unwrap_or_default();
         self.slots.push((lock.clone(), slot, memory));
@@ -88,7 +96,7 @@ impl PastSlots {
     }
 
     /// Forgets slots until the limits are met, starting with the slot that has been unchanged for the longest time.
-    pub(super) fn cut(&mut self, slots_max: u32, bytes_max: u64) {
+    pub(super) fn trim(&mut self, slots_max: u32, bytes_max: u64) {
         while self.slots.len() > slots_max as usize || self.bytes() > bytes_max {
             self.slots.remove(0);
         }

@@ -16,16 +16,18 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 use super::commands::Past;
-use super::compare::{deadlocked, happenings, without_cycle};
+use super::compare::{convert_events, deadlocked, without_cycle};
 use super::reference::Reference;
 use super::steps::{Step, limits, step};
 
+/// The state of one test case.
 pub(super) struct Run {
     pub(super) table: LockTable,
-    /// A second table that applies the same commands. During the test, it is replaced by a copy from its snapshot.
+    /// A second table that applies the same commands. Some test cases replace it by a copy from its snapshot.
     replica: LockTable,
     pub(super) model: Reference,
     pub(super) past: Past,
+    /// The index of the last log entry.
     index: u64,
     /// The token and the mode of each slot's last tenure, and whether that has ended.
     pub(super) tenures: BTreeMap<(LockName, Slot), (Token, Mode, bool)>,
@@ -73,11 +75,11 @@ impl Run {
         self.check_cycle(&envelope.command, &applied.reply)?;
         // The specification doesn't say which wait of a deadlock ends, so the reference follows the table.
         self.model.deadlocked = deadlocked(&applied);
-        let (reply, happened) = self.model.apply(index, wall, &envelope.command);
-        let told = without_cycle(applied.reply.clone());
-        prop_assert_eq!(told, reply, "wrong reply to {:?}", &envelope.command);
-        prop_assert_eq!(happenings(&applied), happened.clone(), "wrong events of {:?}", &envelope.command);
-        self.past.remember(&envelope.command, &happened, &self.model);
+        let (reply, events) = self.model.apply(index, wall, &envelope.command);
+        let actual = without_cycle(applied.reply.clone());
+        prop_assert_eq!(actual, reply, "wrong reply to {:?}", &envelope.command);
+        prop_assert_eq!(convert_events(&applied), events.clone(), "wrong events of {:?}", &envelope.command);
+        self.past.remember(&envelope.command, &events, &self.model);
         prop_assert_eq!(self.table.check_invariants(), Ok(()), "wrong state after {:?}", &envelope.command);
         self.check_all()
     }
@@ -104,21 +106,22 @@ struct TestCaseInput {
     base: TokenBase,
     /// The steps, each with whether an entry without a command comes before it.
     steps: Vec<(Step, bool)>,
-    /// The step before which the replica is restored from a snapshot. It is often higher than the number of steps, because
-    /// restoring takes most of the time.
+    /// The step before which the replica is restored from a snapshot. If there is no such step, the replica isn't restored. This
+    /// is so in most test cases, because restoring is slow.
     snapshot: usize,
 }
 
-/// The random values that determine a test case. Proptest draws them, and makes them smaller after a failure.
+/// The random values that determine a test case: a number for the limits, whether the token base is above 0, a number for each
+/// step, and the step of the snapshot. Proptest draws them, and shrinks them after a failure.
 type Drawn = (u64, bool, Vec<u128>, usize);
 
 impl TestCaseInput {
-    fn new((founding, restored, steps, snapshot): Drawn) -> Self {
-        // With a token base of 0, tokens equal log indexes. The other base reveals where one is used instead of the
-        // other.
-        let base = if restored { 1 << 50 } else { 0 };
+    fn new((limits_seed, has_high_base, steps, snapshot): Drawn) -> Self {
+        // With a token base of 0, tokens equal log indexes. A high base reveals code that confuses a token with a
+        // log index.
+        let base = if has_high_base { 1 << 50 } else { 0 };
         Self {
-            limits: limits((founding / 12).into()),
+            limits: limits((limits_seed / 12).into()),
             base: TokenBase::new(base).expect("a base"),
             // One of eight steps has an entry without a command before it.
             steps: steps.into_iter().map(|number| (step(number / 8), number % 8 == 7)).collect(),

@@ -8,11 +8,11 @@ use palisade_core::mode::Mode;
 use palisade_core::reply::{Grant, GrantedPart, PreviousHolder, Refusal};
 use palisade_core::token::Token;
 
-use super::reference::{Happened, Hold, Reference, Request, State};
+use super::reference::{Hold, ModelEvent, Reference, Request, State};
 
 impl Reference {
-    /// Returns the slots that a part could get now, each with the token of the shared tenure that it would join. Returns `None` if
-    /// there are too few.
+    /// Returns the slots that a part could get now, or `None` if there are too few. If a shared part would join other shared
+    /// holders, its slot comes with their token.
     pub(super) fn free_slots(&self, part: &AcquirePart) -> Option<Vec<(Slot, Option<Token>)>> {
         if let (Mode::Shared, Some((Mode::Shared, token))) = (part.mode, self.tenure(&part.lock, Slot(0))) {
             return Some(vec![(Slot(0), Some(token))]);
@@ -41,14 +41,14 @@ impl Reference {
         for part in &parts {
             for (slot, joined) in self.free_slots(part).unwrap_or_default() {
                 let token = joined.unwrap_or(token);
-                self.begin(at, part, slot, token);
+                self.add_hold(at, part, slot, token);
             }
         }
-        self.granted(at);
+        self.finish_grant(at);
     }
 
     /// Adds a slot to the holds of a request.
-    pub(super) fn begin(&mut self, at: usize, part: &AcquirePart, slot: Slot, token: Token) {
+    pub(super) fn add_hold(&mut self, at: usize, part: &AcquirePart, slot: Slot, token: Token) {
         let hold = Hold {
             lock: part.lock.clone(),
             slot,
@@ -57,26 +57,27 @@ impl Reference {
             since: self.now,
             since_wall: self.wall,
             delay: part.delay.millis(),
-            guards: part.fenced_by.clone(),
+            resources: part.fenced_by.clone(),
             checkpoint_revision: 0,
             end: None,
-            owed: None,
+            required_delay: None,
         };
         self.requests[at].holds.push(hold);
     }
 
-    pub(super) fn granted(&mut self, at: usize) {
+    pub(super) fn finish_grant(&mut self, at: usize) {
         let now = self.now;
         let request = &mut self.requests[at];
         request.grant = now;
         request.state = State::Holds;
         let held = request.held().map(|hold| (hold.lock.clone(), hold.slot, hold.mode, hold.token)).collect();
         let id = request.id;
-        if let Some(session) = self.live(id.session) {
-            // A late copy of an old request must not open another session with this key and get a lock.
+        if let Some(session) = self.session_mut(id.session) {
+            // From now on, the key can't open another session. Otherwise a delayed duplicate of the client's request could open
+            // one after this session has ended, and get a lock that nobody uses.
             session.key_is_retired = true;
         }
-        self.happened.push(Happened::Granted(id, held));
+        self.events.push(ModelEvent::Granted(id, held));
     }
 
     /// Grants all requests that are at the head of all their queues and fit, in order of arrival.
@@ -97,7 +98,7 @@ impl Reference {
             mode: hold.mode,
             token: hold.token,
             delay: hold.delay,
-            inherited: self.inherited(&hold.lock, hold.slot),
+            inherited: self.previous_holder(&hold.lock, hold.slot),
         });
         let options = request.options();
         Grant {
@@ -109,7 +110,7 @@ impl Reference {
         }
     }
 
-    fn inherited(&self, lock: &LockName, slot: Slot) -> Option<Arc<PreviousHolder>> {
+    fn previous_holder(&self, lock: &LockName, slot: Slot) -> Option<Arc<PreviousHolder>> {
         let memory = self.slots.get(lock, slot)?;
         let last = memory.last.as_ref()?;
         let checkpoint = memory.checkpoint.as_ref();
@@ -122,15 +123,15 @@ impl Reference {
         }))
     }
 
-    /// Returns why a request that doesn't wait can't get a part.
-    pub(super) fn why_not(&self, part: &AcquirePart) -> Refusal {
+    /// Returns the refusal for a request with `Wait::Try` that can't get this part now.
+    pub(super) fn refusal_for_try(&self, part: &AcquirePart) -> Refusal {
         let waiting = self.waiters(&part.lock).len() as u32;
         if self.free_slots(part).is_some() {
             // The slots are free, but other requests already wait for the lock.
             return Refusal::Queue { waiting };
         }
         for slot in self.busy(&part.lock) {
-            if let Some(holder) = self.shown(&part.lock, slot) {
+            if let Some(holder) = self.first_holder(&part.lock, slot) {
                 return Refusal::Held { holder, waiting };
             }
             if let Some(delay) = self.delay(&part.lock, slot) {

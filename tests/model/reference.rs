@@ -1,7 +1,7 @@
-//! The state of the reference implementation.
+//! The state of the *reference*, a simple implementation of `docs/spec.md` that the test compares with the real lock table.
 //!
-//! It forgets nothing. Every request stays in one list, with everything that it ever held and how that ended. Each look-up then
-//! works out what the real table may have forgotten. Rights are left out.
+//! The reference never removes a session or a request. Each request keeps all slots that it ever held, and how each hold ended.
+//! The real table does forget, so look-ups such as `find_remembered` skip what it has dropped. Rights are left out.
 
 use palisade_core::command::{Acquire, AcquirePart, ClusterVersion, Command, HoldOptions, LeaderReady};
 use palisade_core::ids::{
@@ -23,7 +23,7 @@ pub(super) struct Reference {
     pub(super) limits: Limits,
     pub(super) base: TokenBase,
     pub(super) version: ClusterVersion,
-    /// The current leader, and the entry in which it announced itself. That entry is the lease epoch.
+    /// The current leader's `LeaderReady` command, and its log index, which is the lease epoch.
     pub(super) leader: Option<(LeaderReady, LogIndex)>,
     pub(super) ticks: Ticks,
     pub(super) sessions: Vec<Session>,
@@ -39,14 +39,14 @@ pub(super) struct Reference {
     pub(super) slots: PastSlots,
     /// The index of the entry that is being applied.
     pub(super) now: LogIndex,
-    /// The time in this entry.
+    /// The wall-clock time of the entry that is being applied.
     pub(super) wall: WallTime,
-    /// The events of this entry.
-    pub(super) happened: Vec<Happened>,
+    /// The events that this entry has caused so far.
+    pub(super) events: Vec<ModelEvent>,
     /// Waits that the table ended because of deadlocks. The specification doesn't say which wait of a deadlock ends, so the
     /// reference follows the table.
     pub(super) deadlocked: Vec<AcquisitionId>,
-    /// Requests that end without a lock-delay, because their client never learned of the grant.
+    /// Set only during an `ExpireUnnotified`: requests that get no lock-delay, because their client never learned of the grant.
     pub(super) unnotified: Vec<AcquisitionId>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Reference {
 pub(super) struct Session {
     pub(super) id: SessionId,
     pub(super) key: KeyHash,
-    /// True if the session has held a lock, or if its key was retired.
+    /// True if the key can't open another session, because this one has held a lock, or because of a `RetireKey` command.
     pub(super) key_is_retired: bool,
     pub(super) principal: Principal,
     pub(super) client: ClientName,
@@ -63,6 +63,7 @@ pub(super) struct Session {
     /// The number of minutes that the leaders had counted with `Tick` at the time of the last command.
     pub(super) ticks: u64,
     pub(super) first_incomplete: RequestNumber,
+    /// The highest request number that the session has used.
     pub(super) highest: RequestNumber,
     pub(super) end: Option<EndReason>,
 }
@@ -72,15 +73,15 @@ pub(super) struct Request {
     pub(super) id: AcquisitionId,
     /// The request as it was sent. `None` if only its cancellation has arrived.
     pub(super) asked: Option<Acquire>,
-    /// The requested locks, after the rules for lock-delays and resources have been applied.
+    /// The requested locks, after the lock-delay rules have set their lock-delays and resources. Empty if refused on arrival.
     pub(super) parts: Vec<AcquirePart>,
     pub(super) metadata: Payload,
     pub(super) metadata_revision: u64,
-    /// The entries of the first and the last progress report, and the number that the holder gave to the last one.
+    /// The log indexes of the first and the last progress report, and the number that the holder gave to the last one.
     pub(super) reports: (Option<LogIndex>, Option<LogIndex>, u64),
     pub(super) arrived: LogIndex,
     pub(super) arrived_at: WallTime,
-    /// The entry that granted the request.
+    /// The entry that granted the request, or 0 before the grant.
     pub(super) grant: LogIndex,
     pub(super) state: State,
     /// All slots that the request has ever held, in the order of its parts.
@@ -106,11 +107,11 @@ pub(super) struct Hold {
     pub(super) since_wall: WallTime,
     pub(super) delay: Millis,
     /// The resources that the request names in `fenced_by`. They can end the lock-delay early.
-    pub(super) guards: Vec<ResourceName>,
+    pub(super) resources: Vec<ResourceName>,
     pub(super) checkpoint_revision: u64,
     pub(super) end: Option<(EndReason, LogIndex)>,
-    /// The lock-delay that must follow the end of the tenure because of this hold.
-    pub(super) owed: Option<Millis>,
+    /// Set when the hold ends in a way that requires a lock-delay. The lock-delay starts when the tenure's last hold ends.
+    pub(super) required_delay: Option<Millis>,
 }
 
 /// A current lock-delay.
@@ -123,7 +124,7 @@ pub(super) struct Delay {
     /// The token of the tenure that has ended.
     pub(super) ended: Token,
     /// The resources that can end the lock-delay early, if all of them confirm the floor.
-    pub(super) guards: Vec<ResourceName>,
+    pub(super) resources: Vec<ResourceName>,
     pub(super) confirmed: Vec<ResourceName>,
 }
 
@@ -135,12 +136,12 @@ pub(super) struct Capacity {
     pub(super) set: bool,
 }
 
-/// The events of an entry. They are sorted, because the order within an entry isn't specified.
+/// An event of the reference. The events of an entry are sorted before the comparison, because their order isn't specified.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Happened {
+pub(super) enum ModelEvent {
     Opened(SessionId),
     SessionEnded(SessionId, EndReason),
-    Kept(SessionId),
+    KeepaliveRecorded(SessionId),
     Queued(AcquisitionId, Vec<LockName>),
     Granted(AcquisitionId, Vec<(LockName, Slot, Mode, Token)>),
     HoldEnded(AcquisitionId, LockName, Slot, Token, EndReason),
@@ -196,7 +197,7 @@ impl Reference {
             slots: PastSlots::default(),
             now: LogIndex(0),
             wall: WallTime(0),
-            happened: Vec::new(),
+            events: Vec::new(),
             deadlocked: Vec::new(),
             unnotified: Vec::new(),
         }
@@ -208,14 +209,14 @@ impl Reference {
         now: LogIndex,
         wall: WallTime,
         command: &Command,
-    ) -> (Reply, Vec<Happened>) {
+    ) -> (Reply, Vec<ModelEvent>) {
         (self.now, self.wall) = (now, wall);
         let reply = self.reply(command).unwrap_or_else(Reply::Refused);
         self.grant_all();
         let in_use = self.locks();
         self.capacities.retain(|capacity| in_use.contains(&capacity.lock));
-        self.happened.sort();
-        (reply, std::mem::take(&mut self.happened))
+        self.events.sort();
+        (reply, std::mem::take(&mut self.events))
     }
 
     fn reply(&mut self, command: &Command) -> Result<Reply, Refusal> {
@@ -226,7 +227,7 @@ impl Reference {
             Command::RetireKey(retire) => self.retire(retire),
             Command::ExpireSessions(expire) => Ok(self.expire(expire)),
             Command::ExpireUnnotified(expire) => Ok(self.expire_unnotified(expire)),
-            Command::RecordKeepalives(keep) => self.keep(keep),
+            Command::RecordKeepalives(keep) => self.record_keepalives(keep),
             Command::Tick(tick) => Ok(self.tick(tick)),
             Command::Acquire(acquire) => self.acquire(acquire),
             Command::Release(release) => self.release(release),
@@ -238,13 +239,13 @@ impl Reference {
             Command::EndLockDelay(end) => Ok(self.end_lock_delay(end)),
             Command::EndWait(end) => Ok(self.end_wait(end)),
             Command::BreakLock(broken) => self.break_lock(broken),
-            Command::EndSession(end) => self.stop(end),
+            Command::EndSession(end) => self.end_session_by_admin(end),
             Command::SetCapacity(set) => self.set_capacity(set),
             Command::SetDelayRule(set) => self.set_rule(set),
             Command::SetLimits(set) => self.set_limits(set),
             Command::SetVersion(set) => self.set_version(set),
             Command::ConfirmFloor(confirm) => self.confirm(confirm),
-            // A second bootstrap has no effect, and the reference has no rights and no backups.
+            // `Reference::new` replaces the bootstrap. The reference doesn't implement the other three commands.
             Command::Bootstrap(_)
             | Command::ChangeAccess(_)
             | Command::Restore(_)
@@ -256,7 +257,7 @@ impl Reference {
         self.sessions.iter().find(|session| session.id == id && session.end.is_none())
     }
 
-    pub(super) fn live(&mut self, id: SessionId) -> Option<&mut Session> {
+    pub(super) fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         self.sessions.iter_mut().find(|session| session.id == id && session.end.is_none())
     }
 
@@ -293,8 +294,8 @@ impl Reference {
     /// Returns the slots that are held or in lock-delay.
     pub(super) fn busy(&self, lock: &LockName) -> Vec<Slot> {
         let held = self.requests.iter().flat_map(Request::held).filter(|hold| hold.lock == *lock);
-        let closed = self.delays.iter().filter(|delay| delay.lock == *lock);
-        let mut slots: Vec<_> = held.map(|hold| hold.slot).chain(closed.map(|delay| delay.slot)).collect();
+        let delayed = self.delays.iter().filter(|delay| delay.lock == *lock);
+        let mut slots: Vec<_> = held.map(|hold| hold.slot).chain(delayed.map(|delay| delay.slot)).collect();
         slots.sort();
         slots.dedup();
         slots
@@ -305,8 +306,8 @@ impl Reference {
         let held = self.requests.iter().flat_map(Request::held).map(|hold| &hold.lock);
         let waiting = self.requests.iter().filter(|request| request.state == State::Waits);
         let awaited = waiting.flat_map(|request| request.parts.iter().map(|part| &part.lock));
-        let closed = self.delays.iter().map(|delay| &delay.lock);
-        let mut names: Vec<_> = held.chain(awaited).chain(closed).cloned().collect();
+        let delayed = self.delays.iter().map(|delay| &delay.lock);
+        let mut names: Vec<_> = held.chain(awaited).chain(delayed).cloned().collect();
         names.sort();
         names.dedup();
         names
@@ -328,31 +329,31 @@ impl Reference {
         self.leader.as_ref().is_some_and(|(_, began)| *began == epoch)
     }
 
-    /// Returns the refusal for a command of a session that has ended. `named` is the slot that the command is about,
-    /// if any. The refusal then says who holds it now.
-    pub(super) fn gone(&self, id: SessionId, named: Option<&(LockName, Slot)>) -> Refusal {
+    /// Returns the refusal for a command of a session that has ended or is unknown. If the command names a slot (`named`), the
+    /// refusal for an ended session says who holds this slot now.
+    pub(super) fn refusal_without_session(&self, id: SessionId, named: Option<&(LockName, Slot)>) -> Refusal {
         let end = self.sessions.iter().find(|session| session.id == id).and_then(|session| session.end);
         let remembered = self.ended.contains(&id);
         match end.filter(|_| remembered) {
             Some(ended) => {
-                let superseded = named.and_then(|(lock, slot)| self.shown(lock, *slot));
+                let superseded = named.and_then(|(lock, slot)| self.first_holder(lock, *slot));
                 Refusal::SessionEnded { ended, superseded }
             }
             None => Refusal::SessionUnknown,
         }
     }
 
-    /// Records a command of a session. Fails if the session has ended.
-    pub(super) fn heard(
+    /// Makes the current entry the last command of a session. Fails if the session has ended or is unknown.
+    pub(super) fn record_command(
         &mut self,
         id: SessionId,
         named: Option<&(LockName, Slot)>,
     ) -> Result<&mut Session, Refusal> {
         if self.session(id).is_none() {
-            return Err(self.gone(id, named));
+            return Err(self.refusal_without_session(id, named));
         }
         let (now, ticks) = (self.now, self.ticks.count);
-        let session = self.live(id).ok_or(Refusal::SessionUnknown)?;
+        let session = self.session_mut(id).ok_or(Refusal::SessionUnknown)?;
         (session.last_command, session.ticks) = (now, ticks);
         Ok(session)
     }
@@ -373,8 +374,8 @@ impl Reference {
         }
     }
 
-    /// Returns the holder that replies name for a slot, which is the first one.
-    pub(super) fn shown(&self, lock: &LockName, slot: Slot) -> Option<Box<HolderView>> {
+    /// Returns the holder of a slot that a reply shows. Of several shared holders, it is the one with the lowest ID.
+    pub(super) fn first_holder(&self, lock: &LockName, slot: Slot) -> Option<Box<HolderView>> {
         let holder = *self.holders(lock, slot).first()?;
         Some(Box::new(self.view(holder, holder.holds_slot(lock, slot)?)))
     }

@@ -5,7 +5,7 @@ use palisade_core::ids::{AcquisitionId, LockName, LogIndex, RequestNumber, Slot}
 use palisade_core::reply::{BadArgument, EndReason, Refusal, Reply, StateBeforeCancel};
 use palisade_core::token::Token;
 
-use super::endings::Closed;
+use super::endings::DelayChoice;
 use super::reference::{Reference, Request, State};
 
 impl Reference {
@@ -14,12 +14,13 @@ impl Reference {
         // The random steps never name a lock without a slot. `crates/core/src/table/tests/release.rs` tests
         // such releases.
         let part = release.part.clone().and_then(|(lock, slot)| Some((lock, slot?)));
-        let session = self.heard(id.session, part.as_ref())?;
+        let session = self.record_command(id.session, part.as_ref())?;
         let (first_incomplete, highest) = (session.first_incomplete, session.highest);
-        let Some(at) = self.known(id) else {
-            let passed = id.number < first_incomplete && id.number <= highest;
-            let others = Refusal::NotHeld { superseded: self.superseding(id, part.as_ref()) };
-            return if passed { Ok(Reply::Released(EndReason::Forgotten)) } else { Err(others) };
+        let Some(at) = self.find_remembered(id) else {
+            // The table drops the results of requests below `first_incomplete`. A number above `highest` was never used at all.
+            let is_forgotten = id.number < first_incomplete && id.number <= highest;
+            let not_held = Refusal::NotHeld { superseded: self.other_holder(id, part.as_ref()) };
+            return if is_forgotten { Ok(Reply::Released(EndReason::Forgotten)) } else { Err(not_held) };
         };
         let request = &self.requests[at];
         let is_named = |lock, slot| part.as_ref().is_none_or(|part| (&part.0, part.1) == (lock, slot));
@@ -34,7 +35,7 @@ impl Reference {
         let is_current = if part.is_some() { freed.iter().all(is_held) } else { freed.iter().any(is_held) };
         if !freed.is_empty() && is_current {
             for hold in freed {
-                self.end_hold(at, hold, EndReason::Released, Closed::AsEnded);
+                self.end_hold(at, hold, EndReason::Released, DelayChoice::Normal);
             }
             return Ok(Reply::Released(EndReason::Released));
         }
@@ -42,22 +43,22 @@ impl Reference {
         if !named.iter().any(|hold| request.holds[*hold].end.is_none())
             && request.state == State::Holds
             && let Some((lock, slot)) = &part
-            && let Some(how) = self.part_before(request, lock, *slot, release.token)
+            && let Some(how) = self.end_reason_of_part(request, lock, *slot, release.token)
         {
-            return self.part_ended(how, lock, *slot);
+            return self.reply_for_ended_part(how, lock, *slot);
         }
-        self.ended_before(at, part.as_ref(), release.token)
+        self.reply_if_not_held(at, part.as_ref(), release.token)
     }
 
     /// Returns the reply to a release of a part that has already ended. It is an error if the holder had lost the part.
-    fn part_ended(&self, how: EndReason, lock: &LockName, slot: Slot) -> Result<Reply, Refusal> {
+    fn reply_for_ended_part(&self, how: EndReason, lock: &LockName, slot: Slot) -> Result<Reply, Refusal> {
         match how {
             EndReason::Released | EndReason::Cancelled | EndReason::Forgotten => Ok(Reply::Released(how)),
-            _ => Err(Refusal::AlreadyEnded { ended: how, superseded: self.shown(lock, slot) }),
+            _ => Err(Refusal::AlreadyEnded { ended: how, superseded: self.first_holder(lock, slot) }),
         }
     }
 
-    /// Returns how a hold ended, if it was the last one of its slot.
+    /// Returns how a hold ended, if the table still remembers it as the last ended hold of its slot.
     pub(super) fn last_end(
         &self,
         id: AcquisitionId,
@@ -69,8 +70,9 @@ impl Reference {
         (last.acquisition == id && last.token == token).then_some(last.ended)
     }
 
-    /// Returns how a part ended while the request still holds other parts, if the table remembers it.
-    pub(super) fn part_before(
+    /// Returns how a part ended, for a request that may still hold other parts. Returns `Forgotten` if the table only knows that
+    /// the part has ended, and `None` if it doesn't know that.
+    pub(super) fn end_reason_of_part(
         &self,
         request: &Request,
         lock: &LockName,
@@ -92,7 +94,7 @@ impl Reference {
     }
 
     /// Returns the reply to a release of something that isn't held.
-    fn ended_before(
+    fn reply_if_not_held(
         &self,
         at: usize,
         part: Option<&(LockName, Slot)>,
@@ -100,7 +102,7 @@ impl Reference {
     ) -> Result<Reply, Refusal> {
         let request = &self.requests[at];
         let State::Ended { how, at: end } = request.state else {
-            let superseded = self.superseding(request.id, part);
+            let superseded = self.other_holder(request.id, part);
             return Err(Refusal::NotHeld { superseded });
         };
         let was = request.holds.iter().find(|hold| {
@@ -108,38 +110,38 @@ impl Reference {
                 && hold.end.is_some_and(|(_, at)| at == end)
                 && part.is_none_or(|part| (&part.0, part.1) == (&hold.lock, hold.slot))
         });
-        let stale = Refusal::NotHeld { superseded: self.superseding(request.id, part) };
+        let stale = Refusal::NotHeld { superseded: self.other_holder(request.id, part) };
         match (was, part) {
-            (Some(hold), _) => self.part_ended(how, &hold.lock, hold.slot),
+            (Some(hold), _) => self.reply_for_ended_part(how, &hold.lock, hold.slot),
             (None, None) => Err(stale),
             (None, Some((lock, slot))) => match self.last_end(request.id, lock, *slot, token) {
-                Some(how) => self.part_ended(how, lock, *slot),
+                Some(how) => self.reply_for_ended_part(how, lock, *slot),
                 None => Err(stale),
             },
         }
     }
 
-    /// Returns the holder of a slot, unless it is this acquisition.
-    pub(super) fn superseding(
+    /// Returns the holder of a slot, unless the holder is the acquisition `id`.
+    pub(super) fn other_holder(
         &self,
         id: AcquisitionId,
         part: Option<&(LockName, Slot)>,
     ) -> Option<Box<palisade_core::reply::HolderView>> {
         let (lock, slot) = part?;
-        self.shown(lock, *slot).filter(|holder| holder.acquisition != id)
+        self.first_holder(lock, *slot).filter(|holder| holder.acquisition != id)
     }
 
     pub(super) fn cancel(&mut self, id: AcquisitionId) -> Result<Reply, Refusal> {
-        let first_incomplete = self.heard(id.session, None)?.first_incomplete;
-        if let Some(at) = self.known(id) {
-            let met = match &self.requests[at].state {
+        let first_incomplete = self.record_command(id.session, None)?.first_incomplete;
+        if let Some(at) = self.find_remembered(id) {
+            let state_before = match &self.requests[at].state {
                 State::Waits => StateBeforeCancel::Waiting,
                 State::Holds => StateBeforeCancel::Holding,
                 State::Ended { how, .. } => StateBeforeCancel::Ended(*how),
                 State::Refused(_) => StateBeforeCancel::Ended(EndReason::Refused),
             };
-            self.end(at, EndReason::Cancelled, Closed::AsEnded);
-            return Ok(Reply::Cancelled(met));
+            self.end(at, EndReason::Cancelled, DelayChoice::Normal);
+            return Ok(Reply::Cancelled(state_before));
         }
         if id.number == RequestNumber(0) {
             return Err(Refusal::BadArgument(BadArgument::NumberZero));
@@ -149,7 +151,7 @@ impl Reference {
         }
         // The cancellation arrived before its request. Remember it, so that the late request acquires nothing.
         self.room_for_outcome(id.session)?;
-        self.seen(id);
+        self.raise_highest_number(id);
         self.requests.push(Request {
             id,
             asked: None,

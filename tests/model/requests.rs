@@ -6,11 +6,11 @@ use palisade_core::lock::DelayRule;
 use palisade_core::mode::Mode;
 use palisade_core::reply::{BadArgument, Deadlock, LimitName, Refusal, Reply};
 
-use super::reference::{Capacity, Happened, Reference, Request, State};
+use super::reference::{Capacity, ModelEvent, Reference, Request, State};
 
 impl Reference {
     pub(super) fn acquire(&mut self, request: &Acquire) -> Result<Reply, Refusal> {
-        let session = self.heard(request.session, None)?;
+        let session = self.record_command(request.session, None)?;
         session.first_incomplete = session.first_incomplete.max(request.first_incomplete);
         let (first_incomplete, highest) = (session.first_incomplete, session.highest);
         // If the request has no number, the cluster chooses the next one.
@@ -20,26 +20,26 @@ impl Reference {
             None => RequestNumber(first_incomplete.0.max(highest.0 + 1)),
         };
         let id = AcquisitionId { session: request.session, number };
-        if let Some(known) = self.known(id) {
+        if let Some(known) = self.find_remembered(id) {
             let known = &self.requests[known];
             if known.asked.as_ref().is_some_and(|known| content(known) != content(request)) {
                 return Err(Refusal::BadArgument(BadArgument::NumberReused));
             }
-            return self.repeated(known);
+            return self.reply_for(known);
         }
         if number < first_incomplete {
             return Err(Refusal::RequestTooOld { first_incomplete });
         }
-        well_formed(request, number)?;
+        check_arguments(request, number)?;
         self.room_for_outcome(id.session)?;
         let checked = self.check_request(request, id);
-        self.seen(id);
+        self.raise_highest_number(id);
         let (state, parts) = match &checked {
             Ok(parts) => (State::Waits, parts.clone()),
             Err(refusal) => (State::Refused(refusal.clone()), Vec::new()),
         };
         // Remember a refused request as well, so that a repeated one gets the same error.
-        self.requests.push(self.arrived(id, request, state, parts));
+        self.requests.push(self.new_request(id, request, state, parts));
         checked?;
         for part in &request.parts {
             if self.capacity(&part.lock).is_none() {
@@ -53,12 +53,12 @@ impl Reference {
             self.grant(at);
         } else {
             let locks = request.parts.iter().map(|part| part.lock.clone()).collect();
-            self.happened.push(Happened::Queued(id, locks));
+            self.events.push(ModelEvent::Queued(id, locks));
         }
-        self.repeated(&self.requests[at])
+        self.reply_for(&self.requests[at])
     }
 
-    fn arrived(
+    fn new_request(
         &self,
         id: AcquisitionId,
         request: &Acquire,
@@ -80,20 +80,21 @@ impl Reference {
         }
     }
 
-    /// Returns the position of a request, if the table still remembers it.
-    pub(super) fn known(&self, id: AcquisitionId) -> Option<usize> {
+    /// Returns the index of a request in `requests`, if the real table still remembers it. The table remembers the requests of a
+    /// live session that wait or hold locks, and those that the client may still retry.
+    pub(super) fn find_remembered(&self, id: AcquisitionId) -> Option<usize> {
         let first_incomplete = self.session(id.session)?.first_incomplete;
         self.requests.iter().position(|r| r.id == id && (r.is_open() || id.number >= first_incomplete))
     }
 
-    pub(super) fn seen(&mut self, id: AcquisitionId) {
-        if let Some(session) = self.live(id.session) {
+    pub(super) fn raise_highest_number(&mut self, id: AcquisitionId) {
+        if let Some(session) = self.session_mut(id.session) {
             session.highest = session.highest.max(id.number);
         }
     }
 
     /// Returns the reply to a request that is already in the table.
-    fn repeated(&self, known: &Request) -> Result<Reply, Refusal> {
+    fn reply_for(&self, known: &Request) -> Result<Reply, Refusal> {
         match &known.state {
             State::Waits => {
                 let queue_position = |part: &AcquirePart| {
@@ -109,7 +110,7 @@ impl Reference {
             State::Holds => Ok(Reply::Granted(self.grant_of(known))),
             State::Ended { how, at } => {
                 let last = known.holds.iter().find(|hold| hold.end.is_some_and(|(_, end)| end == *at));
-                let superseded = last.and_then(|hold| self.shown(&hold.lock, hold.slot));
+                let superseded = last.and_then(|hold| self.first_holder(&hold.lock, hold.slot));
                 Err(Refusal::AlreadyEnded { ended: *how, superseded })
             }
             State::Refused(refusal) => Err(refusal.clone()),
@@ -132,7 +133,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Checks whether a new request may enter the queues. Returns its parts after the rules have been applied.
+    /// Checks whether a new request may enter the queues. Returns its parts after the lock-delay rules have been applied.
     fn check_request(&self, request: &Acquire, id: AcquisitionId) -> Result<Vec<AcquirePart>, Refusal> {
         let full = |limit, max: u64| Err(Refusal::LimitReached { limit, max });
         let open = self.requests.iter().filter(|r| r.id.session == id.session && r.is_open()).count();
@@ -140,7 +141,7 @@ impl Reference {
         if open >= max as usize {
             return full(LimitName::AcquisitionsPerSession, max.into());
         }
-        let parts = request.parts.iter().map(|part| self.ruled(part)).collect::<Result<Vec<_>, _>>()?;
+        let parts = request.parts.iter().map(|part| self.apply_rule(part)).collect::<Result<Vec<_>, _>>()?;
         let locks = self.locks();
         let mut new = 0;
         for part in &parts {
@@ -151,14 +152,14 @@ impl Reference {
                         return full(LimitName::Locks, self.limits.locks_max);
                     }
                 }
-                Some(_) => self.suits(part)?,
+                Some(_) => self.check_capacity(part)?,
             }
         }
         let fits =
             |part: &AcquirePart| self.waiters(&part.lock).is_empty() && self.free_slots(part).is_some();
         if let Some(part) = parts.iter().find(|part| !fits(part)) {
             if request.wait == Wait::Try {
-                return Err(self.why_not(part));
+                return Err(self.refusal_for_try(part));
             }
             let max = self.limits.waiters_per_lock_max;
             if parts.iter().any(|part| self.waiters(&part.lock).len() as u32 >= max) {
@@ -167,7 +168,7 @@ impl Reference {
             if let Some(task) = &request.task {
                 // Add the request to a copy, and look for a deadlock there.
                 let mut after = self.clone();
-                after.requests.push(self.arrived(id, request, State::Waits, parts.clone()));
+                after.requests.push(self.new_request(id, request, State::Waits, parts.clone()));
                 if after.is_in_cycle(&(id.session, task.clone())) {
                     return Err(Refusal::WouldDeadlock(Deadlock { steps: Vec::new() }));
                 }
@@ -177,8 +178,8 @@ impl Reference {
     }
 
     /// Checks that a part names the current capacity of the lock, and needs at most this number of slots. If an admin has set the
-    /// capacity, requests for a semaphore may name another one.
-    pub(super) fn suits(&self, part: &AcquirePart) -> Result<(), Refusal> {
+    /// capacity, a part may name any capacity above 1.
+    pub(super) fn check_capacity(&self, part: &AcquirePart) -> Result<(), Refusal> {
         match self.capacity(&part.lock) {
             Some(lock) if lock.slots != part.capacity && !(lock.set && part.capacity > 1) => {
                 Err(Refusal::CapacityMismatch { current: lock.slots, requested: part.capacity })
@@ -190,14 +191,14 @@ impl Reference {
         }
     }
 
-    /// Returns the rule for a lock. If several prefixes match, the longest one counts.
+    /// Returns the lock-delay rule for a lock. If several prefixes match, the longest one counts.
     pub(super) fn rule(&self, lock: &LockName) -> Option<&(LockPrefix, DelayRule)> {
         let fit = self.rules.iter().filter(|(prefix, _)| lock.as_str().starts_with(prefix.as_str()));
         fit.max_by_key(|(prefix, _)| prefix.as_str().len())
     }
 
-    /// Applies the rule for the lock of a part, which can change its lock-delay and its resources.
-    fn ruled(&self, part: &AcquirePart) -> Result<AcquirePart, Refusal> {
+    /// Applies the lock-delay rule of a part's lock. The rule can change the part's lock-delay and resources, or refuse the part.
+    fn apply_rule(&self, part: &AcquirePart) -> Result<AcquirePart, Refusal> {
         let mut part = part.clone();
         if let Some((prefix, rule)) = self.rule(&part.lock) {
             match part.delay {
@@ -218,7 +219,7 @@ impl Reference {
     }
 }
 
-fn well_formed(request: &Acquire, number: RequestNumber) -> Result<(), Refusal> {
+fn check_arguments(request: &Acquire, number: RequestNumber) -> Result<(), Refusal> {
     let bad = |what| Err(Refusal::BadArgument(what));
     if number.0 == 0 {
         return bad(BadArgument::NumberZero);

@@ -9,8 +9,8 @@ use palisade_core::command::{
 use palisade_core::ids::{AcquisitionId, ClientName, KeyHash, Millis, RequestNumber, SessionId};
 use palisade_core::reply::{BadArgument, EndReason, LimitName, Refusal, Reply};
 
-use super::endings::{Closed, closes};
-use super::reference::{Happened, Reference, Session, State};
+use super::endings::{DelayChoice, is_loss};
+use super::reference::{ModelEvent, Reference, Session, State};
 
 impl Reference {
     pub(super) fn open(&mut self, open: &OpenSession) -> Result<Reply, Refusal> {
@@ -39,11 +39,11 @@ impl Reference {
             return Err(Refusal::LimitReached { limit: LimitName::Sessions, max });
         }
         let id = self.begin_session(open, false, None);
-        self.happened.push(Happened::Opened(id));
+        self.events.push(ModelEvent::Opened(id));
         Ok(Reply::SessionOpened { session: id, ttl: open.ttl })
     }
 
-    /// Returns the position of a key's last session, if the table remembers it.
+    /// Returns the index in `sessions` of a key's last session, if the table remembers it.
     fn last_of_key(&self, key: KeyHash) -> Option<usize> {
         let at = self.sessions.iter().rposition(|session| session.key == key)?;
         let session = &self.sessions[at];
@@ -76,11 +76,11 @@ impl Reference {
     pub(super) fn retire(&mut self, retire: &RetireKey) -> Result<Reply, Refusal> {
         let RetireKey { key, principal } = retire.clone();
         let Some(at) = self.last_of_key(key) else {
-            // An ended session represents the retired key.
+            // No remembered session has this key. Add one that has already ended, so that the key can't open a session later.
             let never = OpenSession { key, principal, client: ClientName::unnamed(), ttl: Millis(0) };
             let id = self.begin_session(&never, true, Some(EndReason::Closed));
             self.ended.push(id);
-            self.cut_ended();
+            self.trim_ended_sessions();
             return Ok(Reply::SessionClosed);
         };
         if self.sessions[at].principal != principal {
@@ -90,10 +90,11 @@ impl Reference {
         let ended = match self.sessions[at].end {
             Some(ended) => ended,
             None => {
-                // `Unlock` retires the key. Its caller must learn that the lock had been lost before.
+                // The API call `Unlock` writes this command. If its caller has already lost the lock, the reply must say so.
+                // So the session ends with the reason of that loss.
                 let ended = self.loss(at).unwrap_or(EndReason::Closed);
                 self.release_all(self.sessions[at].id);
-                self.end_session(self.sessions[at].id, ended, Closed::AsEnded);
+                self.end_session(self.sessions[at].id, ended, DelayChoice::Normal);
                 ended
             }
         };
@@ -110,11 +111,12 @@ impl Reference {
         });
         holding.sort_by_key(|at| self.requests[*at].id.number);
         for at in holding {
-            self.end(at, EndReason::Released, Closed::AsEnded);
+            self.end(at, EndReason::Released, DelayChoice::Normal);
         }
     }
 
-    /// Returns how the last request of a session lost its locks, if none is open.
+    /// Returns the end reason of a session's last ended request, if this request lost its locks. Returns `None` if any request of
+    /// the session still waits or holds locks.
     fn loss(&self, at: usize) -> Option<EndReason> {
         let session = &self.sessions[at];
         let of_session = || self.requests.iter().filter(|request| request.id.session == session.id);
@@ -126,7 +128,7 @@ impl Reference {
             State::Ended { how, .. } => Some((request.id.number, how)),
             _ => None,
         });
-        ended.max_by_key(|(number, _)| *number).map(|(_, how)| how).filter(|how| closes(*how))
+        ended.max_by_key(|(number, _)| *number).map(|(_, how)| how).filter(|how| is_loss(*how))
     }
 
     pub(super) fn close(&mut self, close: &CloseSession) -> Result<Reply, Refusal> {
@@ -134,13 +136,13 @@ impl Reference {
         if let Some(session) = self.session(id) {
             let is_busy = self.requests.iter().any(|request| request.id.session == id && request.is_open());
             if close.if_unused && (is_busy || session.key_is_retired) {
-                self.heard(id, None)?;
+                self.record_command(id, None)?;
                 return Ok(Reply::Done);
             }
-            self.end_session(id, EndReason::Closed, Closed::AsEnded);
+            self.end_session(id, EndReason::Closed, DelayChoice::Normal);
             return Ok(Reply::SessionClosed);
         }
-        match self.gone(id, None) {
+        match self.refusal_without_session(id, None) {
             Refusal::SessionEnded { ended: EndReason::Closed, .. } => Ok(Reply::SessionClosed),
             refusal => Err(refusal),
         }
@@ -156,7 +158,7 @@ impl Reference {
                     self.end_session(
                         expiry.session,
                         EndReason::Expired,
-                        Closed::AfterSilence(expiry.silence),
+                        DelayChoice::NormalAfterExpiry(expiry.silence),
                     );
                 }
             }
@@ -174,18 +176,18 @@ impl Reference {
         reply
     }
 
-    pub(super) fn keep(&mut self, keep: &RecordKeepalives) -> Result<Reply, Refusal> {
+    pub(super) fn record_keepalives(&mut self, keep: &RecordKeepalives) -> Result<Reply, Refusal> {
         if keep.sessions.len() > 4_096 {
             return Err(Refusal::BadArgument(BadArgument::Sessions));
         }
         let (now, ticks) = (self.now, self.ticks.count);
         let mut ended = Vec::new();
         for id in &keep.sessions {
-            if let Some(session) = self.live(*id) {
+            if let Some(session) = self.session_mut(*id) {
                 (session.last_command, session.ticks) = (now, ticks);
-                self.happened.push(Happened::Kept(*id));
+                self.events.push(ModelEvent::KeepaliveRecorded(*id));
             } else {
-                let how = match self.gone(*id, None) {
+                let how = match self.refusal_without_session(*id, None) {
                     Refusal::SessionEnded { ended, .. } => Some(ended),
                     _ => None,
                 };
@@ -199,7 +201,7 @@ impl Reference {
         if self.is_current_epoch(tick.epoch) && tick.previous == self.ticks.last {
             self.ticks.count += 1;
             self.ticks.last = Some(self.now);
-            self.happened.push(Happened::Ticked);
+            self.events.push(ModelEvent::Ticked);
         }
         Reply::Done
     }

@@ -1,4 +1,4 @@
-//! Creates the random steps of a test.
+//! Creates the random steps of a test case. Each `Step` becomes one command for the lock table.
 //!
 //! Steps refer to sessions, locks and requests by small numbers. So repeated, late and mixed-up commands are frequent. `commands.rs`
 //! decides what a number means in the current state.
@@ -10,7 +10,7 @@ use palisade_core::limits::{HISTORY_MAX, Limits};
 use palisade_core::mode::Mode;
 use palisade_core::payload::Payload;
 
-/// The last one is usually a semaphore.
+/// The names of all locks in the test. Most requests use `s` as a semaphore, and the others with a capacity of 1.
 pub(super) const LOCKS: [&str; 4] = ["a", "a/b", "b", "s"];
 
 /// Number of session keys. A key can't be used again once its session has held a lock, so a test needs several.
@@ -19,12 +19,14 @@ const KEYS: u64 = 8;
 /// Selects an item of a list, usually counted from its end.
 pub(super) type Pick = u8;
 
+/// The request number of an acquire request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Number {
     /// The next number of the session.
     Fresh,
-    /// A certain number, which may have been used before.
+    /// Exactly this number, which may have been used before.
     Known(u64),
+    /// No number, so the cluster chooses one.
     Absent,
     Largest,
 }
@@ -37,24 +39,26 @@ pub(super) struct Part {
     pub(super) capacity: u32,
     pub(super) slots: u32,
     pub(super) delay: LockDelay,
-    pub(super) guards: Vec<ResourceName>,
+    pub(super) resources: Vec<ResourceName>,
 }
 
 /// Selects a current or earlier hold.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct HoldChoice {
     pub(super) pick: Pick,
     /// Select from all holds, not only from the current ones.
-    pub(super) ever: bool,
-    /// Difference to the correct token.
+    pub(super) include_ended: bool,
+    /// Added to the correct token: -1, 0 or 1.
     pub(super) off: i8,
 }
 
-/// What is wrong about a command of the leader's timers: its lease epoch is old, or the entry that it names is `off`.
+/// Makes a command outdated that the leader writes when a timer fires. The table must ignore such a command.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stale {
+    /// The command has the previous lease epoch.
     pub(super) old_epoch: bool,
-    pub(super) off: bool,
+    /// The command names a wrong log index for the grant, lock-delay or previous tick that it refers to.
+    pub(super) wrong_index: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -64,19 +68,20 @@ pub(super) enum Step {
         other_principal: bool,
         ttl: u64,
     },
+    /// Closes a session. The flag is `if_unused` of `CloseSession`.
     Close(Pick, bool),
     Retire {
         key: u8,
         other_principal: bool,
     },
-    /// Sessions to expire, each with whether the command names the right last command of the session.
+    /// Expires sessions. A session's flag says whether the command has the right `last_command`, without which it has no effect.
     Expire {
         sessions: Vec<(Pick, bool)>,
         old_epoch: bool,
         /// Expire only the first session, whose client didn't learn of some of its grants.
         unnotified: bool,
     },
-    Keep(Vec<Pick>),
+    Keepalives(Vec<Pick>),
     Tick(Stale),
     Acquire {
         session: Pick,
@@ -86,21 +91,22 @@ pub(super) enum Step {
         wait: Wait,
         task: u8, // 0 stands for none
         options: HoldOptions,
-        invalid: u8, // 0 leaves the request valid, and each other number adds another mistake
+        invalid: u8, // 0 leaves the request valid, and 1 to 7 each select one mistake
     },
     /// Repeats an acquire request. Its `first_incomplete` may be higher now.
-    Again {
+    RetryAcquire {
         sent: Pick,
         first_incomplete: u64,
     },
     /// Repeats any earlier command without changes.
-    Copy(Pick),
+    Duplicate(Pick),
     Release {
-        held: Held,
+        held: HoldChoice,
+        /// Selects what the release names. See `release` in `commands.rs`.
         part: u8,
     },
     /// Releases or cancels a request that still waits or holds locks.
-    Leave {
+    ReleaseOrCancel {
         open: Pick,
         cancels: bool,
     },
@@ -109,23 +115,25 @@ pub(super) enum Step {
         number: u64,
     },
     Metadata {
-        held: Held,
+        held: HoldChoice,
         revision: u64,
         bytes: Payload,
     },
     Checkpoint {
-        held: Held,
+        held: HoldChoice,
         revision: u64,
         bytes: Payload,
     },
     Report {
-        held: Held,
+        held: HoldChoice,
         number: u64,
     },
     EndOverdue {
-        held: Held,
+        held: HoldChoice,
+        /// The missed deadline is the maximum hold time, not the progress timeout.
         maximum: bool,
         stale: Stale,
+        /// The command names no progress report, as if the holder's reports had arrived after the timer fired.
         old_report: bool,
     },
     EndLockDelay {
@@ -141,12 +149,12 @@ pub(super) enum Step {
         nonce: u64,
     },
     Break {
-        held: Held,
-        closed: Option<Millis>,
+        held: HoldChoice,
+        lock_delay: Option<Millis>,
     },
-    Stop {
+    EndSession {
         session: Pick,
-        closed: Option<Millis>,
+        lock_delay: Option<Millis>,
     },
     Capacity {
         lock: Pick,
@@ -155,19 +163,21 @@ pub(super) enum Step {
     Rule {
         prefix: &'static str,
         bounds: Option<(Millis, Millis)>,
-        guards: Vec<ResourceName>,
+        resources: Vec<ResourceName>,
     },
     Limits(Limits, HistorySizes),
     Confirm {
         delay: Pick,
-        guard: ResourceName,
+        resource: ResourceName,
+        /// Added to the lowest floor that the table accepts.
         off: i64,
     },
     Version(u8),
     History(HistorySizes),
 }
 
-/// Takes several random choices from one number. So a test case is a list of numbers, which proptest can shrink easily.
+/// Takes several random choices from one number, by repeated division with remainder. So a test case is a list of numbers,
+/// which proptest can shrink easily.
 struct Dice(u128);
 
 impl Dice {
@@ -179,8 +189,8 @@ impl Dice {
     }
 
     /// Returns one item of a list. Items that are listed several times are more likely.
-    fn one_of<T: Copy>(&mut self, things: &[T]) -> T {
-        things[self.below(things.len() as u64) as usize]
+    fn one_of<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize]
     }
 
     fn pick(&mut self) -> Pick {
@@ -208,25 +218,25 @@ impl Dice {
         }
     }
 
-    fn held(&mut self) -> Held {
-        let (pick, ever) = (self.pick(), self.rarely());
-        Held { pick, ever, off: self.one_of(&[0, 0, 0, 0, 0, 0, 0, 0, 1, -1]) }
+    fn held(&mut self) -> HoldChoice {
+        let (pick, include_ended) = (self.pick(), self.rarely());
+        HoldChoice { pick, include_ended, off: self.one_of(&[0, 0, 0, 0, 0, 0, 0, 0, 1, -1]) }
     }
 
     fn stale(&mut self) -> Stale {
-        Stale { old_epoch: self.rarely(), off: self.rarely() }
+        Stale { old_epoch: self.rarely(), wrong_index: self.rarely() }
     }
 
-    fn guards(&mut self) -> Vec<ResourceName> {
+    fn resources(&mut self) -> Vec<ResourceName> {
         match self.below(5) {
             0..3 => Vec::new(),
-            3 => vec![guard(0)],
-            _ => vec![guard(0), guard(1)],
+            3 => vec![resource(0)],
+            _ => vec![resource(0), resource(1)],
         }
     }
 
-    /// Returns the lock-delay that an admin chooses, if any.
-    fn closed(&mut self) -> Option<Millis> {
+    /// Returns the lock-delay that an admin chooses, if any. 86,460,000 ms is the highest valid one.
+    fn admin_lock_delay(&mut self) -> Option<Millis> {
         self.one_of(&[None, None, Some(0), Some(3), Some(86_460_000), Some(86_460_001)]).map(Millis)
     }
 
@@ -236,25 +246,27 @@ impl Dice {
     }
 }
 
-pub(super) fn guard(pick: Pick) -> ResourceName {
+pub(super) fn resource(pick: Pick) -> ResourceName {
     ResourceName::new(["g", "h", "other"][usize::from(pick) % 3]).expect("a name")
 }
 
+/// Returns the step that a random number stands for. The weights belong to the arms of the `match`, in order.
 pub(super) fn step(number: u128) -> Step {
     let dice = &mut Dice(number);
     match dice.weighted([50, 260, 54, 24, 30, 30, 40, 20, 8, 10, 10, 8, 190]) {
         0 => {
             let (key, other_principal) = (dice.below(KEYS) as u8, dice.rarely());
+            // The last two are invalid.
             let ttl = [5_000, 5_000, 5_000, 5_000, 90_000, 1_999, u64::MAX];
             Step::Open { key, other_principal, ttl: dice.one_of(&ttl) }
         }
-        1 => acquires(dice),
-        2 => Step::Leave { open: dice.pick(), cancels: dice.rarely() },
+        1 => acquire_step(dice),
+        2 => Step::ReleaseOrCancel { open: dice.pick(), cancels: dice.rarely() },
         3 => {
             let sessions = (0..=dice.below(3)).map(|_| (dice.pick(), !dice.rarely())).collect();
             Step::Expire { sessions, old_epoch: dice.rarely(), unnotified: dice.below(3) == 0 }
         }
-        4 => Step::Again { sent: dice.pick(), first_incomplete: dice.first_incomplete() },
+        4 => Step::RetryAcquire { sent: dice.pick(), first_incomplete: dice.first_incomplete() },
         5 => Step::Release { held: dice.held(), part: dice.below(6) as u8 },
         6 => Step::EndLockDelay { delay: dice.pick(), stale: dice.stale() },
         7 => Step::EndWait { open: dice.pick(), old_epoch: dice.rarely() },
@@ -262,11 +274,11 @@ pub(super) fn step(number: u128) -> Step {
         9 => Step::Cancel { session: dice.pick(), number: dice.below(8) },
         10 => Step::Leader { term: dice.below(4), nonce: dice.below(2) },
         11 => Step::History(sizes(dice)),
-        _ => rarer(dice),
+        _ => rare_step(dice),
     }
 }
 
-fn rarer(dice: &mut Dice) -> Step {
+fn rare_step(dice: &mut Dice) -> Step {
     match dice.weighted([10, 15, 20, 20, 12, 8, 10, 8, 5, 15, 2, 3, 3, 4, 12]) {
         0 => Step::Metadata { held: dice.held(), revision: dice.below(4), bytes: dice.payload() },
         1 => Step::Checkpoint { held: dice.held(), revision: dice.below(4), bytes: dice.payload() },
@@ -275,15 +287,15 @@ fn rarer(dice: &mut Dice) -> Step {
             let (held, stale) = (dice.held(), dice.stale());
             Step::EndOverdue { held, maximum: dice.below(2) == 0, stale, old_report: dice.below(3) == 0 }
         }
-        4 => Step::Break { held: dice.held(), closed: dice.closed() },
-        5 => Step::Stop { session: dice.pick(), closed: dice.closed() },
+        4 => Step::Break { held: dice.held(), lock_delay: dice.admin_lock_delay() },
+        5 => Step::EndSession { session: dice.pick(), lock_delay: dice.admin_lock_delay() },
         6 => Step::Capacity { lock: dice.one_of(&[0, 1, 2, 3, 3, 3, 3]), capacity: dice.below(5) as u32 },
         7 => {
             let bounds =
                 dice.one_of(&[None, Some((0, 60_000)), Some((2, 4)), Some((1, 1)), Some((4, 60_001))]);
             let prefix = dice.one_of(&["", "a", "a/", "s"]);
             let bounds = bounds.map(|(least, most)| (Millis(least), Millis(most)));
-            Step::Rule { prefix, bounds, guards: dice.guards() }
+            Step::Rule { prefix, bounds, resources: dice.resources() }
         }
         8 => {
             let mut limits = limits(dice.0);
@@ -292,14 +304,14 @@ fn rarer(dice: &mut Dice) -> Step {
             Step::Limits(limits, sizes(dice))
         }
         9 => {
-            let (delay, guard) = (dice.pick(), guard(dice.weighted([5, 5, 1]) as Pick));
-            Step::Confirm { delay, guard, off: dice.one_of(&[0, 0, 0, 0, 1, -1, i64::MAX]) }
+            let (delay, resource) = (dice.pick(), resource(dice.weighted([5, 5, 1]) as Pick));
+            Step::Confirm { delay, resource, off: dice.one_of(&[0, 0, 0, 0, 1, -1, i64::MAX]) }
         }
         10 => Step::Version(dice.below(2) as u8),
-        11 => Step::Keep((0..dice.below(4)).map(|_| dice.pick()).collect()),
+        11 => Step::Keepalives((0..dice.below(4)).map(|_| dice.pick()).collect()),
         12 => Step::Tick(dice.stale()),
         13 => Step::Retire { key: dice.below(KEYS) as u8, other_principal: dice.rarely() },
-        _ => Step::Copy(dice.below(12) as Pick),
+        _ => Step::Duplicate(dice.below(12) as Pick),
     }
 }
 
@@ -322,14 +334,14 @@ fn part(dice: &mut Dice) -> Part {
         1 => LockDelay::Explicit(Millis(2 + dice.below(4))),
         _ => LockDelay::Default(Millis(dice.below(6))),
     };
-    Part { lock, mode, capacity, slots, delay, guards: dice.guards() }
+    Part { lock, mode, capacity, slots, delay, resources: dice.resources() }
 }
 
-fn acquires(dice: &mut Dice) -> Step {
+fn acquire_step(dice: &mut Dice) -> Step {
     let session = dice.pick();
-    let several = dice.one_of(&[1, 1, 1, 1, 2, 2, 3]);
+    let part_count = dice.one_of(&[1, 1, 1, 1, 2, 2, 3]);
     let mut parts: Vec<Part> = Vec::new();
-    for _ in 0..several {
+    for _ in 0..part_count {
         let part = part(dice);
         if parts.iter().all(|earlier| earlier.lock != part.lock) {
             parts.push(part);
@@ -347,22 +359,9 @@ fn acquires(dice: &mut Dice) -> Step {
         _ => Number::Largest,
     };
     let first_incomplete = dice.first_incomplete();
-    let deadline = [
-        None,
-        None,
-        None,
-        None,
-        None,
-        None,
-        None,
-        None,
-        Some(1_000),
-        Some(1_000),
-        Some(1_000),
-        Some(5_000),
-        Some(2_592_000_000),
-        Some(999),
-    ];
+    // Valid deadlines range from 1 s to 30 days (2,592,000,000 ms).
+    let mut deadline: Vec<Option<u64>> = vec![None; 8];
+    deadline.extend([1_000, 1_000, 1_000, 5_000, 2_592_000_000, 999].map(Some));
     let options = HoldOptions {
         hold_max: dice.one_of(&deadline).map(Millis),
         progress_timeout: dice.one_of(&deadline).map(Millis),

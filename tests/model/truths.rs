@@ -1,7 +1,7 @@
-//! The correct answer to the question whether a hold is still current (`docs/spec.md`, section 7).
+//! Computes the expected answer of the lock table to the question "is this hold still current?" (`docs/spec.md`, section 7).
 //!
-//! The hold is *claimed*: the caller describes it, but it may never have existed. The reference remembers all holds. The lock
-//! table under test forgets some, and the functions below say when it may.
+//! The hold is *claimed*: the caller describes it, but it may never have existed. The reference implementation remembers
+//! all holds. The lock table under test forgets some, and the functions below say when it may.
 
 use palisade_core::ids::AcquisitionId;
 use palisade_core::reply::EndReason;
@@ -11,24 +11,24 @@ use super::reference::{Reference, State};
 
 /// Whether a claimed hold is current, has ended, or never existed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Truth {
+pub(super) enum ExpectedResult {
     Current,
-    Over(EndReason),
+    Ended(EndReason),
     Never,
 }
 
 impl Reference {
-    pub(super) fn truth(&self, claim: &ClaimedHold) -> Truth {
+    pub(super) fn expected_result(&self, claim: &ClaimedHold) -> ExpectedResult {
         let request = self.requests.iter().find(|request| request.id == claim.acquisition);
         let hold = request
             .iter()
             .flat_map(|request| &request.holds)
             .find(|hold| (&hold.lock, hold.slot, hold.token) == (&claim.lock, claim.slot, claim.token));
         match hold.map(|hold| (hold.end, hold.mode)) {
-            Some((None, mode)) if mode == claim.mode => Truth::Current,
-            // The table doesn't remember the mode of ended holds.
-            Some((Some((how, _)), _)) => Truth::Over(how),
-            Some((None, _)) | None => Truth::Never,
+            Some((None, mode)) if mode == claim.mode => ExpectedResult::Current,
+            // The table doesn't remember the mode of ended holds, so any claimed mode matches.
+            Some((Some((how, _)), _)) => ExpectedResult::Ended(how),
+            Some((None, _)) | None => ExpectedResult::Never,
         }
     }
 

@@ -66,7 +66,8 @@ def dashboard_shows_the_incident(monitor):
     queries += [({"type": "annotation"}, annotation) for annotation in dashboard["annotations"]["list"]]
     for panel, target in queries:
         query = target["expr"].replace("$job", "palisade").replace("$__rate_interval", "30s").replace("$__range", "1h")
-        # Each number at the top must have shown trouble. The other comparison only removes NaN.
+        # A "stat" panel shows one number, which the faults of incident.py must have raised above 0 at some time. The other
+        # panels only need data: "> -Inf" accepts every value except NaN.
         comparison = "> 0" if panel["type"] == "stat" else "> -Inf"
         series = wait_until(partial(monitor.query, f"(({query}) {comparison})[1h:1s]"), f"{query} has data")
         for label in re.findall(r"{{(\w+)}}", target.get("legendFormat", "")):

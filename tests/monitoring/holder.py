@@ -1,6 +1,7 @@
 """A careless holder of the lock `orders`. It renews its lease over HTTP, but ignores the loss of the lock.
 
-For each line on stdin, it writes to a fenced row of the SQLite database in its first argument, and prints the result.
+incident.py starts it with the path of a SQLite database. For each line on stdin, it writes to a row that checks tokens, and
+prints "written" or "rejected". It reports each rejection to the cluster, as a fence would.
 """
 
 import http.client

@@ -1,6 +1,6 @@
-"""Causes each alert on a real cluster, and checks that it arrives at a webhook. Start it with `run`.
+"""Causes each alert on a real cluster, and checks that it arrives at a webhook. Start it with tests/monitoring/run.
 
-A call of `sleep` here is the length of a fault, and never a wait for a result.
+This file uses `sleep` only to make a fault last for some time, and never to wait for a result.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ LONG_TTL_MS = 3_600_000
 
 
 def repeat(fault, until):
-    """Repeats a fault, because an election at the wrong moment can hide it."""
+    """Calls `fault` until `until` returns true. Once may not be enough: an election at the wrong moment can hide the fault."""
 
     def attempt():
         fault()
@@ -51,7 +51,8 @@ def held(cluster, lock, ttl_ms=LONG_TTL_MS):
 
 
 def normal_work_raises_nothing(cluster, monitor):
-    # After a stall, a repeated call can find that its session has expired already.
+    # A session without locks expires here, which must raise no alert. If the machine stalls, a retry of the call can fail
+    # because the session has already expired.
     with held(cluster, "orders"), contextlib.suppress(CallFailed):
         cluster.call("open_session", key=secrets.token_hex(16), ttl_ms=2000)
     wait_until(lambda: not cluster.call("list_sessions")["sessions"], "the session without locks expires")
@@ -87,10 +88,11 @@ def frozen_holder_expires_and_writes(cluster, monitor):
         monitor.assert_never_raised("PalisadeStaleHolderContinues")
         with monitor.expect("PalisadeStaleHolderContinues", "page") as has_arrived:
             repeat(write, until=has_arrived)
-    assert "careless" in cluster.run("incidents", "--since", "1h"), "the command of the advice doesn't name the holder"
+    assert "careless" in cluster.run("incidents", "--since", "1h"), "`palisade incidents` doesn't name the holder"
 
 
 def holders_pause(cluster, monitor):
+    """Pauses holders for 4 s. This is more than a quarter of their TTL, which is the threshold of the alert."""
     def pause():
         command = [PROGRAM, "lock", "-q", "report", "--ttl", "8s", "--lock-delay", "0s", "--", "sh", "-c", "echo; cat"]
         with running(*command, env=cluster.environment, stdin=PIPE, stdout=PIPE) as holder:
@@ -118,6 +120,7 @@ def clients_make_mistakes(cluster, monitor):
         key = secrets.token_hex(16)
         cluster.call("open_session", key=key, ttl_ms=LONG_TTL_MS)
         with contextlib.suppress(CallFailed):
+            # The task requests a lock that it already holds, so it would wait for itself.
             for number in [1, 2]:
                 cluster.call("acquire", key=key, number=number, task="main", locks=[{"lock": "accounts"}], wait_ms=1000)
         cluster.call("close_session", key=key)
@@ -177,7 +180,8 @@ def main():
     with Cluster() as cluster, Monitor(cluster) as monitor:
         try:
             monitor.start()
-            # This comes first, because `increase` misses the first event of a series that appears only then.
+            # Check this before any fault. Each series must exist from the start, because Prometheus's `increase` misses the
+            # first event of a series that only appears with this event.
             files.named_metrics_and_label_values_exist(monitor)
             normal_work_raises_nothing(cluster, monitor)
             frozen_holder_expires_and_writes(cluster, monitor)

@@ -1,6 +1,6 @@
 """Runs Prometheus and Alertmanager with the files of deploy/monitoring, and receives their alerts with a webhook.
 
-Only addresses and times differ from these files. rules.yml tests the real times.
+The test replaces the addresses in these files and shortens their times. rules.yml tests the alerts with the original times.
 """
 
 import contextlib
@@ -18,9 +18,11 @@ import files
 import yaml
 from cluster import free_port, wait_until
 
-# The first job scrapes the metrics ports. The second is the one of the docs, with TLS and an access token.
+# The scrape jobs of Prometheus. "palisade" scrapes the metrics ports. "palisade-production" comes from docs/monitoring.md, and
+# scrapes the client ports with TLS and an access token.
 JOBS = {"palisade", "palisade-production"}
-# This is several times the window of the rules, so that an alert about a stalled test machine has time to end.
+# The longest wait for an alert to arrive or end. It is several times the shortened window of the rules (30 s), so that an
+# alert that a stall of the test machine has caused has time to end.
 WAIT_SECONDS = 120
 
 
@@ -70,7 +72,7 @@ class Monitor(contextlib.ExitStack):
         threading.Thread(target=self.webhook.serve_forever, daemon=True).start()
         self._start_alertmanager()
         self._start_prometheus()
-        # A rule sees an increase only if it has seen the value before.
+        # A rule sees an increase only if it has an earlier sample. So wait for samples of all 6 series (2 jobs, 3 nodes).
         recorded = "count(count_over_time(instance:palisade_holder_long_pauses:total[1h]) > 2) == 6"
         wait_until(lambda: self.query(recorded), "both jobs have scraped all nodes", WAIT_SECONDS)
 
@@ -117,7 +119,7 @@ class Monitor(contextlib.ExitStack):
         assert raised == [], f"these alerts had no cause: {raised}"
 
     def wait_silent(self, name, earlier_cause=None, **labels):
-        """Waits until an alert is neither pending nor firing. A stalled machine can raise some alerts at any time."""
+        """Waits until an alert is neither pending nor firing, or until the query `earlier_cause` has a result (see `expect`)."""
         matchers = ",".join(f'{label}="{value}"' for label, value in {"alertname": name, **labels}.items())
         query = f"ALERTS{{{matchers}}}" + (f" unless on () ({earlier_cause})" if earlier_cause else "")
         wait_until(lambda: self.query(query) == [], f"{name} is silent", WAIT_SECONDS)
@@ -126,8 +128,10 @@ class Monitor(contextlib.ExitStack):
     def expect(self, name, receiver="ticket", earlier_cause=None, **labels):
         """Checks that an alert is silent before the block, and arrives for both jobs after it.
 
-        The block gets a function that returns whether the alert has arrived. If the query `earlier_cause` has a result,
-        an overloaded machine has caused the fault already, and the alert doesn't have to be silent.
+        The `with` block causes the fault. It gets a function that returns whether the alert has arrived.
+
+        An overloaded test machine can cause some faults by itself, such as elections. `earlier_cause` is a PromQL query
+        that detects this. If it has a result, the alert doesn't have to be silent before the block.
         """
         self.wait_silent(name, earlier_cause, **labels)
         start, earlier = time.monotonic(), len(self.webhook.alerts)

@@ -1,8 +1,9 @@
 # Tests the times and thresholds of the alerts with `promtool test rules`. Each check lists all alerts that fire.
+# In `values`, `a+bxn` stands for the value a and n more samples that each add b. `stale` means that the series disappears.
 rule_files: [../../deploy/monitoring/alerts.yml]
 evaluation_interval: 15s
 tests:
-  - name: one expiry fires for 10 minutes, even if its leader dies
+  - name: one expired hold fires the alert for 10 minutes, even if the node that counted it dies
     interval: 1m
     input_series:
       - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="expired"}', values: 0 0 0 1 stale}
@@ -13,7 +14,7 @@ tests:
       - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeHolderExpired"}', value: 1}]}
       - {eval_time: 14m, expr: *firing, exp_samples: []}
 
-  - name: releases, broken locks and a restart are no expiry
+  - name: releases, broken locks and a restart don't count as expired holds
     interval: 1m
     input_series:
       - {series: 'palisade_holds_ended_total{job="palisade", instance="n1", reason="released"}', values: 0+50x5}
@@ -33,7 +34,7 @@ tests:
       - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeHolderPausesNearTTL"}', value: 1}]}
       - {eval_time: 16m, expr: *firing, exp_samples: []}
 
-  - name: rejections fire by their reason
+  - name: the reason of a rejection decides which alert fires
     interval: 1m
     input_series:
       - {series: 'palisade_resource_rejections_total{job="palisade", instance="n1", reason="undecided"}', values: 0+1x20}
@@ -44,7 +45,7 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeWritesRejected"}', value: 1}]}
       - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeInvalidSequencers"}', value: 1}]}
 
-  - name: a short storm wakes nobody
+  - name: a short rejection storm fires no alert
     interval: 15s
     input_series:
       - {series: 'palisade_rejection_storms_active{job="palisade", instance="n1"}', values: 0 1 1 0+0x8}
@@ -53,7 +54,7 @@ tests:
       - {eval_time: 1m15s, expr: *firing, exp_samples: []}
       - {eval_time: 1m30s, expr: *firing, exp_samples: []}
 
-  - name: a storm keeps firing through a change of leader
+  - name: a rejection storm keeps firing through a change of leader
     interval: 15s
     input_series:
       - {series: 'palisade_rejection_storms_active{job="palisade", instance="n1"}', values: 1+0x5 0+0x12}
@@ -72,7 +73,7 @@ tests:
       - {eval_time: 1m, expr: *firing, exp_samples: []}
       - {eval_time: 2m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeDeadlocks"}', value: 1}]}
 
-  - name: an outage needs all nodes of one cluster
+  - name: the quorum alert fires only if all nodes of one cluster report the problem
     interval: 1m
     input_series:
       - {series: 'palisade_problems{job="palisade", instance="n1", code="no_quorum"}', values: 1+0x20}
@@ -92,7 +93,7 @@ tests:
       - {eval_time: 8m, expr: *firing, exp_samples: []}
       - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeNodeDown"}', value: 1}]}
 
-  - name: the cluster is down with its last node
+  - name: the cluster counts as down when its last node is down
     interval: 1m
     input_series:
       - {series: 'up{job="palisade", instance="n1"}', values: 0+0x4}
@@ -101,7 +102,7 @@ tests:
       - {eval_time: 2m45s, expr: *firing, exp_samples: []}
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeClusterDown"}', value: 1}]}
 
-  - name: a job with a wrong name fires
+  - name: a scrape job with a wrong name makes the cluster count as down
     interval: 1m
     input_series:
       - {series: 'up{instance="n1", job="locks"}', values: 1 1 1}
@@ -110,7 +111,7 @@ tests:
         expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         exp_samples: [{labels: '{alertname="PalisadeClusterDown"}', value: 1}]
 
-  - name: a problem fires once for all nodes
+  - name: a problem that several nodes report fires one alert
     interval: 1m
     input_series:
       - {series: 'palisade_problems{job="palisade", instance="n1", code="slow_disk"}', values: 1+0x10}

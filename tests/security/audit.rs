@@ -1,4 +1,4 @@
-//! The audit log says who did what, and a flood of refusals can't fill it.
+//! Tests that the audit log says who did what, and that a flood of refusals can't fill it.
 
 use palisade_proto::v1::{self, request::Op};
 use serde_json::{Value, json};
@@ -43,7 +43,7 @@ async fn refusals_beyond_ten_a_second_are_only_counted() {
     let mut raw =
         eventually("a stream", async || Raw::connect(live.channel_as(0, Some(&worker))).await).await;
     let read = Op::GetLock(v1::GetLockRequest { lock: "billing/1".to_owned() });
-    // A node handles a frame without a pause, so all these refusals count for the same second.
+    // A node handles all requests of a frame at once, so these 50 refusals fall into the same second. It logs 10 and omits 40.
     let requests = (0..50).map(|_| raw.request(0, read.clone())).collect();
     raw.send(v1::ClientFrame { requests, ..Default::default() }).await;
     call(&live, 0, None, "get_status", json!({})).await;

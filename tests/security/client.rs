@@ -1,4 +1,4 @@
-//! The Rust client on a secure cluster: it works with the right context, and says what is wrong with another one.
+//! Tests the Rust client on a secure cluster. It must work with a correct context, and explain the problem of a wrong one.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use palisade_server::ClusterKey;
 use crate::live::{Live, hold, name, soon};
 
 /// Returns a client whose timeout is longer than any test. So an error can't come from the timeout.
-pub(super) fn patient(config: ClientConfig) -> Client {
+pub(super) fn client_with_long_timeout(config: ClientConfig) -> Client {
     let hour = Duration::from_secs(3_600);
     Client::new(ClientConfig { request_timeout: hour, ttl: hour, ..config }).unwrap()
 }
 
 /// Checks that sessions, reads, unary calls, watches and floor watches all fail with this text.
 pub(super) async fn assert_all_refused(context: Context, expected: &str) {
-    let client = patient(ClientConfig::from_context(context));
+    let client = client_with_long_timeout(ClientConfig::from_context(context));
     let (lock, floors) = (name("a"), client.watch_floors_of(name("a")));
     let mut watch = client.watch(Filter::Lock(name("a")), From::Snapshot);
     let all = async {
@@ -44,7 +44,7 @@ pub(super) async fn assert_all_refused(context: Context, expected: &str) {
 async fn every_kind_of_connection_works_with_a_context() {
     let live = Live::start_secure(3).await;
     let config = ClientConfig::from_context_file(live.context_file(&live.root_token())).unwrap();
-    let client = patient(config.clone());
+    let client = client_with_long_timeout(config.clone());
     let session = soon("a session", client.open_session()).await.unwrap();
     let guard = hold(&session, "a").await;
     client.signed_floor(&name("a"), Slot(0), 0).await.unwrap();
@@ -80,9 +80,9 @@ async fn an_access_token_is_not_sent_to_a_node_without_tls() {
 async fn one_wrong_endpoint_fails_no_call() {
     let live = Live::start_secure(1).await;
     let mut context = live.root_context();
-    // The certificate of the peer port has another authority.
+    // The first endpoint is the node's peer port. The client doesn't trust its certificate, and must try the next endpoint.
     context.endpoints.insert(0, live.cluster.nodes()[0].peer_address.clone());
-    let client = patient(ClientConfig::from_context(context));
+    let client = client_with_long_timeout(ClientConfig::from_context(context));
     soon("a session", client.open_session()).await.unwrap();
     soon("the status", client.status(true)).await.unwrap();
 }

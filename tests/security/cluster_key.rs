@@ -1,4 +1,5 @@
-//! Starts nodes with a missing, exposed, damaged or foreign cluster key, and creates a cluster again with the same key.
+//! Starts nodes with a cluster key that is missing, readable by everyone, damaged, or that belongs to another cluster. Also
+//! creates a cluster again with the same key.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +14,7 @@ use crate::live::{Live, eventually, hold, palisade};
 const TTL: Duration = Duration::from_secs(30);
 
 /// Starts the first node, which must exit with code 2, and returns the last line of its log.
-async fn refusal(live: &mut Live) -> String {
+async fn start_error(live: &mut Live) -> String {
     live.cluster.start_node(0).unwrap();
     assert_eq!(eventually("the node exits", async || live.cluster.ended(0)).await, Some(2));
     live.cluster.log(0).lines().last().unwrap().to_owned()
@@ -35,7 +36,7 @@ async fn only_the_owner_and_the_group_may_read_the_key() {
     let mut live = Live::prepare_secure(1);
     let file = live.cluster.key_file();
     fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
-    let text = refusal(&mut live).await;
+    let text = start_error(&mut live).await;
     assert!(text.contains(file.to_str().unwrap()) && text.contains("0644"), "{text}");
     fs::set_permissions(&file, Permissions::from_mode(0o440)).unwrap();
     live.cluster.start_node(0).unwrap();
@@ -60,7 +61,7 @@ async fn a_wrong_key_stops_a_start_but_not_a_running_node() {
         let status = eventually("the node responds", async || live.status(0).await).await;
         assert_eq!(status.nodes[0].key_ids, key.key_ids());
         live.cluster.kill(0);
-        assert!(refusal(&mut live).await.contains(reason));
+        assert!(start_error(&mut live).await.contains(reason));
     }
 }
 

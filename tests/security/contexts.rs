@@ -1,4 +1,4 @@
-//! `palisade dev` and `palisade context`, and how commands find their context.
+//! Tests `palisade dev` and `palisade context`, and how commands find their context.
 
 use std::fs;
 use std::net::TcpListener;
@@ -27,7 +27,7 @@ impl User {
         self.0.path().join(".config/palisade").join(name)
     }
 
-    /// Returns a command as in a new shell. `line` has its arguments, separated by spaces.
+    /// Returns a `palisade` command that runs in this user's home folder. `line` has its arguments, separated by spaces.
     fn command(&self, line: &str) -> Command {
         let mut command = palisade();
         command.env_remove("XDG_CONFIG_HOME").env("HOME", self.0.path()).current_dir(self.0.path());
@@ -50,6 +50,7 @@ impl User {
         panic!("palisade dev did not start");
     }
 
+    /// Starts `palisade dev` and waits until it prints its example commands. Returns `None` if it exits before that.
     async fn try_dev(&self, line: &str) -> Option<Dev> {
         let mut command = tokio::process::Command::from(self.command(line));
         let log = tempfile::NamedTempFile::new().unwrap();
@@ -67,9 +68,10 @@ impl User {
     }
 }
 
+/// A running `palisade dev`.
 struct Dev {
     process: tokio::process::Child,
-    /// The context in the `export` command, if one was printed.
+    /// The value in the line `export PALISADE_CONTEXT=…`, if `palisade dev` printed one.
     export: Option<String>,
     /// The file that receives stderr.
     log: tempfile::NamedTempFile,
@@ -99,7 +101,7 @@ pub(super) fn exits_with(code: i32, command: &mut Command) -> String {
 #[tokio::test]
 async fn dev_is_secure_and_needs_no_export() {
     let (_turn, user) = (Turn::wait(), User::new());
-    // A killed cluster leaves its context behind.
+    // A killed `palisade dev` leaves its context behind. The next one must replace it.
     user.dev("").await.process.kill().await.unwrap();
     let dev = user.dev("").await;
     assert_eq!(dev.export, None);
@@ -108,6 +110,7 @@ async fn dev_is_secure_and_needs_no_export() {
     let node = &Context::read(user.file("dev.json")).unwrap().endpoints[0];
     assert!(exits_with(2, &mut user.command(&format!("status --endpoints {node}"))).contains("uses TLS"));
 
+    // `palisade dev` must remove its context when it stops, and also the authority file that `context curl` writes.
     user.run("context curl");
     dev.stop().await;
     assert_eq!(fs::read_dir(user.file("")).unwrap().count(), 0);
@@ -117,7 +120,7 @@ async fn dev_is_secure_and_needs_no_export() {
 async fn dev_leaves_other_contexts_unchanged() {
     let (_turn, user) = (Turn::wait(), User::new());
     user.run("key new cluster.key");
-    // First another context is selected. Then it also has the name "dev".
+    // The user has selected a context of their own. In the second pass, it even has the name that `palisade dev` uses.
     for name in ["production", "dev"] {
         user.run(&format!("context new {name} --key cluster.key --endpoints 10.0.0.1:7170"));
         let before = user.run("context show");
@@ -143,7 +146,7 @@ async fn insecure_dev_works_without_a_writable_home() {
 #[tokio::test]
 async fn dev_keeps_its_key_with_its_data() {
     let (_turn, user) = (Turn::wait(), User::new());
-    // Both runs need the same ports. The system assigns none in this range to other connections.
+    // Both runs need the same ports. These are below Linux's ephemeral range, so no other connection takes them in between.
     let line = format!("dev --data-dir data --port-base {}", 20_000 + std::process::id() % 400 * 30);
     let dev = user.try_dev(&line).await.unwrap();
     fs::copy(user.file("dev.json"), user.file("copy.json")).unwrap();
@@ -201,7 +204,7 @@ fn context_commands_destroy_no_other_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_get_the_context_but_not_its_access_token() {
+async fn children_get_the_context_path_but_not_the_access_token() {
     let (live, user) = (Live::start_secure(1).await, User::new());
     fs::write(user.0.path().join("ca.crt"), live.cluster.key().authority()).unwrap();
     let create = format!("context new --authority ca.crt --endpoints {} --key", live.address(0));

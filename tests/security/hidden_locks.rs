@@ -1,4 +1,5 @@
-//! A principal learns nothing about locks that it may not observe.
+//! Tests that a principal learns nothing about locks that it may not observe. The worker in these tests may acquire, and so
+//! observe, `orders/*`. It has no right for `billing/*`.
 
 use palisade_client::WatchUpdate;
 use palisade_client::watch::{Filter, From};
@@ -8,7 +9,8 @@ use serde_json::json;
 use super::principals::{WORKER, add, call, lock_as, principal, rights, start_with_worker};
 use crate::live::{Live, eventually, name, new_key, soon};
 
-/// Gives `orders/` and `billing/` each a holder, an incident, a rejection and a rule. A further request waits for both.
+/// Gives `orders/1` and `billing/1` each a holder, an incident, a rejected write and a lock-delay rule. Then queues one request
+/// for both locks.
 async fn use_locks(live: &Live) {
     let token = live.root_token();
     let (root, post) =
@@ -56,6 +58,7 @@ async fn reads_show_only_locks_that_the_caller_may_observe() {
             "{read}: {own:?}"
         );
     }
+    // The error must not even reveal whether a hidden lock is held.
     for read in ["get_lock", "get_history", "list_writes", "watch"] {
         let get = async |lock| {
             live.http_as(0, Some(&worker)).get(&format!("/v1/{read}?lock={lock}")).await.unwrap()
@@ -64,7 +67,8 @@ async fn reads_show_only_locks_that_the_caller_may_observe() {
         assert_eq!((held.status, held.body.replace("billing/1", "billing/2")), (403, free.body));
     }
 
-    // The error of a stale holder names the current one, but only if the caller may observe the lock.
+    // The error for a stale holder names the current holder, but only if the caller may observe the lock. `unlock` ends the
+    // session, so the second `release` checks the error for an ended session.
     let key = lock_as(&live, &worker, "orders/2").await;
     for operation in ["set_checkpoint", "release", "unlock", "release"] {
         if operation == "unlock" {
@@ -84,7 +88,7 @@ async fn watches_follow_the_rights_of_their_caller() {
     let (live, root, worker) = start_with_worker(3, &[]).await;
     use_locks(&live).await;
     let mut watch = live.client_as(&worker).watch(Filter::Prefix(String::new()), From::Snapshot);
-    // Returns the first update that contains `wanted`.
+    // Returns the first update that contains `wanted`. Fails if an update until then contains `hidden`.
     let mut expect = async |wanted: &str, hidden: &str| loop {
         let update = watch.next().await.unwrap();
         let text = format!("{update:?}");
@@ -147,6 +151,7 @@ async fn a_former_holder_without_the_right_sees_no_successor() {
     .await;
     lock_as(&live, &live.root_token(), "orders/1").await;
     let claim = json!({ "key": key, "number": 1, "token": token });
+    // The errors name the new holder in the first pass. At its end, the worker loses its right.
     for is_named in [true, false] {
         for (operation, body) in
             [("release", &claim), ("set_metadata", &claim), ("renew", &json!({ "key": key }))]

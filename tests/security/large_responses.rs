@@ -13,6 +13,7 @@ use crate::live::{
     new_key, release, soon,
 };
 
+/// Returns metadata or a checkpoint of the maximum size.
 fn largest_text() -> String {
     "x".repeat(4_096)
 }
@@ -41,13 +42,14 @@ impl Worker {
         Op::Bind(v1::BindRequest { key: self.session.key.clone() })
     }
 
-    /// Sends copies of a request in one frame. Returns `None` and binds again if the leader changes.
+    /// Sends copies of a request in one frame, and returns their responses. If the leader changes, binds the session again and
+    /// returns `None`.
     async fn send(&mut self, op: &Op, copies: usize) -> Option<Vec<v1::Response>> {
         let requests: Vec<_> = (0..copies).map(|_| self.raw.request(self.session.id, op.clone())).collect();
         let first = requests[0].tag;
         self.raw.send(v1::ClientFrame { requests, ..v1::ClientFrame::default() }).await;
         if copies > 1 {
-            // A client that reads at once might get all responses.
+            // Let the responses pile up at the node. If the client read them at once, the node might not need to refuse any.
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
         let mut responses = Vec::new();
@@ -136,6 +138,8 @@ async fn next_event(watch: &mut Streaming<v1::WatchResponse>) -> Event {
     soon("the watch continues", watch.message()).await.unwrap().unwrap().event.unwrap()
 }
 
+/// The responses to `Bind` and `GetLock` contain metadata and checkpoints. The worker makes these large, and then floods the
+/// leader and a follower with such requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_large_responses_are_refused() {
     let (live, _root, token) = start_with_worker(3, &[]).await;
@@ -162,12 +166,15 @@ async fn floods_of_slow_requests_are_refused() {
     let (live, _root, token) = start_with_worker(1, &[]).await;
     let mut worker = Worker::connect(&live, 0, &token).await;
     let request = v1::AcquireRequest { metadata: String::new(), ..all_slots(1, "orders/pool", 10_000) };
+    // A grant can have at most 1,024 sequencers, because signing them takes time.
     let signed = v1::AcquireRequest { want_sequencer: true, ..request.clone() };
     assert_eq!(error_name(&worker.ask(Op::Acquire(signed)).await), "BAD_ARGUMENT");
     worker.flood(Op::Acquire(request)).await;
     worker.flood(Op::GetSequencer(v1::GetSequencerRequest { number: 1, ..Default::default() })).await;
 }
 
+/// A watch must get the events of 20 grants with 64 locks each. The last grant has 2,000 slots with 4 KiB of metadata each, which
+/// is too much for one message. So the watch must get a snapshot instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn huge_locks_keep_watches_and_reads_small() {
     let (live, root, token) = start_with_worker(1, &[]).await;
@@ -180,6 +187,7 @@ async fn huge_locks_keep_watches_and_reads_small() {
 
     let mut watch = watch(live.channel(0), Some(first.grant_index)).await;
     let (mut events, mut locks) = (0, Vec::new());
+    // The snapshot has the 64 shared locks, `orders/first` and `orders/pool`.
     while locks.len() < 66 {
         match next_event(&mut watch).await {
             Event::Entries(sent) => {
@@ -188,7 +196,7 @@ async fn huge_locks_keep_watches_and_reads_small() {
             Event::Snapshot(part) => locks.extend(part.locks),
             Event::Resync(_) | Event::Progress(_) => {}
         }
-        assert!(events <= 20 * 64, "a snapshot replaces the last entry");
+        assert!(events <= 20 * 64, "the watch must get a snapshot instead of the events of the last grant");
     }
     assert_eq!(events, 20 * 64);
     let pool = root.get_lock(&name("orders/pool")).await.unwrap();
@@ -197,6 +205,7 @@ async fn huge_locks_keep_watches_and_reads_small() {
     assert!(pool.encoded_len() < 2 << 20, "{}", pool.encoded_len());
 }
 
+/// The worker stops reading in the middle of a large snapshot. Its second watch must wait, while root still gets a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_principal_gets_one_snapshot_at_a_time() {
     let (live, _root, token) = start_with_worker(1, &[]).await;

@@ -1,4 +1,7 @@
 //! Calls every method of the protocol through a follower: over gRPC, over HTTP and on a stream, with each kind of right.
+//!
+//! Each method has a row in `check_leader_operations` or `check_node_operations`, with the callers that may use it and a request.
+//! All other callers must be refused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +14,9 @@ use tonic_prost::ProstCodec;
 use super::principals::{add, call, is_temporary, start_with_worker};
 use crate::live::{Channel, Live, Raw, Received, error_name, eventually, hold, new_key, status_name};
 
-// The callers that may use a method, besides `admin`. Each verb is a principal with this verb for `orders/*`. `foreign`
-// has all four verbs for `billing/*`, `none` has no rights, and `stranger` has no access token.
+// Lists of the callers that may use a method. The caller `admin` may use all methods, so it isn't listed. The callers `observe`,
+// `acquire`, `fence` and `break` each have the right of that name for `orders/*`. `foreign` may do all of this, but only for
+// `billing/*`. `none` has no rights, and `stranger` has no access token.
 const PUBLIC: &str = "stranger none observe acquire fence break foreign";
 const ANY: &str = "none observe acquire fence break foreign";
 const OBSERVE: &str = "observe acquire";
@@ -21,12 +25,14 @@ const ADMIN: &str = "";
 struct Matrix {
     live: Live,
     node: usize,
+    /// The name, access token and connection of each caller.
     callers: Vec<(&'static str, Option<String>, Channel)>,
+    /// The methods that have been called so far.
     checked: BTreeSet<&'static str>,
 }
 
 impl Matrix {
-    /// Calls a method as each caller. `op` is `None` if streams don't have the operation.
+    /// Calls a method as each caller. `op` is `None` if the method can't be sent as a request on a stream.
     async fn check<M>(&mut self, method: &'static str, op: Option<fn(M) -> Op>, allowed: &str, body: Value)
     where
         M: prost::Message + DeserializeOwned + Clone + 'static,

@@ -1,4 +1,5 @@
-//! Runs a cluster with certificates of another authority, and replaces this authority while the nodes run.
+//! Runs a cluster with certificates from the operator's own certificate authority (PKI), instead of those derived from the
+//! cluster key. Also replaces this authority while the nodes run.
 
 use std::fs;
 use std::io::Write;
@@ -14,6 +15,7 @@ use crate::live::{Live, eventually, hold};
 
 const WORKER: &str = "spiffe://example.org/shop/worker";
 
+/// A certificate authority.
 struct Pki(CertifiedIssuer<'static, KeyPair>);
 
 impl Pki {
@@ -38,7 +40,8 @@ impl Pki {
         for (at, node) in live.cluster.nodes().iter().enumerate() {
             let uri = format!("spiffe://example.org/palisade/{}", node.name);
             let (certificate, key) = self.issue(host_of(&node.client_address), &[&uri]);
-            // The key comes first and its certificate last, so that a node rejects all states in between.
+            // A node may read the files between these writes. Until the certificate is written, it doesn't match the new key, so
+            // the node keeps using its old files.
             for (file, text) in
                 [("tls.key", key.as_str()), ("ca.crt", authorities), ("tls.crt", &certificate)]
             {
@@ -47,7 +50,7 @@ impl Pki {
         }
     }
 
-    /// Returns a context with a client certificate of this authority, which trusts the nodes of `trusted`.
+    /// Returns a context with a client certificate from this authority. The context trusts node certificates from `trusted`.
     fn context(&self, live: &Live, uris: &[&str], trusted: &Self) -> Context {
         let folder = tempfile::tempdir_in(live.cluster.directory()).unwrap().keep();
         let (certificate, key) = self.issue("client", uris);
@@ -98,7 +101,7 @@ fn can_lock(live: &Live, context: &Context, lock: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_single_uri_of_a_certificate_is_the_name() {
+async fn a_certificate_is_identified_by_its_only_uri() {
     let pki = Pki::new("company");
     let live = start(&pki).await;
     let worker = pki.context(&live, &[WORKER], &pki);
@@ -110,6 +113,7 @@ async fn the_single_uri_of_a_certificate_is_the_name() {
     }
     assert!(!can_lock(&live, &Pki::new("company").context(&live, &[WORKER], &pki), "orders/7"));
 
+    // The peer port accepts a certificate only if its only URI is that of a member. Ending in a member's name isn't enough.
     let member = "spiffe://example.org/palisade/n2";
     for uris in [&[member][..], &[], &[WORKER], &[other], &[member, other]] {
         let (chain, key) = pki.issue("n2", uris);
@@ -129,6 +133,7 @@ async fn nodes_and_clients_change_the_authority_without_a_restart() {
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders/1").await;
 
+    // The nodes change in three steps: they trust both authorities, get certificates from the new one, and then trust only that.
     let both = old.0.pem() + &new.0.pem();
     for (step, (issuer, authorities)) in
         [(&old, &both), (&new, &both), (&new, &new.0.pem())].iter().enumerate()

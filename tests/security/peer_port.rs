@@ -1,4 +1,5 @@
-//! Calls the peer port with wrong certificates, and with right ones but in the name of other nodes.
+//! Attacks the peer port, on which nodes talk to each other. The caller has a wrong certificate, or has the certificate of one
+//! member and poses as another.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tonic::{Request, Status};
 
 use crate::live::{Live, eventually};
 
-/// Returns the network of a caller with the peer certificate of `name`. It expects `n1` at the peer port of the first node.
+/// Returns a network whose connections present the peer certificate of `name`, and expect the certificate of `n1`.
 fn net_of(name: &str, certificate: Certificate, authorities: &str) -> SharedNet {
     let tls = PortTls::new(PortSettings::for_peers(certificate, authorities, name).unwrap());
     tls.to_peer(Host::system().net, Some("n1"))
@@ -47,7 +48,7 @@ fn request<T>(message: T, [from, to]: [u64; 2]) -> Request<T> {
     request
 }
 
-/// Encodes the request of a candidate with an empty log.
+/// Encodes the Raft vote request of a candidate with an empty log.
 fn vote(term: u64, candidate: u64) -> Body {
     Body { body: [&[1][..], &term.to_le_bytes(), &[1], &candidate.to_le_bytes(), &[0, 0, 0]].concat().into() }
 }
@@ -75,6 +76,8 @@ async fn the_peer_port_accepts_only_certificates_of_members() {
     }
 }
 
+/// The caller has the certificate of n2, and sends vote requests to n1. Requests in the name of n3 must fail. So must one with
+/// the term `u64::MAX`, after which no later term would be left for an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_cannot_pose_as_another_or_use_up_the_terms() {
     let live = Live::start_secure(3).await;
@@ -98,7 +101,7 @@ async fn a_member_cannot_pose_as_another_or_use_up_the_terms() {
     relay.node_status(request(NodeStatusRequest {}, [n2, n1])).await.unwrap();
     relay.node_status(request(NodeStatusRequest {}, [n3, n1])).await.unwrap_err();
 
-    // The caller checks the name, too.
+    // A calling node checks the name, too: it refuses the certificate of n1 if it wanted to reach n3.
     let certificate = key.peer_certificate(&NodeName::new("n2").unwrap()).unwrap();
     let tls = PortTls::new(PortSettings::for_peers(certificate, &key.peer_authorities(), "n2").unwrap());
     let address = &live.cluster.nodes()[0].peer_address;

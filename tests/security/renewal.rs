@@ -1,11 +1,11 @@
-//! What the Rust client and the commands do if their access token is replaced or refused.
+//! Tests what the Rust client and the commands do if their access token is replaced or refused.
 
 use std::time::Duration;
 
 use palisade_client::watch::{Filter, From};
 use palisade_client::{AcquireError, CallError, Client, ClientConfig, Context, CredentialKind, WatchUpdate};
 
-use super::client::{assert_all_refused, patient};
+use super::client::{assert_all_refused, client_with_long_timeout};
 use super::contexts::exits_with;
 use super::principals::{WORKER, principal, rights, start_with_worker};
 use crate::live::{eventually, hold, name, soon};
@@ -19,7 +19,7 @@ async fn renew(root: &Client, overlap: Duration) -> String {
 async fn a_renewed_context_fails_no_call_and_no_watch() {
     let (live, root, mut token) = start_with_worker(3, &[]).await;
     let file = live.context_file(&token);
-    let client = patient(ClientConfig::from_context_file(&file).unwrap());
+    let client = client_with_long_timeout(ClientConfig::from_context_file(&file).unwrap());
     let session = soon("a session", client.open_session()).await.unwrap();
     let kept = hold(&session, "orders/kept").await;
     let mut watch = client.watch(Filter::Lock(name("orders/kept")), From::Snapshot);
@@ -57,6 +57,8 @@ async fn a_renewed_context_fails_no_call_and_no_watch() {
     soon("the watch reports the release", entry).await;
 }
 
+/// The worker's access token becomes invalid before its file has the new one. A waiting acquire must fail. When the new access
+/// token arrives, the session must still hold its other lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_access_token_ends_waits_but_keeps_the_session() {
     let (live, root, token) = start_with_worker(1, &[]).await;
@@ -64,14 +66,16 @@ async fn a_late_access_token_ends_waits_but_keeps_the_session() {
     std::fs::write(&file, token).unwrap();
     let context = Context { token: None, token_file: Some(file.clone()), ..live.root_context() };
     let session =
-        soon("a session", patient(ClientConfig::from_context(context)).open_session()).await.unwrap();
+        soon("a session", client_with_long_timeout(ClientConfig::from_context(context)).open_session())
+            .await
+            .unwrap();
     let kept = hold(&session, "orders/kept").await;
     let other = root.open_session().await.unwrap();
     let _taken = hold(&other, "orders/taken").await;
 
     let replace = async {
         eventually("the worker waits", async || (live.status(0).await?.waiters > 0).then_some(())).await;
-        // A shell empties the file before the command runs whose output replaces it.
+        // With `command > file`, a shell empties the file before the command runs. The client must cope with the empty file.
         std::fs::write(&file, "").unwrap();
         renew(&root, Duration::ZERO).await
     };
@@ -90,7 +94,7 @@ async fn a_late_access_token_ends_waits_but_keeps_the_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_without_the_right_fails_until_it_is_allowed() {
     let (live, root, token) = start_with_worker(1, &[]).await;
-    let client = patient(ClientConfig::from_context(live.context(&token)));
+    let client = client_with_long_timeout(ClientConfig::from_context(live.context(&token)));
     let floors = client.watch_floors_of(name("billing"));
     let mut watch = client.watch(Filter::Lock(name("billing")), From::Snapshot);
     for error in [soon("an error", floors.reached(0)).await.err(), soon("an error", watch.next()).await.err()]

@@ -1,4 +1,4 @@
-//! Only valid access tokens are accepted: after renewals, revocations and restarts, and at nodes that are behind.
+//! Tests that only valid access tokens are accepted: after renewals, revocations and restarts, and at nodes that are behind.
 
 use std::time::Duration;
 
@@ -92,6 +92,8 @@ async fn revocation_ends_streams_and_survives_a_crash() {
     }
 }
 
+/// A follower is down during a renewal, and then starts without the other nodes. It can't know which access token is valid, so it
+/// must respond to both with 503.
 #[tokio::test]
 async fn a_node_that_missed_a_renewal_waits_for_the_leader() {
     let (mut live, root, old) = start_with_worker(3, &[]).await;
@@ -110,7 +112,8 @@ async fn a_node_that_missed_a_renewal_waits_for_the_leader() {
     }
     live.cluster.start_all().unwrap();
     assert_eq!((status_at(&live, behind, &old).await, status_at(&live, behind, &new).await), (401, 200));
-    // A follower usually applies an entry after the leader has responded.
+    // The leader usually responds to a renewal before a follower has applied it. The follower must accept the new access token
+    // anyway.
     for _ in 0..10 {
         assert_eq!(status_at(&live, behind, &renew(&root, Duration::ZERO).await).await, 200);
     }
@@ -122,6 +125,7 @@ async fn the_previous_token_is_valid_until_the_overlap_ends() {
     let key = lock_as(&live, &first, "orders/1").await;
     let second = renew(&root, HOUR).await;
     assert_eq!(call(&live, 0, Some(&first), "renew", json!({ "key": key })).await.status, 200);
+    // `key_ids` has one item for each valid access token.
     assert_eq!(root.principals().await.unwrap()[0].key_ids, vec![live.cluster.key().key_ids().remove(0); 2]);
 
     let leader = live.leader().await;
@@ -150,6 +154,7 @@ async fn dropping_a_key_ends_its_streams_and_waiting_calls() {
     let drop_key = async {
         eventually("the call waits", async || root.get_lock(&name("orders/1")).await.ok()?.queue.pop()).await;
         let mut key = live.cluster.key();
+        // A rotation has three steps. The last one drops the old cluster key, which issued both access tokens.
         for _ in 0..3 {
             let ids = key.key_ids();
             let is_loaded = async || live.status(0).await.filter(|status| status.nodes[0].key_ids == ids);

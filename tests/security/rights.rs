@@ -1,4 +1,4 @@
-//! A principal can use its own locks and sessions, up to its limits.
+//! Tests that a principal can use only its own locks and sessions, up to its limits.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -80,6 +80,7 @@ async fn losing_a_right_ends_waits_and_keeps_holds() {
         tokio::join!(soon("the wait ends", session.lock(name("orders/busy")).acquire()), disallow);
     assert!(matches!(waited, Err(AcquireError::PermissionDenied { .. })), "{waited:?}");
     held.release().await.unwrap();
+    // A retry of a request that was granted before the right was lost still gets its grant.
     let repeated = call(&live, 0, Some(&worker), "acquire", acquire).await;
     assert_eq!((repeated.status, repeated.body), (200, granted.body));
 }
@@ -110,12 +111,14 @@ async fn ended_sessions_are_unbound_and_known_only_to_their_owner() {
     let ended = raw.ask(0, open()).await.session;
     root.end_sessions(&principal(WORKER), None).await.unwrap();
     let alive = raw.ask(0, open()).await.session;
+    // A stream keeps about 256 ended sessions bound. Opening more sessions than that makes the node unbind the ended one.
     let requests = (0..300).map(|_| raw.request(0, open())).collect();
     raw.send(v1::ClientFrame { requests, ..Default::default() }).await;
     raw.ask(0, open()).await;
     for (session, error) in [(ended, "UNAUTHENTICATED"), (alive, "")] {
         assert_eq!(error_name(&raw.ask(session, Op::CloseSession(Default::default())).await), error);
     }
+    // A keepalive tells the session's principal why the session ended. Other principals don't learn the reason.
     assert_eq!(raw.renew(1, &[ended]).await.ended[0].ended(), v1::EndReason::Admin);
     assert_eq!(live.raw(0).await.renew(1, &[ended]).await.ended[0].ended(), v1::EndReason::Unspecified);
 }

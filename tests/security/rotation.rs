@@ -1,4 +1,7 @@
 //! Rotates the cluster key with the commands of an admin. The suite `soak` does the same under load.
+//!
+//! A rotation has three steps: add a new key, switch to it, and drop the old key. For each step, the admin runs
+//! `palisade key rotate` on a copy of the key file, and then copies this file to the nodes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -30,7 +33,8 @@ impl Admin {
         eventually("the step succeeds", async || self.run(&["key", "rotate", "admin.key"]).ok()).await
     }
 
-    fn refusal(&self) -> String {
+    /// Tries the next step, which must be refused, and returns the error.
+    fn rotation_error(&self) -> String {
         self.run(&["key", "rotate", "admin.key"]).unwrap_err()
     }
 
@@ -47,6 +51,7 @@ impl Admin {
         }
     }
 
+    /// Returns whether a client that trusts only this authority accepts the certificate of the first node.
     async fn is_trusted_with(&self, authority: &str) -> bool {
         let tls = ClientTls::new(authority, Some(NODE_NAME), None).unwrap();
         tls.over(Host::system().net).connect(self.live.address(0)).await.is_ok()
@@ -69,22 +74,27 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     let thief = connect_as(live, &old, "n2");
     identify(&thief).await.unwrap();
 
+    // Step 1 adds the new key. Step 2 is refused until the nodes have it.
     assert!(admin.rotate().await.contains("n3 still uses"));
-    assert!(admin.refusal().contains("copy the file to it"));
+    assert!(admin.rotation_error().contains("copy the file to it"));
     admin.distribute().await;
+    // `new` is the key file as it will be after step 2. A client with its authority must reject the nodes' old certificates,
+    // because the thief can create such certificates, too.
     let mut new = ClusterKey::read(&copy).unwrap();
     new.rotate(&*Host::system().entropy);
     assert!(!admin.is_trusted_with(&new.authority()).await, "the new authority must not sign the old one");
 
+    // Step 2 switches to the new key. Step 3 is refused until the worker and the admin have new contexts.
     assert!(admin.rotate().await.contains("palisade access renew worker"));
     admin.distribute().await;
     assert!(admin.is_trusted_with(&old.authority()).await && admin.is_trusted_with(&new.authority()).await);
     assert!(matches!(worker.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
-    assert!(admin.refusal().contains("palisade access renew worker"));
+    assert!(admin.rotation_error().contains("palisade access renew worker"));
     issued(&["access", "renew", "worker", "--overlap=3s"]).write(&worker_file).unwrap();
-    assert!(admin.refusal().contains("palisade context new"));
+    assert!(admin.rotation_error().contains("palisade context new"));
     live.root_context().write(&admin.context).unwrap();
 
+    // Step 3 drops the old key. The thief loses access when the nodes get the file.
     assert!(admin.rotate().await.contains("is the only key"));
     identify(&thief).await.unwrap();
     admin.distribute().await;

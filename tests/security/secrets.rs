@@ -1,4 +1,5 @@
-//! Neither the files of a node nor its processes reveal a secret, or a hash of one.
+//! Tests that no secret, and no hash of one, appears in the data and output of a node, or in the environment and arguments of a
+//! process. The secrets are the cluster key, access tokens and session keys.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ fn files_below(path: &Path) -> Vec<PathBuf> {
     entries.flat_map(|entry| files_below(&entry.unwrap().path())).collect()
 }
 
-/// Turns bytes into text with one character for each, because searching text is fast even in a debug build. Leaves out
+/// Turns bytes into text with one character per byte, because searching text is fast even in a debug build. Leaves out
 /// the empty blocks of log segments.
 fn searchable(bytes: &[u8]) -> String {
     bytes
@@ -27,7 +28,8 @@ fn searchable(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// Returns a secret as text and as decoded bytes, the SHA-256 of both, and all of these as hexadecimal digits.
+/// Returns the forms in which a secret could appear: its text, its Base64-decoded bytes, and the SHA-256 of both. Each of these
+/// comes as raw bytes and as hexadecimal digits.
 pub(crate) fn forms(secret: &str) -> Vec<String> {
     let plain = [secret.as_bytes().to_vec()].into_iter().chain(URL_SAFE_NO_PAD.decode(secret));
     let all = plain.flat_map(|bytes| [Sha256::digest(&bytes).to_vec(), bytes]);
@@ -52,7 +54,7 @@ async fn logs_snapshots_and_processes_contain_no_secret() {
     let mut lock = live.palisade_as(&live.context_file(&worker));
     let client = lock.args(["lock", "orders/x", "--", "sh", "-c", script]).output().unwrap().stdout;
     assert!(searchable(&client).contains("PALISADE_TOKEN"));
-    let mut places = vec![("the client".to_owned(), searchable(&client))];
+    let mut sources = vec![("the client".to_owned(), searchable(&client))];
     let read = |path: PathBuf| Some((path.display().to_string(), searchable(&fs::read(path).ok()?)));
     for node in 0..3 {
         eventually("a snapshot", async || {
@@ -60,7 +62,7 @@ async fn logs_snapshots_and_processes_contain_no_secret() {
         })
         .await;
         let pid = live.cluster.pid(node).unwrap();
-        places.extend(
+        sources.extend(
             ["environ", "cmdline"].iter().filter_map(|file| read(format!("/proc/{pid}/{file}").into())),
         );
     }
@@ -70,15 +72,15 @@ async fn logs_snapshots_and_processes_contain_no_secret() {
             files_below(&live.cluster.data_directory(node)).into_iter().filter_map(read).collect();
         assert!(
             files.iter().filter(|(_, text)| text.contains(WORKER)).count() >= 2,
-            "log and snapshot are readable"
+            "the search must find the name of the principal in the log and in the snapshot"
         );
-        places.extend(files);
-        places.push((format!("the output of node {node}"), live.cluster.log(node)));
+        sources.extend(files);
+        sources.push((format!("the output of node {node}"), live.cluster.log(node)));
     }
     for secret in secrets {
         let forms = forms(&secret);
-        for (place, text) in &places {
-            assert!(!forms.iter().any(|form| text.contains(form)), "{place} reveals {secret}");
+        for (source, text) in &sources {
+            assert!(!forms.iter().any(|form| text.contains(form)), "{source} reveals {secret}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster with `--insecure` and without a cluster key grants locks, but signs nothing.
+//! Tests that a cluster with `--insecure` and without a cluster key grants locks, but signs nothing.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,6 +24,7 @@ async fn locks_work_without_sequencers() {
 
     let check = r#"[ "$PALISADE_TOKEN" -gt 0 ] && [ -z "$PALISADE_SEQUENCER" ]"#;
     exits_with(0, live.palisade().args(["lock", "a", "--", "sh", "-c", check]));
+    // Even without a sequencer, a nested `palisade lock` must notice that its parent holds the lock, instead of waiting for it.
     let nested =
         exits_with(125, live.palisade().args(["lock", "a", "--", PROGRAM, "lock", "-w", "20s", "a", "true"]));
     assert!(nested.contains("already held"), "{nested}");

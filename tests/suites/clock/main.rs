@@ -12,8 +12,9 @@ use palisade_testkit::cluster::ProcessCluster;
 
 const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
 
-/// Returns the start of a command line whose wall clock is off, for example by `+20y`. `faketime` itself would start the program as
-/// its child, which would survive the test.
+/// Returns a prefix for a command line that shifts the program's wall clock, for example by `+20y`. The prefix preloads the
+/// library of `faketime`. The command `faketime` would start a node as its child, and killing `faketime` would leave the node
+/// running.
 fn shifted(offset: &str) -> Vec<String> {
     let library = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output().unwrap();
     vec![
@@ -50,7 +51,7 @@ fn peers_and_clients_continue_with_a_wrong_clock() {
         run(&cluster, 0, &format!("context new ./{node}.json --key cluster.key --endpoints {endpoint}"));
         run(&cluster, 0, &format!("--context {node}.json status --wait-ready --timeout 30s"));
     }
-    // Without the third node, each grant needs the first one.
+    // Without the third node, the majority for each grant includes the first node, which gets the wrong clock.
     cluster.kill(2);
     let mut tokens = Vec::new();
     for years in [20, -20] {
@@ -72,7 +73,7 @@ fn peers_and_clients_continue_with_a_wrong_clock() {
 #[test]
 fn doctor_names_each_problem_of_a_machine_with_its_fix() {
     let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap().secure();
-    // With -D, the node and not strace is the child process. The delay is in microseconds.
+    // strace delays each sync by 180 ms. With -D, the node and not strace is the test's child process, so the test can kill it.
     let slow_disk = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fdatasync,pwritev2 -e inject=fdatasync,pwritev2:delay_exit=180000";
     cluster.wrap(0, shifted("+2"));
     cluster.wrap(1, slow_disk.split(' ').map(str::to_owned).collect());
@@ -90,7 +91,7 @@ fn doctor_names_each_problem_of_a_machine_with_its_fix() {
         ("fail  [slow_disk] n2: ", "faster disk"),
         ("fail  [open_files] n3: ", "LimitNOFILE=65536"),
     ];
-    // On a busy machine, a node can respond too late to be checked.
+    // Repeat the command, because on a busy machine a node can respond too late to be checked.
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let mut doctor = Command::new(PALISADE);

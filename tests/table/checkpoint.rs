@@ -1,4 +1,8 @@
-//! Tests metadata, and the checkpoint that a holder saves for the next one.
+//! Tests the metadata of a holder, and the checkpoint that a holder saves for the next one. Both must survive a change of
+//! leader.
+//!
+//! `caller` opens a session for unary calls. `acquire(number, locks, wait)` builds a request, where `TRY` means that it fails
+//! instead of waiting.
 
 use palisade_proto::v1;
 use serde_json::json;
@@ -9,11 +13,11 @@ use crate::live::{Live, TRY, eventually, get, insist, release, status_name};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_holder_gets_the_checkpoint() {
     let mut live = Live::start(3).await;
-    let [stays, other] = live.followers().await;
-    let mut holder = caller(&live, stays, "primary").await;
-    let asked =
+    let [follower, other_follower] = live.followers().await;
+    let mut holder = caller(&live, follower, "primary").await;
+    let request =
         v1::AcquireRequest { metadata: "10.0.0.7:80".to_owned(), ..acquire(1, vec![part("primary")], TRY) };
-    let grant = holder.acquire(asked).await.unwrap();
+    let grant = holder.acquire(request).await.unwrap();
     let token = grant.parts[0].token;
     let number = grant.number;
     let checkpoint = v1::SetCheckpointRequest {
@@ -37,11 +41,11 @@ async fn the_next_holder_gets_the_checkpoint() {
     let (leader, term) = live.leader_and_term().await;
     live.cluster.kill(leader);
     live.leader_after(term).await;
-    // A late copy of an earlier request has no effect.
+    // A delayed request with an older revision has no effect. Its response has the current revision, 2.
     let late = v1::SetMetadataRequest { revision: 1, metadata: "10.0.0.6:80".to_owned(), ..metadata.clone() };
     assert_eq!(insist("a late copy", async || holder.set_metadata(late.clone()).await).await.unwrap(), 2);
     let answer = eventually("the lock", async || {
-        let answer = get(live.address(other), "/v1/get_lock?lock=primary").await?;
+        let answer = get(live.address(other_follower), "/v1/get_lock?lock=primary").await?;
         (answer.status == 200).then(|| answer.json())
     })
     .await;
@@ -50,9 +54,9 @@ async fn the_next_holder_gets_the_checkpoint() {
     assert_eq!((&slot["checkpoint"], &slot["checkpoint_token"]), (&json!("page 7"), &json!(token)));
 
     insist("the release", async || holder.release(release(&grant)).await).await.unwrap();
-    let mut next = caller(&live, stays, "secondary").await;
-    let given = next.acquire(acquire(1, vec![part("primary")], TRY)).await.unwrap();
-    let previous = given.parts[0].previous.clone().unwrap();
+    let mut next = caller(&live, follower, "secondary").await;
+    let next_grant = next.acquire(acquire(1, vec![part("primary")], TRY)).await.unwrap();
+    let previous = next_grant.parts[0].previous.clone().unwrap();
     assert_eq!((previous.ended(), previous.client.as_str()), (v1::EndReason::Released, "primary"));
     assert_eq!(
         (previous.checkpoint.as_str(), previous.token, previous.checkpoint_token),

@@ -1,4 +1,7 @@
-//! Tests semaphores, requests for several locks, and deadlocks.
+//! Tests semaphores, requests for several locks, and deadlock detection.
+//!
+//! `caller` opens a session for unary calls. `acquire(number, locks, wait)` builds a request, where `TRY` means that it fails
+//! instead of waiting.
 
 use palisade_proto::convert::error::error_of;
 use palisade_proto::v1;
@@ -7,6 +10,7 @@ use serde_json::json;
 use super::{acquire, caller, part, slots};
 use crate::live::{Live, TRY, WAIT, eventually, get, insist, release, status_name};
 
+/// Returns the parts of a request for `slots` slots of a semaphore that has `capacity` slots.
 fn semaphore(lock: &str, capacity: u32, slots: u32) -> Vec<v1::LockPart> {
     vec![v1::LockPart { capacity, slots, ..part(lock) }]
 }
@@ -14,28 +18,28 @@ fn semaphore(lock: &str, capacity: u32, slots: u32) -> Vec<v1::LockPart> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_locks_are_granted_together_or_not_at_all() {
     let mut live = Live::start(3).await;
-    let [stays, other] = live.followers().await;
-    let mut one = caller(&live, stays, "one").await;
+    let [follower, other_follower] = live.followers().await;
+    let mut one = caller(&live, follower, "one").await;
     let pool = one.acquire(acquire(1, semaphore("pool", 3, 2), TRY)).await.unwrap();
     assert_eq!(slots(&pool), [("pool", 0), ("pool", 1)]);
     let left = one.acquire(acquire(2, vec![part("left")], TRY)).await.unwrap();
-    let mut two = caller(&live, other, "two").await;
+    let mut two = caller(&live, other_follower, "two").await;
     let last = two.acquire(acquire(1, semaphore("pool", 3, 1), TRY)).await.unwrap();
     assert_eq!(slots(&last), [("pool", 2)]);
-    let differs = two.acquire(acquire(2, semaphore("pool", 4, 1), TRY)).await.unwrap_err();
-    assert_eq!(status_name(&differs), "CAPACITY_MISMATCH");
+    let mismatch = two.acquire(acquire(2, semaphore("pool", 4, 1), TRY)).await.unwrap_err();
+    assert_eq!(status_name(&mismatch), "CAPACITY_MISMATCH");
 
-    // This request for two locks and a slot holds none of them while it waits.
-    let mut three = caller(&live, stays, "three").await;
+    // This request needs `left` (held), `right` (free) and a slot of `pool` (full). It holds none of them while it waits.
+    let mut three = caller(&live, follower, "three").await;
     let all = [vec![part("left"), part("right")], semaphore("pool", 3, 1)].concat();
     let waiting = tokio::spawn(three.clone().wait_for(acquire(1, all, WAIT)));
     let right = eventually("the request waits", async || {
-        let answer = get(live.address(stays), "/v1/get_lock?lock=right").await?.json();
+        let answer = get(live.address(follower), "/v1/get_lock?lock=right").await?.json();
         (!answer["lock"]["queue"].as_array()?.is_empty()).then(|| answer["lock"].clone())
     })
     .await;
     assert_eq!((&right["held"], right["queue"][0]["locks"].as_array().unwrap().len()), (&json!(false), 3));
-    // The next request waits behind it, although its lock is free.
+    // Although `right` is free, a later request can't overtake the waiting one. So a request that doesn't wait fails.
     let behind = two.acquire(acquire(3, vec![part("right")], TRY)).await.unwrap_err();
     assert_eq!(status_name(&behind), "LOCK_HAS_WAITERS");
 
@@ -43,8 +47,8 @@ async fn several_locks_are_granted_together_or_not_at_all() {
     live.cluster.kill(leader);
     live.leader_after(term).await;
     insist("the first release", async || one.release(release(&left)).await).await.unwrap();
-    assert!(!waiting.is_finished(), "one slot of the semaphore is still held");
-    // This releases one of two slots.
+    assert!(!waiting.is_finished(), "all slots of the semaphore are still held");
+    // Session `one` releases one of its two slots. Now everything that the waiting request needs is free.
     let slot = v1::ReleaseRequest { slot: Some(1), ..release(&pool) };
     insist("a slot", async || one.release(slot.clone()).await).await.unwrap();
     let granted = waiting.await.unwrap().unwrap();
@@ -59,29 +63,30 @@ async fn several_locks_are_granted_together_or_not_at_all() {
     assert_eq!(slots(&after), [("left", 0), ("right", 0)]);
 }
 
+/// Task 1 holds `up` and waits for `down`. Task 2 holds `down`, so its request for `up` would complete a cycle and must fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deadlock_fails_and_names_all_participants() {
     let live = Live::start(3).await;
     let (mut one, mut two) = (caller(&live, 0, "one").await, caller(&live, 1, "two").await);
-    let owned = |number, lock: &str, task: &str, wait| v1::AcquireRequest {
+    let request_of_task = |number, lock: &str, task: &str, wait| v1::AcquireRequest {
         task: task.to_owned(),
         ..acquire(number, vec![part(lock)], wait)
     };
-    one.acquire(owned(1, "up", "task 1", TRY)).await.unwrap();
-    let down = two.acquire(owned(1, "down", "task 2", TRY)).await.unwrap();
+    one.acquire(request_of_task(1, "up", "task 1", TRY)).await.unwrap();
+    let down = two.acquire(request_of_task(1, "down", "task 2", TRY)).await.unwrap();
     let mut waiting = one.clone();
-    let wait = owned(2, "down", "task 1", WAIT);
+    let wait = request_of_task(2, "down", "task 1", WAIT);
     let waiting = tokio::spawn(async move { waiting.acquire(wait).await });
     let queued = async || (live.status(0).await?.waiters == 1).then_some(());
     eventually("the first request waits", queued).await;
-    let refused = two.acquire(owned(2, "up", "task 2", WAIT)).await.unwrap_err();
+    let refused = two.acquire(request_of_task(2, "up", "task 2", WAIT)).await.unwrap_err();
     let error = error_of(&refused).unwrap();
     let steps: Vec<_> = error.deadlock.iter().map(|step| (step.task.as_str(), step.lock.as_str())).collect();
     assert_eq!(
         (error.name.as_str(), &steps[..]),
         ("WOULD_DEADLOCK", &[("task 2", "up"), ("task 1", "down")][..])
     );
-    // The failed request had no effect. The first one succeeds when the lock is released.
+    // The failed request had no effect. The waiting request of task 1 succeeds when `down` is released.
     two.release(release(&down)).await.unwrap();
     assert_eq!(slots(&waiting.await.unwrap().unwrap()), [("down", 0)]);
     let metrics = {
@@ -90,7 +95,7 @@ async fn a_deadlock_fails_and_names_all_participants() {
     };
     assert!(
         metrics.contains("palisade_deadlocks_total{detected_by=\"acquire\"} 1"),
-        "the metric must count it"
+        "the metric must count the deadlock"
     );
 }
 
@@ -103,7 +108,8 @@ async fn a_release_needs_only_key_number_and_token() {
     let grant = second.acquire(acquire(1, semaphore("pool", 3, 1), TRY)).await.unwrap();
     assert_eq!(slots(&grant), [("pool", 1)]);
     let release = v1::ReleaseRequest { number: 1, token: grant.token, ..v1::ReleaseRequest::default() };
-    // The second request names the lock, but not the slot.
+    // The first release names neither the lock nor the slot. The second one repeats it and names only the lock. Both must
+    // succeed, although the hold is on slot 1 and not on the default slot 0.
     for lock in ["", "pool"] {
         let release = v1::ReleaseRequest { lock: lock.to_owned(), ..release.clone() };
         assert_eq!(second.release(release).await.unwrap().ended(), v1::EndReason::Released);

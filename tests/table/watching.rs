@@ -1,4 +1,5 @@
-//! Watches locks over HTTP, with server-sent events.
+//! Watches locks over HTTP, with server-sent events. The locks are acquired by a `Script`, a test client that uses the HTTP
+//! API.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -12,24 +13,25 @@ struct Reader {
 }
 
 #[derive(Debug)]
-struct SentEvent {
+struct ServerSentEvent {
     event: String,
+    /// The log position, from which a new stream can continue.
     id: String,
     data: Value,
 }
 
 impl Reader {
-    async fn open(address: &str, query: &str, last: Option<&str>) -> Self {
+    async fn open(address: &str, query: &str, last_event_id: Option<&str>) -> Self {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let last = last.map_or_else(String::new, |id| format!("Last-Event-ID: {id}\r\n"));
-        let request = format!("GET /v1/watch?{query} HTTP/1.1\r\nHost: {address}\r\n{last}\r\n");
+        let header = last_event_id.map_or_else(String::new, |id| format!("Last-Event-ID: {id}\r\n"));
+        let request = format!("GET /v1/watch?{query} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         Self { lines: BufReader::new(stream).lines() }
     }
 
     /// Returns the next event. Skips the HTTP headers and the sizes of chunks.
-    async fn next(&mut self) -> SentEvent {
-        let mut sent = SentEvent { event: String::new(), id: String::new(), data: Value::Null };
+    async fn next(&mut self) -> ServerSentEvent {
+        let mut sent = ServerSentEvent { event: String::new(), id: String::new(), data: Value::Null };
         loop {
             let line = soon("an event", self.lines.next_line()).await.unwrap().expect("the stream continues");
             if let Some(event) = line.strip_prefix("event: ") {
@@ -44,7 +46,8 @@ impl Reader {
         }
     }
 
-    async fn entry(&mut self) -> SentEvent {
+    /// Returns the next event of the type `entry`, which has the lock events of one log entry. Skips progress notifications.
+    async fn next_entry(&mut self) -> ServerSentEvent {
         loop {
             let event = self.next().await;
             match event.event.as_str() {
@@ -65,47 +68,49 @@ fn events(entry: &Value) -> Vec<(&str, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_event_stream_continues_at_another_node() {
     let mut live = Live::start(3).await;
-    let [stays, other] = live.followers().await;
+    let [follower, other_follower] = live.followers().await;
     let leader = live.leader().await;
-    let script = Script::open(live.address(stays)).await;
+    let script = Script::open(live.address(follower)).await;
     let mut reader = Reader::open(live.address(leader), "prefix=orders%2F", None).await;
-    let begun = reader.next().await;
-    assert_eq!(begun.event, "progress");
-    assert!(begun.id.ends_with(&begun.data["index"].to_string()), "{begun:?}");
+    let initial = reader.next().await;
+    assert_eq!(initial.event, "progress");
+    assert!(initial.id.ends_with(&initial.data["index"].to_string()), "{initial:?}");
 
     let granted = script.acquire(1, json!({}), json!({ "metadata": "10.0.0.7:80" })).await.json();
     let token = granted["token"].as_u64().unwrap();
-    let first = reader.entry().await;
+    let first = reader.next_entry().await;
     assert_eq!(first.data["index"], granted["grant_index"]);
     assert_eq!(events(&first.data), [("granted", token)]);
     let event = &first.data["events"][0];
     assert_eq!((&event["lock"], &event["metadata"]), (&json!("orders/shard-7"), &json!("10.0.0.7:80")));
 
-    // The node is killed. Another one continues after the last event.
+    // The watched node is the leader, and is killed. A stream from another node continues after the last received event.
     let (leader, term) = live.leader_and_term().await;
     live.cluster.kill(leader);
     live.leader_after(term).await;
     assert_eq!(script.release(&granted).await.json()["ended"], "released");
-    let mut reader = Reader::open(live.address(other), "prefix=orders%2F", Some(&first.id)).await;
-    let next = reader.entry().await;
+    let mut reader = Reader::open(live.address(other_follower), "prefix=orders%2F", Some(&first.id)).await;
+    let next = reader.next_entry().await;
     assert_eq!(events(&next.data), [("hold_ended", token)]);
     // A client that can't set the header sends the log position in the query.
     let after = format!("prefix=orders%2F&after={}", first.id);
-    let mut again = Reader::open(live.address(stays), &after, None).await;
-    assert_eq!(again.entry().await.id, next.id);
+    let mut again = Reader::open(live.address(follower), &after, None).await;
+    assert_eq!(again.next_entry().await.id, next.id);
 }
 
+/// The node keeps only 8 events, so after 12 grants a watch can't continue from the first position. It gets a `resync` event
+/// and a snapshot instead. The test also checks the limit of 2 watches, and invalid queries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_log_position_gets_a_snapshot() {
     let live = Live::start_with(1, &["--watch-history", "8", "--watches-max", "2"]).await;
     let address = live.address(0);
     let script = Script::open(address).await;
-    let early = Reader::open(address, "prefix=", None).await.next().await.id;
+    let old_position = Reader::open(address, "prefix=", None).await.next().await.id;
     for number in 1..=12 {
         let lock = json!({ "lock": format!("orders/{number}") });
         assert_eq!(script.acquire(number, lock, json!({})).await.status, 200);
     }
-    let mut late = Reader::open(address, &format!("prefix=orders%2F&after={early}"), None).await;
+    let mut late = Reader::open(address, &format!("prefix=orders%2F&after={old_position}"), None).await;
     let resync = late.next().await;
     assert_eq!((resync.event.as_str(), &resync.data["reason"]), ("resync", &json!("too_old")));
     let snapshot = late.next().await;
@@ -120,8 +125,8 @@ async fn an_old_log_position_gets_a_snapshot() {
         let answer = get(address, path).await.unwrap();
         (answer.status, answer.json()["title"].as_str().unwrap().to_owned())
     };
-    let full = title("/v1/watch?prefix=").await;
-    assert_eq!(full, (409, "LIMIT_REACHED".to_owned()), "the node must reject a watch above its limit");
+    let over_limit = title("/v1/watch?prefix=").await;
+    assert_eq!(over_limit, (409, "LIMIT_REACHED".to_owned()), "the node must reject a watch above its limit");
     drop((late, current));
     let bad = (400, "BAD_ARGUMENT".to_owned());
     for path in ["/v1/watch?lock=a&prefix=b", "/v1/watch?prefix=&after=x", "/v1/watch?prefix=&poll_ms=5"] {

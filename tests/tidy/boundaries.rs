@@ -1,27 +1,33 @@
-//! Checks that clocks, sockets, random numbers and some libraries are used in one place each.
+//! Checks that only certain crates and files use clocks, sockets, random numbers and certain libraries. So a library can be
+//! replaced by changing few files, and the simulation tests can replace clocks, network and random numbers.
 //!
-//! So a library can be replaced by changing one crate, and the simulation can replace clocks, network and random numbers.
+//! Also checks that no file contains a path that exists only on a developer's machine, such as a home directory.
 
 use super::{Text, assert_none, has_word, sources, texts};
 
 /// Names that only some files may use.
 struct Rule {
     words: &'static [&'static str],
-    /// Only lines that also contain this text are checked.
+    /// Only lines that also contain this text are checked. An empty text selects all lines.
     context: &'static str,
-    paths: &'static [&'static str],
+    /// The files whose path starts with one of these may use the words.
+    allowed_paths: &'static [&'static str],
 }
 
-/// The storage engines may read the clock, because they measure real disks also in a simulation. Fence statistics may read
-/// it, because no decision depends on them.
+/// The storage engines may read the clock, because they time real disk operations, even in a simulation. Fence statistics may
+/// read the clock, because no decision depends on them.
 const RULES: [Rule; 6] = [
-    Rule { words: &["openraft"], context: "", paths: &["crates/raft/"] },
-    Rule { words: &["sled"], context: "sled::", paths: &["crates/raft/", "crates/fence/src/adapters/sled"] },
-    Rule { words: &["bincode"], context: "", paths: &["crates/raft/src/codec"] },
+    Rule { words: &["openraft"], context: "", allowed_paths: &["crates/raft/"] },
+    Rule {
+        words: &["sled"],
+        context: "sled::",
+        allowed_paths: &["crates/raft/", "crates/fence/src/adapters/sled"],
+    },
+    Rule { words: &["bincode"], context: "", allowed_paths: &["crates/raft/src/codec"] },
     Rule {
         words: &["Instant", "SystemTime"],
         context: "std::time::",
-        paths: &[
+        allowed_paths: &[
             "crates/host/",
             "crates/testkit/",
             "crates/cli/",
@@ -33,17 +39,17 @@ const RULES: [Rule; 6] = [
     Rule {
         words: &["rand", "getrandom"],
         context: "::",
-        paths: &["crates/host/", "crates/testkit/", "crates/raft/"],
+        allowed_paths: &["crates/host/", "crates/testkit/", "crates/raft/"],
     },
     Rule {
         words: &["TcpListener", "TcpStream", "UdpSocket", "UnixListener", "UnixStream", "ToSocketAddrs"],
         context: "",
-        paths: &["crates/host/", "crates/testkit/", "crates/cli/"],
+        allowed_paths: &["crates/host/", "crates/testkit/", "crates/cli/"],
     },
 ];
 
 /// Returns the numbered lines of a file without comments, up to its tests.
-fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
+fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text.lines().take_while(|line| line.trim() != "#[cfg(test)]").enumerate();
     lines.map(|(at, line)| (at + 1, line.split("//").next().unwrap_or(line)))
 }
@@ -55,15 +61,17 @@ fn is_test(path: &str) -> bool {
 fn check_boundaries(files: &[Text]) -> Vec<String> {
     let mut problems = Vec::new();
     for file in files.iter().filter(|file| !is_test(&file.path)) {
-        for rule in RULES.iter().filter(|rule| !rule.paths.iter().any(|path| file.path.starts_with(path))) {
-            for (at, line) in code(&file.text) {
+        for rule in
+            RULES.iter().filter(|rule| !rule.allowed_paths.iter().any(|path| file.path.starts_with(path)))
+        {
+            for (at, line) in code_lines(&file.text) {
                 for word in
                     rule.words.iter().filter(|word| line.contains(rule.context) && has_word(line, word))
                 {
                     problems.push(format!(
                         "{}:{at}: `{word}` may only be used in {}",
                         file.path,
-                        rule.paths.join(", ")
+                        rule.allowed_paths.join(", ")
                     ));
                 }
             }
@@ -72,7 +80,8 @@ fn check_boundaries(files: &[Text]) -> Vec<String> {
     problems
 }
 
-/// Returns the start of a path that exists on one machine only, if the line has one.
+/// Returns the first folder of an absolute path in `line` that is specific to a developer's machine. A match in the middle of a
+/// path or a URL doesn't count.
 fn machine_path(line: &str) -> Option<&'static str> {
     const FOLDERS: [&str; 4] = ["/home/", "/root/", "/Users/", "/work/"];
     FOLDERS.into_iter().find(|folder| {

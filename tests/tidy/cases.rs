@@ -1,53 +1,56 @@
-//! Checks `tests/CASES.md`, a table of failures of other lock services and of the tests for them.
+//! Checks `tests/CASES.md`. Each row of its table is a case: a known failure of another lock service, with a number such as
+//! `B07`, and the tests that show that Palisade doesn't have this failure.
 //!
-//! Each test that it names exists. Each test whose name starts with the number of a case is in the row of that case.
+//! - Each row names a test or says `Not covered`, and each named test exists.
+//! - A test whose name starts with the number of a case, such as `b07_…`, is named in the row of that case.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use super::{assert_none, root, texts};
 
-/// Returns the last cell of each row, by the number of the case.
+/// Returns the last cell of each row, which lists its tests, by the number of the case.
 fn cases(page: &str) -> BTreeMap<u32, &str> {
     let rows = page.lines().filter_map(|line| {
         let (number, rest) = line.strip_prefix("| B")?.split_once(' ')?;
-        let shown = rest.trim_end_matches([' ', '|']).rsplit('|').next()?;
-        Some((number.parse().ok()?, shown))
+        let cell = rest.trim_end_matches([' ', '|']).rsplit('|').next()?;
+        Some((number.parse().ok()?, cell))
     });
     rows.collect()
 }
 
-fn named(cell: &str) -> impl Iterator<Item = &str> {
+/// Returns the names in backticks.
+fn tests_in_cell(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
 
 /// Returns the cases at the start of a test's name, for example 1 and 4 for `b01_b04_…`.
-fn numbers(test: &str) -> Vec<u32> {
+fn case_numbers(test: &str) -> Vec<u32> {
     let leading = test.split('_').map_while(|word| word.strip_prefix('b')?.parse().ok());
     leading.collect()
 }
 
 /// Returns the functions whose names start with the number of a case.
-fn numbered(code: &str) -> Vec<&str> {
+fn numbered_tests(code: &str) -> Vec<&str> {
     let names = code.lines().filter_map(|line| line.split_once("fn ")?.1.split_once('('));
-    names.map(|(name, _)| name).filter(|name| !numbers(name).is_empty()).collect()
+    names.map(|(name, _)| name).filter(|name| !case_numbers(name).is_empty()).collect()
 }
 
 fn check(page: &str, code: &str) -> Vec<String> {
     let cases = cases(page);
     let mut found = Vec::new();
-    for (number, shown) in &cases {
-        if named(shown).next().is_none() && !shown.contains("Not covered") {
+    for (number, cell) in &cases {
+        if tests_in_cell(cell).next().is_none() && !cell.contains("Not covered") {
             found.push(format!("B{number:02} names no test, and does not say `Not covered`"));
         }
-        let missing = named(shown).filter(|name| !code.contains(&format!("fn {name}(")));
+        let missing = tests_in_cell(cell).filter(|name| !code.contains(&format!("fn {name}(")));
         found.extend(missing.map(|name| format!("B{number:02} names the test {name}, which does not exist")));
     }
-    for test in numbered(code) {
-        let unnamed = numbers(test)
-            .into_iter()
-            .filter(|number| cases.get(number).is_none_or(|shown| named(shown).all(|name| name != test)));
-        found.extend(unnamed.map(|number| format!("{test} is not in the row of B{number:02}")));
+    for test in numbered_tests(code) {
+        let unlisted = case_numbers(test).into_iter().filter(|number| {
+            cases.get(number).is_none_or(|cell| tests_in_cell(cell).all(|name| name != test))
+        });
+        found.extend(unlisted.map(|number| format!("{test} is not in the row of B{number:02}")));
     }
     found
 }

@@ -1,4 +1,5 @@
-//! Files of different folders don't import each other in a circle, so that a folder can be read and changed on its own.
+//! Checks that no import cycle spans several folders, so that a folder can be read and changed on its own. Files in the same
+//! folder may import each other.
 //!
 //! A folder is a module with its files: `driver/mod.rs` and `driver/link.rs`, or `svg.rs` and `svg/canvas.rs`. An import of a
 //! name that a module only re-exports counts as an import of the file that defines it.
@@ -7,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Text, assert_none, sources};
 
-/// Imports that may close a circle, and why.
-const EXPLAINED: [(&str, &str, &str); 3] = [
+/// Imports that are allowed although they are part of a cycle: the importing module, the imported module, and the reason.
+const ALLOWED_IMPORTS: [(&str, &str, &str); 3] = [
     (
         "core::reply",
         "core::event",
@@ -24,7 +25,7 @@ const EXPLAINED: [(&str, &str, &str); 3] = [
 
 /// The modules of the crates, by paths such as `client::driver::link`.
 struct Modules<'a> {
-    /// Every path that a module names, and whether the module only re-exports it.
+    /// For each module, all paths that it imports or uses. The flag is true for a re-export (`pub use`).
     paths: BTreeMap<String, Vec<(String, bool)>>,
     files: BTreeMap<String, &'a Text>,
 }
@@ -80,7 +81,7 @@ impl<'a> Modules<'a> {
         Self { paths, files }
     }
 
-    /// Returns the module that defines what `path` names in `from`.
+    /// Returns the module that defines the item `path`, as written in the module `from`. Follows re-exports.
     fn resolve(&self, from: &str, path: &str) -> String {
         let mut at = from.to_owned();
         let mut rest = path;
@@ -95,10 +96,10 @@ impl<'a> Modules<'a> {
                 // The name belongs to this file or to another crate.
                 _ if at == from => break,
                 _ => {
-                    let ends = format!("::{name}");
-                    let passed_on =
-                        self.paths.get(&at).into_iter().flatten().find(|(path, _)| path.ends_with(&ends));
-                    return passed_on
+                    let suffix = format!("::{name}");
+                    let reexport =
+                        self.paths.get(&at).into_iter().flatten().find(|(path, _)| path.ends_with(&suffix));
+                    return reexport
                         .map_or(at.clone(), |(path, _)| self.resolve(&at, &format!("{path}::{after}")));
                 }
             };
@@ -107,8 +108,9 @@ impl<'a> Modules<'a> {
         at
     }
 
+    /// Returns the other modules of the same crate whose items `module` uses. Its own re-exports don't count.
     fn imports(&self, module: &str) -> BTreeSet<String> {
-        let own = self.paths.get(module).into_iter().flatten().filter(|(_, passed_on)| !passed_on);
+        let own = self.paths.get(module).into_iter().flatten().filter(|(_, reexport)| !reexport);
         let used = own.map(|(path, _)| self.resolve(module, path));
         used.filter(|used| used != module && self.files.contains_key(used)).collect()
     }
@@ -123,29 +125,32 @@ impl<'a> Modules<'a> {
     }
 }
 
-fn check(files: &[Text], explained: &[(&str, &str, &str)]) -> Vec<String> {
+/// Returns a problem for each import between two folders that is part of a cycle.
+fn check(files: &[Text], allowed: &[(&str, &str, &str)]) -> Vec<String> {
     let modules = Modules::new(files);
     let imports = |from: &String| {
         let mut used = modules.imports(from);
-        used.retain(|to| !explained.iter().any(|(a, b, _)| from == a && to == b));
+        used.retain(|to| !allowed.iter().any(|(a, b, _)| from == a && to == b));
         (from.clone(), used)
     };
     let imports: BTreeMap<_, _> = modules.files.keys().map(imports).collect();
-    let leads = |from: &String, to: &String| {
-        let (mut seen, mut open) = (BTreeSet::from([from]), vec![from]);
-        while let Some(at) = open.pop() {
-            open.extend(imports[at].iter().filter(|next| seen.insert(*next)));
+    let reaches = |from: &String, to: &String| {
+        let (mut seen, mut to_visit) = (BTreeSet::from([from]), vec![from]);
+        while let Some(at) = to_visit.pop() {
+            to_visit.extend(imports[at].iter().filter(|next| seen.insert(*next)));
         }
         seen.contains(to)
     };
     let edges = imports.iter().flat_map(|(from, used)| used.iter().map(move |to| (from, to)));
-    let closed = edges.filter(|(from, to)| modules.folder(from) != modules.folder(to) && leads(to, from));
-    closed.map(|(from, to)| format!("{from} imports {to}, which leads back to it")).collect()
+    let in_cycle = edges.filter(|(from, to)| modules.folder(from) != modules.folder(to) && reaches(to, from));
+    in_cycle
+        .map(|(from, to)| format!("{from} imports {to}, which imports it in turn, directly or indirectly"))
+        .collect()
 }
 
 #[test]
 fn folders_do_not_import_each_other_in_a_circle() {
-    assert_none(&check(&sources(), &EXPLAINED));
+    assert_none(&check(&sources(), &ALLOWED_IMPORTS));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::{assert_none, manifests, root};
 
-/// The crates of this workspace, each with the ones that it may depend on outside of its tests.
+/// The crates of this workspace, each with the ones that it may depend on outside of its tests, without their prefix `palisade-`.
 const ALLOWED: [(&str, &[&str]); 9] = [
     ("palisade", &["server", "client", "fence", "proto", "host", "core"]),
     ("palisade-testkit", &["server", "client", "fence", "raft", "proto", "host", "core"]),
@@ -18,7 +18,7 @@ const ALLOWED: [(&str, &[&str]); 9] = [
     ("palisade-host", &[]),
 ];
 
-/// Libraries that only some crates may use. The first part is a prefix of the library's name.
+/// Libraries that only some crates may use. Each entry has a prefix of the library's name, and these crates.
 const RESTRICTED: [(&str, &[&str]); 3] = [
     ("openraft", &["palisade-raft"]),
     ("sled", &["palisade-raft", "palisade-fence"]),
@@ -29,6 +29,7 @@ const RESTRICTED: [(&str, &[&str]); 3] = [
 struct Dependency {
     from: String,
     to: String,
+    /// True for a dev-dependency.
     dev: bool,
 }
 
@@ -92,7 +93,8 @@ fn a_forbidden_dependency_is_found() {
     }
 }
 
-/// Returns the features of each compiled package, by name and version.
+/// Returns the enabled features of each third-party package, by name and version. `edges` are the kinds of dependencies to
+/// follow, as for `cargo tree --edges`.
 fn features(edges: &str) -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--locked", "--workspace", "--prefix", "none", "--no-dedupe"])
@@ -110,7 +112,8 @@ fn features(edges: &str) -> BTreeMap<String, BTreeSet<String>> {
     features
 }
 
-/// With different features, Cargo would compile a package again for `cargo test`.
+/// If a dev-dependency enabled more features of a package, `cargo test` would compile that package a second time after `cargo
+/// run`.
 #[test]
 fn cargo_run_and_cargo_test_share_dependencies() {
     let (program, tests) = (features("normal,build"), features("normal,build,dev"));

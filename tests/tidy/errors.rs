@@ -35,7 +35,7 @@ fn check(page: &str) -> Vec<String> {
         .collect()
 }
 
-/// Rows of errors start with a name in capital letters.
+/// Returns whether the line is the row of an error. These rows start with a name in capital letters.
 fn is_row(line: &str) -> bool {
     let name = line.strip_prefix("| `").and_then(|rest| rest.split('`').next());
     name.is_some_and(|name| name.chars().all(|letter| letter.is_ascii_uppercase() || letter == '_'))

@@ -7,7 +7,8 @@ use palisade_server::Metrics;
 
 use super::{assert_none, root};
 
-/// Returns the start of each metric's row, which has name, type and labels.
+/// Returns the start of the row that the page must have for each metric, by the metric's name. This start has the name, the
+/// type and the labels. `text` is what a node serves at `/metrics`.
 fn rows(text: &str) -> BTreeMap<String, String> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let row = |(stem, kind): (&str, &str)| {
@@ -34,7 +35,7 @@ fn rows(text: &str) -> BTreeMap<String, String> {
 }
 
 /// Returns the names in the page that belong to no metric. A histogram also has names with a suffix.
-fn unknown<'a>(page: &'a str, rows: &BTreeMap<String, String>) -> Vec<&'a str> {
+fn unknown_names<'a>(page: &'a str, rows: &BTreeMap<String, String>) -> Vec<&'a str> {
     let words = page.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let names = words.filter(|word| word.starts_with("palisade_"));
     let known = |name: &str| {
@@ -50,6 +51,6 @@ fn docs_list_all_metrics_with_their_labels() {
     let rows = rows(&Metrics::default().text());
     let missing = rows.values().filter(|row| !page.contains(*row));
     let missing = missing.map(|row| format!("docs/metrics.md has no row that begins with {row}"));
-    let unknown = unknown(&page, &rows).into_iter().map(|name| format!("no node exposes {name}"));
+    let unknown = unknown_names(&page, &rows).into_iter().map(|name| format!("no node exposes {name}"));
     assert_none(&missing.chain(unknown).collect::<Vec<_>>());
 }

@@ -1,7 +1,7 @@
 //! Checks rules of this repository that the compiler, clippy and rustfmt can't check.
 //!
-//! Each check is a pure function that returns a list of problems. One test runs it on the repository, and another one proves
-//! that it finds a problem in a bad sample.
+//! Most checks are pure functions that return a list of problems. One test runs the check on the repository, and another one
+//! proves that it finds a problem in a bad sample.
 
 mod boundaries;
 mod cases;
@@ -43,6 +43,7 @@ fn texts(folder: &str) -> Vec<Text> {
     texts.collect()
 }
 
+/// Adds the paths of all files below `folder` to `found`.
 fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
     const SKIPPED: [&str; 5] = [".git", "target", "data", "Cargo.lock", "node_modules"];
     let Ok(entries) = fs::read_dir(folder) else { return };
@@ -77,9 +78,10 @@ fn manifests() -> serde_json::Value {
 
 /// Returns whether `text` contains `word` as a whole word.
 fn has_word(text: &str, word: &str) -> bool {
-    let part = |c: char| c.is_alphanumeric() || c == '_';
-    text.match_indices(word)
-        .any(|(at, _)| !text[..at].ends_with(part) && !text[at + word.len()..].starts_with(part))
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
+    text.match_indices(word).any(|(at, _)| {
+        !text[..at].ends_with(is_word_char) && !text[at + word.len()..].starts_with(is_word_char)
+    })
 }
 
 /// Fails and prints all problems, if there are any.

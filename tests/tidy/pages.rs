@@ -1,4 +1,5 @@
-//! Checks the documentation: its Rust code is compiled, and its links have a target.
+//! Checks the documentation: each Rust code block is a literal copy of code that gets compiled, and each link to a file of the
+//! repository has a target.
 
 use std::fs;
 
@@ -21,8 +22,9 @@ fn check_code(page: &Text, examples: &[Text]) -> Vec<String> {
     unknown.map(|block| format!("{}: no example has this code:\n{block}", page.path)).collect()
 }
 
-/// Returns the items below comments such as `// docs/fencing.md shows this.`, each with the page.
-fn shown(text: &str) -> impl Iterator<Item = (&str, &str)> {
+/// Returns the items that a page must quote, each with the path of that page. Such an item follows a comment like `//
+/// docs/fencing.md shows this.`, and ends at the next closing brace that isn't indented.
+fn quoted_items(text: &str) -> impl Iterator<Item = (&str, &str)> {
     const SHOWS: &str = ".md shows this";
     text.match_indices(SHOWS).filter_map(|(at, _)| {
         let page = text[..at + ".md".len()].rsplit_once("\n// ")?.1;
@@ -32,10 +34,11 @@ fn shown(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-fn check_shown(file: &Text, pages: &[Text]) -> Vec<String> {
-    let stands =
+/// Checks that the pages contain the items of `file` literally.
+fn check_quoted_items(file: &Text, pages: &[Text]) -> Vec<String> {
+    let is_quoted =
         |page: &str, item: &str| pages.iter().any(|text| text.path == page && text.text.contains(item));
-    let missing = shown(&file.text).filter(|(page, item)| !stands(page, item));
+    let missing = quoted_items(&file.text).filter(|(page, item)| !is_quoted(page, item));
     missing.map(|(page, item)| format!("{}: {page} does not show this:\n{item}", file.path)).collect()
 }
 
@@ -65,11 +68,15 @@ fn resolve(folder: &str, path: &str) -> String {
     parts.join("/")
 }
 
+/// Returns a problem if the file or the section of a link doesn't exist. `read` returns the text of a file, or `None` if there
+/// is no such file.
 fn check_link(page: &Text, target: &str, read: impl Fn(&str) -> Option<String>) -> Option<String> {
     let (path, section) = target.split_once('#').unwrap_or((target, ""));
     let folder = page.path.rsplit_once('/').map_or("", |(folder, _)| folder);
     let path = if path.is_empty() { page.path.clone() } else { resolve(folder, path) };
-    let Some(text) = read(&path) else { return Some(format!("{}: no {path}", page.path)) };
+    let Some(text) = read(&path) else {
+        return Some(format!("{}: the link target {path} does not exist", page.path));
+    };
     let found =
         section.is_empty() || text.lines().any(|line| line.starts_with('#') && anchor(line) == section);
     (!found).then(|| format!("{}: {path} has no section {section}", page.path))
@@ -81,12 +88,12 @@ fn rust_code_in_docs_is_compiled() {
         EXAMPLES.into_iter().chain(["crates/fence/tests", "tests/suites/stores"]).flat_map(texts).collect();
     assert!(!examples.is_empty());
     let pages = pages();
-    let foreign = pages.iter().flat_map(|page| check_code(page, &examples));
-    let missing = examples.iter().flat_map(|file| check_shown(file, &pages));
-    assert_none(&foreign.chain(missing).collect::<Vec<_>>());
+    let uncompiled = pages.iter().flat_map(|page| check_code(page, &examples));
+    let missing = examples.iter().flat_map(|file| check_quoted_items(file, &pages));
+    assert_none(&uncompiled.chain(missing).collect::<Vec<_>>());
 }
 
-/// Cargo only compiles examples that are targets.
+/// Cargo compiles only examples that are targets of a package. A page could otherwise quote an example that doesn't compile.
 #[test]
 fn every_example_is_built() {
     let manifests = manifests();
@@ -101,7 +108,9 @@ fn every_example_is_built() {
     let examples = EXAMPLES.into_iter().flat_map(texts).filter(|file| file.text.contains("fn main()"));
     let built = |file: &Text| targets.iter().any(|target| target.ends_with(&file.path));
     let missing = examples.filter(|file| !built(file));
-    assert_none(&missing.map(|file| format!("{}: no target", file.path)).collect::<Vec<_>>());
+    assert_none(
+        &missing.map(|file| format!("{}: this example is not a Cargo target", file.path)).collect::<Vec<_>>(),
+    );
 }
 
 #[test]
@@ -133,6 +142,6 @@ fn a_dead_link_and_uncompiled_code_are_found() {
     assert!(check_code(&page("```rust\nfn a() {}\n```\n```sh\nls\n```"), &examples).is_empty());
     assert_eq!(check_code(&page("```rust\nfn b() {}\n```"), &examples).len(), 1);
     let file = page("use x;\n\n// docs/a.md shows this.\nfn a() {\n    b();\n}\n\nfn c() {}\n");
-    assert!(check_shown(&file, &[page("```rust\nfn a() {\n    b();\n}\n```")]).is_empty());
-    assert_eq!(check_shown(&file, &[page("```rust\nfn a() {\n    c();\n}\n```")]).len(), 1);
+    assert!(check_quoted_items(&file, &[page("```rust\nfn a() {\n    b();\n}\n```")]).is_empty());
+    assert_eq!(check_quoted_items(&file, &[page("```rust\nfn a() {\n    c();\n}\n```")]).len(), 1);
 }

@@ -1,4 +1,6 @@
 //! Checks that every test is run: none is ignored, and `.ci/run` runs each suite that `cargo test` doesn't.
+//!
+//! A suite is a test target with `test = false` in `Cargo.toml`, usually because it needs other programs, such as Docker.
 
 use std::fs;
 
@@ -9,11 +11,12 @@ const NEEDS: &str = "Needs:";
 
 fn check_needs(suite: &str, text: &str) -> Option<String> {
     let mut top = text.lines().take_while(|line| line.starts_with("//!") || line.is_empty());
-    let says = top.any(|line| line.trim_start_matches("//!").trim_start().starts_with(NEEDS));
-    (!says).then(|| format!("{suite}: a suite with `test = false` needs a line `//! {NEEDS} …` at its top"))
+    let has_line = top.any(|line| line.trim_start_matches("//!").trim_start().starts_with(NEEDS));
+    (!has_line)
+        .then(|| format!("{suite}: a suite with `test = false` needs a line `//! {NEEDS} …` at its top"))
 }
 
-/// The script lists suites as `"name:tools"`.
+/// Returns a problem if `script`, the text of `.ci/run`, has no line `"name:tools"` for the suite.
 fn check_listed(suite: &str, script: &str) -> Option<String> {
     let listed = script.lines().any(|line| line.trim().starts_with(&format!("\"{suite}:")));
     (!listed).then(|| format!("{suite}: .ci/run does not list this suite, which has `test = false`"))

@@ -1,4 +1,5 @@
-//! Watches locks from changing nodes while the leader changes.
+//! Checks that a watch gets each event exactly once: while it moves between nodes and the leader changes, on every node, and
+//! after a snapshot.
 //!
 //! The name of a test can start with the number of a case in `tests/CASES.md`, for example `b98`.
 
@@ -7,37 +8,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use palisade_client::watch::{From, WatchUpdate};
 use palisade_proto::v1::{self, lock_event::Kind};
 
-use super::{TTL, below, entry, first_position, next, of_lock};
+use super::{TTL, first_position, next_entry, next_update, of_lock, with_prefix};
 use crate::faults::load::Load;
 use crate::live::{Live, hold};
 
-/// Minimum number of events in the test.
+/// Minimum number of events that the watch in the test `b98_…` must receive.
 const EVENTS: usize = 10_000;
 /// The watch moves to another node after this number of events.
-const STAYS: usize = 10;
+const EVENTS_PER_NODE: usize = 10;
 
 /// Checks the events of a watch.
 #[derive(Default)]
-struct Sight {
+struct EventChecker {
+    /// The number of events so far.
     events: usize,
     last_index: u64,
     /// The token of the current holder, by lock.
     held: BTreeMap<String, u64>,
+    /// The lock and the token of each grant so far.
     grants: BTreeSet<(String, u64)>,
 }
 
-impl Sight {
-    fn entry(&mut self, entry: &v1::LockEntry) {
+impl EventChecker {
+    fn check_entry(&mut self, entry: &v1::LockEntry) {
         assert!(entry.index > self.last_index, "index {} came after {}", entry.index, self.last_index);
         self.last_index = entry.index;
         for event in &entry.events {
             self.events += 1;
-            self.event(entry.index, event);
+            self.check_event(entry.index, event);
         }
     }
 
-    /// Checks that grants and ends alternate. Otherwise, an event was lost or repeated.
-    fn event(&mut self, index: u64, event: &v1::LockEvent) {
+    /// Checks that grants and ends of holds alternate for each lock. Otherwise, an event was lost or repeated.
+    fn check_event(&mut self, index: u64, event: &v1::LockEvent) {
         let (lock, token) = (event.lock.clone(), event.token);
         match event.kind() {
             Kind::Granted => {
@@ -59,36 +62,37 @@ impl Sight {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b98_a_watch_that_changes_nodes_gets_each_event_once() {
-    // The watch reconnects all the time, so it can fall far behind the load.
+    // The watch reconnects all the time, so it can fall far behind. The nodes must keep enough events for it to continue.
     let mut live = Live::start_with(3, &["--watch-history", "1000000"]).await;
     let client = live.client(TTL);
-    let mut watch = client.watch(below("load/"), From::Now);
+    let mut watch = client.watch(with_prefix("load/"), From::Now);
     first_position(&mut watch).await;
+    // In the background, clients acquire and release locks with the prefix `load/`.
     let load = Load::start(&live, 24, 2).await;
-    let (mut sight, mut kills, mut since_move) = (Sight::default(), 0, 0);
-    while sight.events < EVENTS {
+    let (mut checker, mut kills, mut since_move) = (EventChecker::default(), 0, 0);
+    while checker.events < EVENTS {
         // The leader is killed after one third of the events, and after two thirds.
-        if kills < 2 && sight.events > (kills + 1) * EVENTS / 3 {
+        if kills < 2 && checker.events > (kills + 1) * EVENTS / 3 {
             kills += 1;
             let (leader, term) = live.leader_and_term().await;
             live.cluster.kill(leader);
             live.leader_after(term).await;
             live.cluster.start_node(leader).unwrap();
         }
-        let seen = entry(&mut watch).await;
-        sight.entry(&seen);
+        let seen = next_entry(&mut watch).await;
+        checker.check_entry(&seen);
         since_move += seen.events.len();
-        if since_move >= STAYS {
+        if since_move >= EVENTS_PER_NODE {
             since_move = 0;
             watch.move_on();
         }
     }
     assert_eq!(kills, 2);
-    // The watch has every acknowledged event exactly once.
+    // Read on until the watch has delivered every grant that a client got, and the end of every hold.
     let acknowledged = load.granted();
     load.finish().await;
-    while !acknowledged.iter().all(|grant| sight.grants.contains(grant)) || !sight.held.is_empty() {
-        sight.entry(&entry(&mut watch).await);
+    while !acknowledged.iter().all(|grant| checker.grants.contains(grant)) || !checker.held.is_empty() {
+        checker.check_entry(&next_entry(&mut watch).await);
     }
     client.close().await;
 }
@@ -117,9 +121,9 @@ async fn b106_acquiring_again_is_a_new_grant_on_every_node() {
     for watch in &mut watches {
         let mut seen = Vec::new();
         for _ in 0..4 {
-            let told = entry(watch).await;
-            let [event] = &told.events[..] else { panic!("{told:?}") };
-            assert_eq!(event.lock, "again", "b97: names are exact");
+            let entry = next_entry(watch).await;
+            let [event] = &entry.events[..] else { panic!("{entry:?}") };
+            assert_eq!(event.lock, "again", "a watch of one lock must not get events of other locks");
             seen.push((event.kind(), event.token));
         }
         let expected = tokens.iter().flat_map(|token| [(Kind::Granted, *token), (Kind::HoldEnded, *token)]);
@@ -134,23 +138,23 @@ async fn b95_no_event_is_missing_after_a_snapshot() {
     let client = live.client(TTL);
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "state/held").await;
-    let mut watch = client.watch(below("state/"), From::Snapshot);
-    let WatchUpdate::Snapshot { missing: None, locks } = next(&mut watch).await else {
+    let mut watch = client.watch(with_prefix("state/"), From::Snapshot);
+    let WatchUpdate::Snapshot { missing: None, locks } = next_update(&mut watch).await else {
         panic!("expected a snapshot")
     };
-    let [view] = &locks[..] else { panic!("{locks:?}") };
+    let [lock] = &locks[..] else { panic!("{locks:?}") };
     assert_eq!(
-        (view.name.as_str(), crate::live::holder(view).unwrap().1),
+        (lock.name.as_str(), crate::live::holder(lock).unwrap().1),
         ("state/held", guard.token().get())
     );
     // Starting the watch at the index of a list works in the same way.
     let list = client.list_locks("state/", 0, "").await.unwrap();
     let position = palisade_client::watch::Position { incarnation: None, index: list.index };
-    let mut after = client.watch(below("state/"), From::After(position));
+    let mut after = client.watch(with_prefix("state/"), From::After(position));
     guard.release().await.unwrap();
     for watch in [&mut watch, &mut after] {
-        let told = entry(watch).await;
-        assert_eq!(told.events[0].kind(), Kind::HoldEnded);
+        let entry = next_entry(watch).await;
+        assert_eq!(entry.events[0].kind(), Kind::HoldEnded);
     }
     client.close().await;
 }

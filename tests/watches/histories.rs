@@ -1,4 +1,4 @@
-//! Checks that all nodes have the same history, also after a restart.
+//! Checks that all nodes have the same history of ended holds, even after a restart, and the same incidents.
 
 use std::time::Duration;
 
@@ -39,16 +39,17 @@ async fn all_nodes_have_the_same_history_after_a_restart() {
         guard.release().await.unwrap();
     }
     let before = history(&live, "l").await;
-    let newest: Vec<u64> = before.holds.iter().map(|hold| hold.token).collect();
-    assert_eq!(newest, tokens.iter().rev().copied().collect::<Vec<_>>());
+    let newest_first: Vec<u64> = before.holds.iter().map(|hold| hold.token).collect();
+    assert_eq!(newest_first, tokens.iter().rev().copied().collect::<Vec<_>>());
     assert!(before.holds.iter().all(|hold| hold.ended() == v1::EndReason::Released));
+    // These are the log indexes up to which the cluster may have forgotten holds.
     assert_eq!((before.lost_known_after, before.others_known_after), (0, 0), "the history must be complete");
 
     live.cluster.kill_all();
     live.cluster.start_all().unwrap();
     live.ready().await;
     assert_eq!(history(&live, "l").await, before);
-    // Reading it in pages gives the same result.
+    // Reading the history in pages of 7 holds gives the same result.
     let (mut paged, mut last) = (Vec::new(), 0);
     loop {
         let page = client.history(&name("l"), 7, last).await.unwrap();
@@ -74,36 +75,38 @@ async fn an_incident_names_the_lost_hold_and_the_next_one() {
     let acquire = crate::live::acquire(1, "lost/l", crate::live::WAIT);
     let token = raw.granted(lost.id, acquire).await.parts[0].token;
     let next = hold(&session, "lost/l").await;
+    // A hold that is released normally must not become an incident.
     let released = hold(&session, "lost/m").await;
     released.release().await.unwrap();
-    let asked =
+    let request =
         v1::ListIncidentsRequest { prefix: "lost/".to_owned(), ..v1::ListIncidentsRequest::default() };
-    let page = client.list_incidents(asked.clone()).await.unwrap();
+    let page = client.list_incidents(request.clone()).await.unwrap();
     let [incident] = &page.incidents[..] else { panic!("{page:?}") };
-    let (ended, after) = (incident.lost.as_ref().unwrap(), incident.next.as_ref().unwrap());
+    let (ended, next_holder) = (incident.lost.as_ref().unwrap(), incident.next.as_ref().unwrap());
     assert_eq!((ended.lock.as_str(), ended.token, ended.client.as_str()), ("lost/l", token, "lost"));
     assert_eq!(ended.ended(), v1::EndReason::Expired);
-    assert_eq!((after.token, incident.next_holds), (next.token().get(), true));
+    assert_eq!((next_holder.token, incident.next_holds), (next.token().get(), true));
     next.release().await.unwrap();
-    // The incident names the next holder also after that one has released the lock.
-    let page = client.list_incidents(asked.clone()).await.unwrap();
-    let after = page.incidents[0].next.as_ref().unwrap();
-    assert!(!page.incidents[0].next_holds && after.token > token);
-    let later = v1::ListIncidentsRequest { since_us: ended.ended_at_us + 1, ..asked.clone() };
+    // The incident names the next holder even after that holder has released the lock.
+    let page = client.list_incidents(request.clone()).await.unwrap();
+    let next_holder = page.incidents[0].next.as_ref().unwrap();
+    assert!(!page.incidents[0].next_holds && next_holder.token > token);
+    // The filters for time and prefix exclude the incident.
+    let later = v1::ListIncidentsRequest { since_us: ended.ended_at_us + 1, ..request.clone() };
     assert_eq!(client.list_incidents(later).await.unwrap().incidents, []);
-    let elsewhere = v1::ListIncidentsRequest { prefix: "other/".to_owned(), ..asked };
+    let elsewhere = v1::ListIncidentsRequest { prefix: "other/".to_owned(), ..request };
     assert_eq!(client.list_incidents(elsewhere).await.unwrap().incidents, []);
     // The other nodes have the same incidents.
     eventually("every node has the incident", async || {
-        let mut told = Vec::new();
+        let mut per_node = Vec::new();
         for node in 0..3 {
-            let asked = v1::ListIncidentsRequest {
+            let request = v1::ListIncidentsRequest {
                 prefix: "lost/".to_owned(),
                 ..v1::ListIncidentsRequest::default()
             };
-            told.push(live.client_of(node).list_incidents(asked).await.ok()?.incidents);
+            per_node.push(live.client_of(node).list_incidents(request).await.ok()?.incidents);
         }
-        told.iter().all(|incidents| *incidents == page.incidents).then_some(())
+        per_node.iter().all(|incidents| *incidents == page.incidents).then_some(())
     })
     .await;
     client.close().await;

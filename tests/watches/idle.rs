@@ -4,7 +4,7 @@ use palisade_client::watch::{From, WatchUpdate};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 
-use super::{TTL, first_position, next, of_lock};
+use super::{TTL, first_position, next_update, of_lock};
 use crate::live::{Live, hold, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -17,11 +17,12 @@ async fn b100_an_idle_watch_gets_progress_notifications() {
         first_position(&mut watch).await;
         // Only another lock has events.
         let guard = hold(&session, "busy").await;
+        // A token is the log index of its grant, so it can be compared with the position of a watch.
         let index = guard.token().get();
         guard.release().await.unwrap();
         let passed = async {
             loop {
-                assert_eq!(next(&mut watch).await, WatchUpdate::Progress);
+                assert_eq!(next_update(&mut watch).await, WatchUpdate::Progress);
                 if watch.position().unwrap().index > index {
                     return;
                 }

@@ -20,25 +20,25 @@ fn of_lock(lock: &str) -> Filter {
 }
 
 /// Selects all locks with this prefix.
-fn below(prefix: &str) -> Filter {
+fn with_prefix(prefix: &str) -> Filter {
     Filter::Prefix(prefix.to_owned())
 }
 
 /// Returns the next update. A node sends at least a progress notification every second.
-async fn next(watch: &mut Watch) -> WatchUpdate {
+async fn next_update(watch: &mut Watch) -> WatchUpdate {
     soon("the watch continues", watch.next()).await.unwrap()
 }
 
 /// Waits for the first progress notification, and returns its log position.
 async fn first_position(watch: &mut Watch) -> Position {
-    assert_eq!(next(watch).await, WatchUpdate::Progress);
+    assert_eq!(next_update(watch).await, WatchUpdate::Progress);
     watch.position().unwrap()
 }
 
-/// Returns the next entry, and skips progress notifications.
-async fn entry(watch: &mut Watch) -> v1::LockEntry {
+/// Returns the lock events of the next log entry that has any for this watch. Skips progress notifications.
+async fn next_entry(watch: &mut Watch) -> v1::LockEntry {
     loop {
-        match next(watch).await {
+        match next_update(watch).await {
             WatchUpdate::Entry(entry) => return entry,
             WatchUpdate::Progress => {}
             WatchUpdate::Snapshot { missing, .. } => panic!("unexpected snapshot: {missing:?}"),

@@ -1,11 +1,15 @@
-//! Starts watches at log positions that a node doesn't have. The watch starts with a snapshot instead.
+//! Starts watches at log positions that a node doesn't have.
+//!
+//! If the position is too old or from another incarnation, the watch starts with a snapshot. If it is ahead of the node, the
+//! node catches up first or rejects the watch. Tokens and the indexes in log positions both include the token base, so the
+//! tests compare them directly.
 
 use palisade_client::watch::{From, Position, WatchUpdate};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::resync::Reason;
 
-use super::{TTL, entry, first_position, next, of_lock};
+use super::{TTL, first_position, next_entry, next_update, of_lock};
 use crate::live::{Live, eventually, hold, holder};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,23 +26,23 @@ async fn a_too_old_log_position_gets_a_snapshot() {
         hold(&session, "l").await.release().await.unwrap();
     }
     let guard = hold(&session, "l").await;
-    // The node has 10 events, and the last one is this grant.
+    // The node keeps only the last 10 of the 21 events, and the newest one is this grant.
     let mut oldest = client.watch(of_lock("l"), From::Oldest);
     assert!(first_position(&mut oldest).await.index > old.index);
     for _ in 0..9 {
-        entry(&mut oldest).await;
+        next_entry(&mut oldest).await;
     }
-    assert_eq!(entry(&mut oldest).await.index, guard.token().get());
+    assert_eq!(next_entry(&mut oldest).await.index, guard.token().get());
     let mut late = client.watch(of_lock("l"), From::After(old));
-    let WatchUpdate::Snapshot { missing: Some(Reason::TooOld), locks } = next(&mut late).await else {
+    let WatchUpdate::Snapshot { missing: Some(Reason::TooOld), locks } = next_update(&mut late).await else {
         panic!("expected a snapshot")
     };
     assert_eq!(holder(&locks[0]).unwrap().1, guard.token().get());
     let position = late.position().unwrap();
     assert!(position.index >= guard.token().get() && position.incarnation == old.incarnation);
     guard.release().await.unwrap();
-    let told = entry(&mut late).await;
-    assert!(told.index > position.index);
+    let released = next_entry(&mut late).await;
+    assert!(released.index > position.index);
     client.close().await;
 }
 
@@ -50,11 +54,12 @@ async fn b73_a_log_position_of_another_incarnation_gets_a_snapshot() {
     // The position may also be ahead of this cluster, for example after a restore.
     let position = Position { incarnation: Some(other), index: 1_000_000 };
     let mut watch = client.watch(of_lock("l"), From::After(position));
-    let WatchUpdate::Snapshot { missing: Some(Reason::Incarnation), locks } = next(&mut watch).await else {
+    let WatchUpdate::Snapshot { missing: Some(Reason::Incarnation), locks } = next_update(&mut watch).await
+    else {
         panic!("expected a snapshot")
     };
     assert_eq!(locks.len(), 1, "the snapshot must also have a lock that is free");
-    assert!(watch.position().unwrap().incarnation.is_some_and(|present| present != other));
+    assert!(watch.position().unwrap().incarnation.is_some_and(|current| current != other));
     client.close().await;
 }
 
@@ -63,31 +68,31 @@ async fn a_node_that_is_behind_catches_up_or_rejects_the_watch() {
     let live = Live::start(3).await;
     let client = live.client(TTL);
     let session = client.open_session().await.unwrap();
-    let mut anywhere = client.watch(of_lock("l"), From::Now);
-    first_position(&mut anywhere).await;
+    let mut first_watch = client.watch(of_lock("l"), From::Now);
+    first_position(&mut first_watch).await;
     let [behind, _] = live.followers().await;
     live.pause(behind).await;
     let guard = hold(&session, "l").await;
-    let granted = entry(&mut anywhere).await;
-    // The stopped node can't have this position. When it continues, it must catch up first.
-    let incarnation = anywhere.position().unwrap().incarnation;
+    let granted = next_entry(&mut first_watch).await;
+    // The paused node hasn't applied this grant. When it continues, it must catch up before it serves a watch from there.
+    let incarnation = first_watch.position().unwrap().incarnation;
     let mut watch = live
         .client_of(behind)
         .watch(of_lock("l"), From::After(Position { incarnation, index: granted.index }));
     live.cluster.wake(behind);
     guard.release().await.unwrap();
-    let released = entry(&mut watch).await;
+    let released = next_entry(&mut watch).await;
     assert!(released.index > granted.index, "log positions must increase");
 
     // Each node rejects a position that no node has reached.
     let ahead = Position { incarnation, index: released.index + 1_000_000 };
     for node in 0..3 {
         let after = palisade_proto::convert::watch::position(ahead.incarnation, ahead.index);
-        let asked =
+        let request =
             v1::WatchRequest { lock: "l".to_owned(), after: Some(after), ..v1::WatchRequest::default() };
-        let mut raw = LockServiceClient::new(live.channel(node));
+        let mut service = LockServiceClient::new(live.channel(node));
         let status = eventually("the node responds", async || {
-            let mut stream = raw.watch(asked.clone()).await.ok()?.into_inner();
+            let mut stream = service.watch(request.clone()).await.ok()?.into_inner();
             stream.message().await.err()
         })
         .await;
@@ -114,8 +119,8 @@ async fn a_watch_misses_nothing_while_its_node_restarts() {
     // A watch from the first entry also works, because the node has applied its whole log again.
     let beginning = From::After(Position { incarnation: None, index: 0 });
     let mut all = live.client_of(node).watch(of_lock("l"), beginning);
-    assert_eq!((first_position(&mut all).await.index, entry(&mut all).await.index), (0, token));
-    let (granted, released) = (entry(&mut watch).await, entry(&mut watch).await);
+    assert_eq!((first_position(&mut all).await.index, next_entry(&mut all).await.index), (0, token));
+    let (granted, released) = (next_entry(&mut watch).await, next_entry(&mut watch).await);
     assert_eq!((granted.index, granted.events[0].token), (token, token));
     assert!(released.index > granted.index && released.events[0].token == token);
     client.close().await;

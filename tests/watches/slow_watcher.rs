@@ -1,15 +1,17 @@
-//! Watches locks with a client that doesn't read.
+//! Checks the limits for watches: a node drops a watch whose client doesn't read, and refuses more watches than
+//! `--watches-max`.
 
 use palisade_client::watch::{Filter, From, Position};
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, watch_response::Event};
 
-use super::{TTL, below, entry, first_position};
+use super::{TTL, first_position, next_entry, with_prefix};
 use crate::live::{Live, eventually, get, hold, soon};
 
 /// Long lock names fill the buffers of the connection quickly. Then the node must buffer the events itself, up to its limit.
 const NAME_BYTES: usize = 500;
-/// The smallest HTTP/2 window: the number of bytes that the node may send before the client reads.
+/// The HTTP/2 window of the slow client: the number of bytes that the node may send before the client reads. This is the small
+/// default of the protocol, so it is used up quickly.
 const WINDOW: u32 = 65_535;
 
 /// Returns how many watches the node has closed because their clients didn't read.
@@ -34,26 +36,26 @@ async fn a_slow_watch_is_dropped_and_affects_no_other_client() {
     let channel = endpoint.connect().await.unwrap();
     let mut slow = LockServiceClient::new(channel).watch(request).await.unwrap().into_inner();
     let client = live.client(TTL);
-    let mut reader = client.watch(below(&prefix), From::Now);
+    let mut reader = client.watch(with_prefix(&prefix), From::Now);
     first_position(&mut reader).await;
 
     let session = client.open_session().await.unwrap();
-    let mut read = 0;
-    let working = async {
+    let mut events_read = 0;
+    let until_dropped = async {
         loop {
             let guard = hold(&session, &prefix).await;
             guard.release().await.unwrap();
-            read += entry(&mut reader).await.events.len();
-            read += entry(&mut reader).await.events.len();
+            events_read += next_entry(&mut reader).await.events.len();
+            events_read += next_entry(&mut reader).await.events.len();
             if dropped_watches(&live).await == 1 {
                 return;
             }
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(120), working)
+    tokio::time::timeout(std::time::Duration::from_secs(120), until_dropped)
         .await
         .expect("the node drops the slow watch");
-    assert!(read > 100, "{read}");
+    assert!(events_read > 100, "{events_read}");
 
     // The slow client gets the events that were already sent, and then the reason for the end.
     let mut position = None;
@@ -77,8 +79,8 @@ async fn a_slow_watch_is_dropped_and_affects_no_other_client() {
         panic!("the client got no events")
     };
     // A new watch continues after the last event that the slow client got.
-    let mut again = client.watch(filter, From::After(Position { incarnation: None, index }));
-    assert!(entry(&mut again).await.index > index);
+    let mut resumed = client.watch(filter, From::After(Position { incarnation: None, index }));
+    assert!(next_entry(&mut resumed).await.index > index);
     assert_eq!(dropped_watches(&live).await, 1);
     eventually("only the two other watches are open", async || {
         let text = get(live.address(0), "/metrics").await?.body;
@@ -95,7 +97,7 @@ async fn exceeding_the_limit_of_watches_fails() {
     live.cluster.start_all().unwrap();
     live.ready().await;
     let client = live.client(TTL);
-    let mut watches = [client.watch(below(""), From::Now), client.watch(below(""), From::Now)];
+    let mut watches = [client.watch(with_prefix(""), From::Now), client.watch(with_prefix(""), From::Now)];
     for watch in &mut watches {
         first_position(watch).await;
     }

@@ -1,4 +1,5 @@
-//! Controls the three nodes of `docker-compose.yml`, with their own project name and ports.
+//! Controls the three nodes of `docker-compose.yml`. Each test run has its own Compose project name and host ports, so it
+//! doesn't collide with other clusters on the machine.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::docker::{self, clean_up, docker, output};
 use crate::image::Image;
-use crate::until;
+use crate::wait_until;
 
 pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// A running node responds within this time.
@@ -20,21 +21,23 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
 /// A Compose project with three nodes. Dropping it removes all its containers, networks and volumes.
 pub(crate) struct Cluster {
+    /// The command that runs Compose: `docker compose` or `docker-compose`.
     program: Vec<&'static str>,
     project: String,
+    /// The client port of each node on the host, in the order of `NODES`.
     ports: Vec<u16>,
-    /// The folder for contexts.
+    /// The folder for the context files of clients.
     folder: TempDir,
     pub(crate) image: Image,
 }
 
 impl Cluster {
     pub(crate) async fn new(image: Image) -> Self {
-        let plugin = docker::run("docker", &["compose", "version"], &[]).await.status.success();
-        let program = if plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
+        let has_plugin = docker::run("docker", &["compose", "version"], &[]).await.status.success();
+        let program = if has_plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
         // All listeners exist at the same time, so that each one gets a different port.
-        let held: Vec<_> = NODES.map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).into();
-        let ports = held.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+        let listeners: Vec<_> = NODES.map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).into();
+        let ports = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
         Self {
             program,
             project: format!("palisade-test-{}", std::process::id()),
@@ -44,6 +47,7 @@ impl Cluster {
         }
     }
 
+    /// Returns the variables with which `docker-compose.yml` selects the ports and the image.
     fn environment(&self) -> Vec<(String, String)> {
         let ports = NODES.iter().zip(&self.ports);
         let ports =
@@ -51,6 +55,7 @@ impl Cluster {
         ports.chain([("PALISADE_IMAGE".to_owned(), self.image.name.clone())]).collect()
     }
 
+    /// Returns all arguments that `program[0]` needs to run a Compose command for this project.
     fn arguments<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
         let project = ["--project-name", &self.project];
         self.program[1..].iter().copied().chain(project).chain(arguments.iter().copied()).collect()
@@ -91,8 +96,8 @@ impl Cluster {
         ClientConfig::from_context_file(self.host_context()).unwrap()
     }
 
-    /// Checks that all installed versions of Compose accept the file without warnings.
-    pub(crate) async fn check(&self) {
+    /// Checks that all installed versions of Compose accept `docker-compose.yml` without warnings.
+    pub(crate) async fn check_compose_file(&self) {
         for program in [self.program.as_slice(), &["docker-compose"]] {
             let arguments: Vec<_> = program[1..].iter().copied().chain(["config", "--quiet"]).collect();
             let output = docker::run(program[0], &arguments, &self.environment()).await;
@@ -104,7 +109,7 @@ impl Cluster {
     /// Starts the nodes, acquires a lock, and waits until all are healthy.
     pub(crate) async fn up(&self) {
         self.compose(&["up", "--detach"]).await;
-        // A user doesn't wait for the health checks before the first command.
+        // The first command comes before the health checks pass, as it would from a user. It must succeed all the same.
         self.compose(&["run", "--rm", "client", "--timeout", "60s", "lock", "x", "--", "true"]).await;
         for node in NODES {
             self.wait_until_healthy(node).await;
@@ -114,7 +119,7 @@ impl Cluster {
     /// Waits until Docker reports that the node is healthy.
     pub(crate) async fn wait_until_healthy(&self, node: &str) {
         let container = self.container(node).await;
-        until(&format!("{node} is healthy"), async || {
+        wait_until(&format!("{node} is healthy"), async || {
             docker(&["inspect", "--format", "{{.State.Health.Status}}", &container]).await == "healthy"
         })
         .await;
@@ -129,10 +134,12 @@ impl Cluster {
         found
     }
 
+    /// Returns the name of the Docker network in which clients reach the nodes.
     pub(crate) fn network(&self) -> String {
         format!("{}_default", self.project)
     }
 
+    /// Returns the name of the Docker network for the traffic between the nodes.
     pub(crate) fn peer_network(&self) -> String {
         format!("{}_peers", self.project)
     }
@@ -154,21 +161,21 @@ impl Cluster {
     }
 
     /// Returns the status that a node reports, or `None` if it doesn't respond.
-    pub(crate) async fn view(&self, node: &str) -> Option<v1::GetStatusResponse> {
+    pub(crate) async fn status(&self, node: &str) -> Option<v1::GetStatusResponse> {
         let client =
             Client::new(ClientConfig { endpoints: vec![self.endpoint(node)], ..self.config() }).unwrap();
         timeout(RESPONSE_WAIT, client.status(false)).await.ok()?.ok()
     }
 
-    /// Waits for a healthy leader, and returns it and its term.
+    /// Waits until a node serves requests and reports itself as the leader. Returns its name and its term.
     pub(crate) async fn leader(&self) -> (&'static str, u64) {
         let mut leader = None;
-        until("there is a leader", async || {
+        wait_until("there is a leader", async || {
             for node in NODES {
-                let view = self.view(node).await.filter(|view| view.serving);
-                let here = view.filter(|view| view.leader == node);
-                // A replaced leader that doesn't know it yet has a lower term.
-                leader = leader.max(here.map(|view| (view.term, node)));
+                let status = self.status(node).await.filter(|status| status.serving);
+                let as_leader = status.filter(|status| status.leader == node);
+                // Two nodes can report that they lead, if one hasn't noticed yet that it was replaced. The higher term wins.
+                leader = leader.max(as_leader.map(|status| (status.term, node)));
             }
             leader.is_some()
         })
@@ -178,14 +185,14 @@ impl Cluster {
 
     /// Waits until `node` reports that all three nodes are reachable and have caught up.
     pub(crate) async fn wait_for_all_nodes(&self, node: &str) {
-        until("all nodes have caught up", async || {
-            self.view(node).await.is_some_and(|view| {
-                let committed = view.nodes.iter().map(|node| node.committed).max().unwrap_or(0);
-                // A client writes to the log all the time, so each node is always a few entries behind.
+        wait_until("all nodes have caught up", async || {
+            self.status(node).await.is_some_and(|status| {
+                let committed = status.nodes.iter().map(|node| node.committed).max().unwrap_or(0);
+                // A client writes to the log all the time, so a lag of fewer than 100 entries counts as caught up.
                 let has_caught_up = |node: &v1::Node| {
                     node.role() != v1::node::Role::Unreachable && node.applied + 100 > committed
                 };
-                view.serving && view.nodes.len() == NODES.len() && view.nodes.iter().all(has_caught_up)
+                status.serving && status.nodes.len() == NODES.len() && status.nodes.iter().all(has_caught_up)
             })
         })
         .await;
@@ -199,7 +206,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("{}", clean_up(program, &self.arguments(&["logs", "--tail", "60"]), &environment));
         }
-        // After a failure, there may be other containers in the network as well.
+        // A failed scenario can leave containers that Compose didn't start. They would prevent the removal of the networks.
         let [clients, peers] = [self.network(), self.peer_network()].map(|name| format!("network={name}"));
         let all =
             clean_up("docker", &["ps", "--all", "--quiet", "--filter", &clients, "--filter", &peers], &[]);

@@ -1,4 +1,4 @@
-//! Runs `docker` commands. Each has a deadline, and a failed one panics with its output.
+//! Runs `docker`, Compose and other commands in the root directory of the repository.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// The deadline of a command.
+/// Maximum time of a command, except for those of `clean_up`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs a command, and returns its result also if it failed.
+/// Runs a command, and returns its exit status and its output, even if it failed.
 pub(crate) async fn run(program: &str, arguments: &[&str], environment: &[(String, String)]) -> Output {
     let mut command = Command::new(program);
     command.args(arguments).envs(environment.iter().cloned()).current_dir(env!("CARGO_MANIFEST_DIR"));
@@ -20,7 +20,7 @@ pub(crate) async fn run(program: &str, arguments: &[&str], environment: &[(Strin
     output.unwrap_or_else(|error| panic!("{program}: {error}"))
 }
 
-/// Runs a command that must succeed, and returns its output.
+/// Runs a command that must succeed, and returns its trimmed stdout.
 pub(crate) async fn output(program: &str, arguments: &[&str], environment: &[(String, String)]) -> String {
     let output = run(program, arguments, environment).await;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -28,7 +28,7 @@ pub(crate) async fn output(program: &str, arguments: &[&str], environment: &[(St
     out.trim().to_owned()
 }
 
-/// Runs a `docker` command that must succeed, and returns its output.
+/// Runs a `docker` command that must succeed, and returns its trimmed stdout.
 pub(crate) async fn docker(arguments: &[&str]) -> String {
     output("docker", arguments, &[]).await
 }

@@ -1,4 +1,4 @@
-//! Acquires a lock again and again, and measures the longest interruption.
+//! Acquires and releases a lock again and again in the background, and measures the longest gap between two grants.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -8,14 +8,14 @@ use palisade_core::ids::LockName;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::{cluster::Cluster, until};
+use crate::{cluster::Cluster, wait_until};
 
-/// The longest interruption when one of three nodes fails. An election takes less than 1 s. A client with the default lease of 10 s
-/// may need another 3 s to notice that its connection is dead. The rest is slack for a busy machine.
+/// The longest allowed gap when one of three nodes fails. An election takes less than 1 s. A client with the default lease of
+/// 10 s may need another 3 s to notice that its connection is dead. The rest is slack for a busy machine.
 const INTERRUPTION_MAX: Duration = Duration::from_secs(5);
 /// The pause between two grants.
 const PAUSE: Duration = Duration::from_millis(10);
-/// After this number of grants, the interruption is over.
+/// After this number of new grants, the cluster counts as recovered from a fault.
 const GRANTS_AFTER_FAULT: usize = 20;
 
 /// A client on the host that acquires and releases a lock all the time.
@@ -41,17 +41,17 @@ impl Grants {
     /// Waits until the client gets grants again.
     pub(crate) async fn wait_for_grants(&self) {
         let before = self.count();
-        until("there are new grants", async || self.count() >= before + GRANTS_AFTER_FAULT).await;
+        wait_until("there are new grants", async || self.count() >= before + GRANTS_AFTER_FAULT).await;
     }
 
-    /// Checks that there was no long interruption since `fault`. Prints the longest one.
+    /// Checks that no gap between grants since the time `fault` has reached `INTERRUPTION_MAX`. Prints the longest gap.
     pub(crate) fn assert_no_long_gap_since(&self, fault: Instant, what: &str) {
         let grants = self.grants.lock().unwrap();
         // The interruption begins with the last grant before the fault.
         let before = grants.iter().rev().find(|(at, _)| *at <= fault).map_or(fault, |(at, _)| *at);
         let after = grants.iter().map(|(at, _)| *at).filter(|at| *at > fault);
-        let ends: Vec<_> = [before].into_iter().chain(after).chain([Instant::now()]).collect();
-        let longest = ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
+        let times: Vec<_> = [before].into_iter().chain(after).chain([Instant::now()]).collect();
+        let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
         println!("{what}: the longest interruption of grants took {longest:.1?}");
         assert!(longest < INTERRUPTION_MAX, "{what}: no grant for {longest:?}");
     }

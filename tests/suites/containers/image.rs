@@ -1,4 +1,4 @@
-//! Builds the image with the tested program, as on a machine without an image registry.
+//! Builds a Docker image from the `palisade` binary that Cargo has built for this test. No image registry is needed.
 
 use crate::docker::{clean_up, docker, output};
 
@@ -11,14 +11,14 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    pub(crate) async fn make() -> Self {
+    pub(crate) async fn build() -> Self {
         let image = Self { name: format!("palisade-test:{}", std::process::id()) };
         output("scripts/image.sh", &[env!("CARGO_BIN_EXE_palisade"), &image.name], &[]).await;
         image
     }
 
     /// Checks the size, and that the program doesn't run as root.
-    pub(crate) async fn check(&self) {
+    pub(crate) async fn check_size_and_user(&self) {
         let size = docker(&["image", "inspect", "--format", "{{.Size}}", &self.name]).await;
         let size: u64 = size.parse().unwrap();
         assert!(size < SIZE_MAX, "the image has {size} bytes");

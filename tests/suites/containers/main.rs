@@ -2,9 +2,10 @@
 //!
 //! Needs: docker with a running daemon, and docker-compose.
 //!
-//! All scenarios use the same cluster, and each one leaves three healthy nodes. A client acquires locks all the time, and a fault
-//! of one node must not interrupt it for long. At the end, the test removes its image, containers, network and volumes, also
-//! after a failure.
+//! The single test runs all scenarios one after another on the same cluster, so each scenario must leave three healthy nodes.
+//! During the outages and restarts, a client acquires a lock again and again (`grants.rs`). A fault of one node must not
+//! interrupt this client for long. At the end, the test removes its image, containers, networks and volumes, even if it has
+//! failed.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod cluster;
@@ -26,17 +27,17 @@ use cluster::Cluster;
 use grants::Grants;
 use image::Image;
 
-/// The deadline of all waits.
+/// Maximum time of each wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a condition is checked.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_containers_survive_the_loss_of_any_one() {
-    let image = Image::make().await;
-    image.check().await;
+    let image = Image::build().await;
+    image.check_size_and_user().await;
     let cluster = Cluster::new(image).await;
-    cluster.check().await;
+    cluster.check_compose_file().await;
     cluster.up().await;
     cluster.create_contexts().await;
 
@@ -58,11 +59,11 @@ async fn three_containers_survive_the_loss_of_any_one() {
     restarts::new_containers_use_the_old_volumes(&cluster).await;
 }
 
-/// Waits until `found` returns true.
-async fn until(what: &str, mut found: impl AsyncFnMut() -> bool) {
+/// Waits until `condition` returns true. `what` describes the condition in the panic message of a timeout.
+async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !found().await {
+    while !condition().await {
         assert!(Instant::now() < deadline, "{what}: not within {WAIT_TIMEOUT:?}");
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, NODES};
 use crate::docker::docker;
 use crate::grants::Grants;
-use crate::until;
+use crate::wait_until;
 
-/// Longer than the default lease of 10 s, which the client uses.
-const PAST_EVERY_LEASE: Duration = Duration::from_secs(11);
+/// How long the leader stays paused. It is longer than the default lease of 10 s, which the client uses.
+const LONGER_THAN_LEASE: Duration = Duration::from_secs(11);
 
 /// On SIGTERM, the leader first transfers its leadership, and then exits.
 pub(crate) async fn a_stopped_leader_transfers_its_leadership(cluster: &Cluster, grants: &Grants) {
@@ -37,14 +37,14 @@ pub(crate) async fn a_leader_is_killed(cluster: &Cluster, grants: &Grants) {
     start_again(cluster, leader).await;
 }
 
-/// When the old leader continues, it notices that it was replaced.
+/// Pauses the leader for longer than a lease. After the pause, it must notice that it was replaced, and catch up.
 pub(crate) async fn a_leader_is_paused(cluster: &Cluster, grants: &Grants) {
     let (leader, term) = cluster.leader().await;
     let container = cluster.container(leader).await;
     let fault = Instant::now();
     docker(&["pause", &container]).await;
     wait_for_new_leader(cluster, leader, term).await;
-    sleep(PAST_EVERY_LEASE).await;
+    sleep(LONGER_THAN_LEASE).await;
     docker(&["unpause", &container]).await;
     grants.wait_for_grants().await;
     cluster.wait_for_all_nodes(leader).await;
@@ -53,7 +53,7 @@ pub(crate) async fn a_leader_is_paused(cluster: &Cluster, grants: &Grants) {
     cluster.wait_until_healthy(leader).await;
 }
 
-/// The old leader reports that it has no quorum, and rejoins when the network is back.
+/// Disconnects the leader from both networks. It must report that it has no quorum, and rejoin when it is connected again.
 pub(crate) async fn a_leader_is_disconnected(cluster: &Cluster, grants: &Grants) {
     let (leader, term) = cluster.leader().await;
     let (container, network) = (cluster.container(leader).await, cluster.network());
@@ -61,7 +61,7 @@ pub(crate) async fn a_leader_is_disconnected(cluster: &Cluster, grants: &Grants)
     docker(&["network", "disconnect", &cluster.peer_network(), &container]).await;
     docker(&["network", "disconnect", &network, &container]).await;
     wait_for_new_leader(cluster, leader, term).await;
-    until("the disconnected node has no quorum", async || {
+    wait_until("the disconnected node has no quorum", async || {
         let arguments =
             ["exec", container.as_str(), "palisade", "status", "--local", "--endpoints", "127.0.0.1:7170"];
         let status = crate::docker::run("docker", &arguments, &[]).await;
@@ -79,7 +79,7 @@ pub(crate) async fn a_leader_is_disconnected(cluster: &Cluster, grants: &Grants)
         &container,
     ])
     .await;
-    cluster.wait_for_all_nodes(&other(leader)).await;
+    cluster.wait_for_all_nodes(&other_node(leader)).await;
     grants.wait_for_grants().await;
     grants.assert_no_long_gap_since(fault, "the leader is disconnected");
     cluster.wait_until_healthy(leader).await;
@@ -87,7 +87,7 @@ pub(crate) async fn a_leader_is_disconnected(cluster: &Cluster, grants: &Grants)
 
 /// Waits until another node leads in a later term.
 async fn wait_for_new_leader(cluster: &Cluster, leader: &str, term: u64) {
-    until("another node leads", async || {
+    wait_until("another node leads", async || {
         let (next, later) = cluster.leader().await;
         next != leader && later > term
     })
@@ -101,7 +101,7 @@ async fn start_again(cluster: &Cluster, node: &str) {
     cluster.wait_for_all_nodes(node).await;
 }
 
-/// Returns a different node.
-fn other(node: &str) -> String {
-    NODES.into_iter().find(|other| *other != node).unwrap_or(node).to_owned()
+/// Returns the name of any node other than `node`.
+fn other_node(node: &str) -> String {
+    NODES.into_iter().find(|name| *name != node).unwrap_or(node).to_owned()
 }

@@ -1,7 +1,9 @@
 //! Pauses the container of a lock holder until its lease has expired, and lets it write afterwards.
 //!
 //! The holder writes to a service in another container. A service that checks tokens rejects the late write, and one without the
-//! check accepts it.
+//! check accepts it. Both programs are in `examples/`: the holder is `order_worker`, and the service is `fenced_service`.
+//!
+//! The first worker writes the orders `A1` and, after its pause, `A2`. During the pause, the second worker writes `B1`.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -15,7 +17,7 @@ use tokio::time::timeout;
 use crate::cluster::Cluster;
 use crate::docker::docker;
 use crate::example::example;
-use crate::{WAIT_TIMEOUT, until};
+use crate::{WAIT_TIMEOUT, wait_until};
 
 /// The directory of the examples in a container.
 const EXAMPLES: &str = "/examples";
@@ -24,8 +26,8 @@ const REJECTED: i32 = 4;
 
 pub(crate) async fn a_paused_workers_write_is_rejected(cluster: &Cluster) {
     let service = Service::start(cluster, "fenced", &[]).await;
-    let mut first = frozen_and_superseded(cluster, &service).await;
-    let rejected = first.next_report().await;
+    let mut first = pause_until_superseded(cluster, &service).await;
+    let rejected = first.next_line().await;
     let problem: Value =
         serde_json::from_str(rejected.strip_prefix("rejected: ").unwrap_or(&rejected)).unwrap();
     let number = |field: &str| problem[field].as_u64().unwrap();
@@ -39,12 +41,12 @@ pub(crate) async fn a_paused_workers_write_is_rejected(cluster: &Cluster) {
     service.end().await;
 }
 
-/// Does the same with a service that checks no tokens.
+/// Runs the same scenario with a service that checks no tokens. The late order `A2` is stored after `B1`.
 pub(crate) async fn without_a_fence_the_late_write_is_accepted(cluster: &Cluster) {
     let service = Service::start(cluster, "unfenced", &["--wrong", "unfenced"]).await;
-    let mut first = frozen_and_superseded(cluster, &service).await;
-    assert_eq!(first.next_report().await, "written: A2");
-    // The worker notices only that it can't release its lock.
+    let mut first = pause_until_superseded(cluster, &service).await;
+    assert_eq!(first.next_line().await, "written: A2");
+    // The worker exits with 1, but only because the release of its lost lock fails.
     first.end(1).await;
     let (texts, tokens) = service.orders();
     assert_eq!(texts, ["A1", "B1", "A2"]);
@@ -52,19 +54,20 @@ pub(crate) async fn without_a_fence_the_late_write_is_accepted(cluster: &Cluster
     service.end().await;
 }
 
-/// Pauses a worker after its first order, until another worker has written. Then the first one continues with its second order.
-async fn frozen_and_superseded(cluster: &Cluster, service: &Service) -> Worker {
+/// Pauses a worker after its first order, until a second worker has got the lock and has written. Then lets the first worker
+/// continue with its second order, and returns it. Its next line of output is the result of that late write.
+async fn pause_until_superseded(cluster: &Cluster, service: &Service) -> Worker {
     let mut first = Worker::start(cluster, service, "first").await;
-    assert_eq!(first.next_report().await, "claimed");
+    assert_eq!(first.next_line().await, "claimed");
     assert_eq!(first.order("A1").await, "written: A1");
     docker(&["pause", &first.container]).await;
 
     // The second worker gets the lock when the lease of the first one has expired.
     let mut second = Worker::start(cluster, service, "second").await;
-    assert_eq!(second.next_report().await, "claimed");
+    assert_eq!(second.next_line().await, "claimed");
     assert_eq!(second.order("B1").await, "written: B1");
 
-    // The first worker writes this as soon as it continues.
+    // This order waits in the stdin of the paused worker, which sends it as soon as it continues.
     first.send("A2").await;
     docker(&["unpause", &first.container]).await;
     second.end(0).await;
@@ -72,10 +75,10 @@ async fn frozen_and_superseded(cluster: &Cluster, service: &Service) -> Worker {
 }
 
 /// Returns a `docker run` command for an example, in the network of the nodes and with the user of this test.
-fn container(cluster: &Cluster, name: &str, program: &str) -> Command {
+fn docker_run(cluster: &Cluster, name: &str, program: &str) -> Command {
     let user = format!("{}:{}", getuid().as_raw(), getgid().as_raw());
-    let folder = example(program);
-    let examples = format!("{}:{EXAMPLES}:ro", folder.parent().unwrap().display());
+    let binary = example(program);
+    let examples = format!("{}:{EXAMPLES}:ro", binary.parent().unwrap().display());
     let mut command = Command::new("docker");
     command.args(["run", "--rm", "--interactive", "--name", name, "--network", &cluster.network()]);
     command.args(["--user", &user, "--volume", &examples]);
@@ -94,23 +97,24 @@ struct Service {
 }
 
 impl Service {
-    async fn start(cluster: &Cluster, name: &str, more: &[&str]) -> Self {
+    async fn start(cluster: &Cluster, name: &str, flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let name = format!("{}-{name}", cluster.network());
-        let mut command = container(cluster, &name, "fenced_service");
+        let mut command = docker_run(cluster, &name, "fenced_service");
         command.args(["--volume", &format!("{}:/data", folder.path().display()), &cluster.image.name]);
-        command.args(["--listen", "0.0.0.0:8080", "--lock", "orders", "--data", "/data/orders"]).args(more);
+        command.args(["--listen", "0.0.0.0:8080", "--lock", "orders", "--data", "/data/orders"]).args(flags);
         let process = command.spawn().unwrap();
         let service = Self { container: name, folder, process };
-        until("the service listens", async || {
-            service.marks().exists() && docker(&["logs", &service.container]).await.contains("listening on")
+        wait_until("the service listens", async || {
+            service.marks_file().exists()
+                && docker(&["logs", &service.container]).await.contains("listening on")
         })
         .await;
         service
     }
 
     /// Returns the file with the high-water marks. The service creates it before it listens.
-    fn marks(&self) -> std::path::PathBuf {
+    fn marks_file(&self) -> std::path::PathBuf {
         self.folder.path().join("orders.marks")
     }
 
@@ -123,28 +127,28 @@ impl Service {
 
     async fn end(mut self) {
         docker(&["kill", &self.container]).await;
-        timeout(WAIT_TIMEOUT, self.process.wait()).await.expect("an end in time").unwrap();
+        timeout(WAIT_TIMEOUT, self.process.wait()).await.expect("the container exits in time").unwrap();
     }
 }
 
-/// The example `order_worker` in a container. It sends each line of its input as an order.
+/// The example `order_worker` in a container. It sends each line of its input as an order, and prints the result.
 struct Worker {
     container: String,
     process: Child,
     orders: ChildStdin,
-    reports: Lines<BufReader<ChildStdout>>,
+    stdout_lines: Lines<BufReader<ChildStdout>>,
 }
 
 impl Worker {
     async fn start(cluster: &Cluster, service: &Service, name: &str) -> Self {
         let name = format!("{}-{name}", service.container);
-        let mut command = container(cluster, &name, "order_worker");
+        let mut command = docker_run(cluster, &name, "order_worker");
         command.arg(&cluster.image.name);
         command.args([&format!("{}:8080", service.container), "--lock", "orders"]);
         let mut process = command.spawn().unwrap();
         let orders = process.stdin.take().unwrap();
-        let reports = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self { container: name, process, orders, reports }
+        let stdout_lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        Self { container: name, process, orders, stdout_lines }
     }
 
     async fn send(&mut self, order: &str) {
@@ -152,20 +156,25 @@ impl Worker {
         self.orders.flush().await.unwrap();
     }
 
-    async fn next_report(&mut self) -> String {
-        let line = timeout(WAIT_TIMEOUT, self.reports.next_line()).await.expect("a report in time").unwrap();
-        line.expect("the worker has ended")
+    async fn next_line(&mut self) -> String {
+        let line = timeout(WAIT_TIMEOUT, self.stdout_lines.next_line())
+            .await
+            .expect("the worker prints a line in time")
+            .unwrap();
+        line.expect("the worker is still running")
     }
 
+    /// Sends an order, and returns the result that the worker prints.
     async fn order(&mut self, order: &str) -> String {
         self.send(order).await;
-        self.next_report().await
+        self.next_line().await
     }
 
-    /// Ends the input, and checks the exit code.
+    /// Closes the stdin of the worker, and checks its exit code.
     async fn end(mut self, code: i32) {
         drop(self.orders);
-        let status = timeout(WAIT_TIMEOUT, self.process.wait()).await.expect("an end in time").unwrap();
+        let status =
+            timeout(WAIT_TIMEOUT, self.process.wait()).await.expect("the container exits in time").unwrap();
         assert_eq!(status.code(), Some(code));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::cluster::{Cluster, NODES};
 use crate::docker::docker;
 use crate::grants::Grants;
-use crate::until;
+use crate::wait_until;
 
 /// Restarts each node after the previous one is healthy again.
 pub(crate) async fn all_nodes_are_restarted_in_turn(cluster: &Cluster, grants: &Grants) {
@@ -33,21 +33,21 @@ pub(crate) async fn a_node_gets_a_new_address(cluster: &Cluster, grants: &Grants
     let after = cluster.peer_address(node).await;
     assert_ne!(before, after, "the address must have changed");
     cluster.wait_until_healthy(node).await;
-    // The other node has to connect to the new address.
+    // n1 reports all nodes as reachable only after the cluster has connected to the new address of n3.
     cluster.wait_for_all_nodes(other).await;
     docker(&["rm", "--force", &occupant]).await;
     grants.wait_for_grants().await;
     grants.assert_no_long_gap_since(began, "a node gets a new address");
 }
 
-/// Removes and creates all containers and the network. The cluster continues with its data.
+/// Removes all containers and networks, but not the volumes, and creates them again. The cluster must continue with its data.
 pub(crate) async fn new_containers_use_the_old_volumes(cluster: &Cluster) {
     let (leader, _) = cluster.leader().await;
-    let before = cluster.view(leader).await.unwrap();
+    let before = cluster.status(leader).await.unwrap();
     cluster.compose(&["down"]).await;
     cluster.up().await;
-    until("the cluster has its data", async || {
-        let after = cluster.view("n1").await.unwrap_or_default();
+    wait_until("the cluster has its data", async || {
+        let after = cluster.status("n1").await.unwrap_or_default();
         after.serving && after.cluster_id == before.cluster_id && after.term > before.term
     })
     .await;

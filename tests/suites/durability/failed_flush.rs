@@ -1,25 +1,29 @@
-//! Lets a flush fail. The process must exit and must not repeat the flush, because the second one can succeed although the system
-//! has dropped the data.
+//! Makes a flush of the log fail or hang.
+//!
+//! After a failed flush, the process must exit and must not repeat the flush. Linux may drop the unwritten data when a flush
+//! fails. A second flush would then succeed, although the data never reached the disk.
 
 use palisade_raft::EngineKind;
 
 use super::holder::{Holder, leader};
-use super::trace::{Trace, wrap};
-use super::{log_file, nodes, until};
+use super::trace::{Trace, run_under_strace};
+use super::{log_file, prepare_cluster, until};
 
-/// Tells strace to let the 25th flush of a thread fail. Later ones would succeed. Each storage engine uses one of the two calls.
-const FAILS: &str = "inject=fdatasync,pwritev2:error=EIO:when=25";
+/// Tells strace to make the 25th flush of a thread fail. Later flushes would succeed. One storage engine flushes with
+/// `fdatasync`, the other with `pwritev2`.
+const FAIL_25TH_FLUSH: &str = "inject=fdatasync,pwritev2:error=EIO:when=25";
 
 #[tokio::test]
 async fn a_failed_flush_loses_nothing_acknowledged() {
     for kind in EngineKind::ALL {
-        check_end(kind).await;
+        check_single_node(kind).await;
     }
 }
 
-async fn check_end(kind: EngineKind) {
-    let mut cluster = nodes(kind, 1);
-    let file = wrap(&mut cluster, 0, &["-e", FAILS]);
+/// Acquires locks until the flush fails. The node must exit, and must still have all acknowledged grants after a restart.
+async fn check_single_node(kind: EngineKind) {
+    let mut cluster = prepare_cluster(kind, 1);
+    let file = run_under_strace(&mut cluster, 0, &["-e", FAIL_25TH_FLUSH]);
     cluster.start_all().expect("the node starts");
     let mut holder = Holder::open(&cluster, 0).await;
     let mut held = Vec::new();
@@ -37,32 +41,36 @@ async fn check_end(kind: EngineKind) {
 
     let trace = Trace::read(&file).await;
     let log = log_file(&cluster, kind, 0);
-    let of_log = trace.calls.iter().filter(|call| call.on == log.to_str().expect("a path in UTF-8"));
-    let mut flushes = of_log.filter(|call| call.flushes());
+    let log_calls = trace.calls.iter().filter(|call| call.target == log.to_str().expect("a path in UTF-8"));
+    let mut flushes = log_calls.filter(|call| call.flushes());
+    // `any` consumes the iterator up to the failed flush, so `next` returns the flush after it.
     assert!(flushes.any(|call| call.result == -1), "a flush must have failed");
     assert_eq!(flushes.next().map(|call| &call.name), None, "the flush was repeated");
 
+    // Restart the node without strace.
     cluster.wrap(0, Vec::new());
     cluster.start_all().expect("the node starts");
-    let mut last = 0;
+    let mut last_token = 0;
     for (lock, token) in &held {
         assert_eq!(holder.token(lock).await, Some(*token), "{lock}");
-        last = *token;
+        last_token = *token;
     }
     // The outcome of the last request is unknown. If it took effect, it has a later token.
-    assert!(holder.token(&unanswered).await.is_none_or(|token| token > last));
+    assert!(holder.token(&unanswered).await.is_none_or(|token| token > last_token));
 }
 
 #[tokio::test]
 async fn the_cluster_survives_a_failed_flush() {
     for kind in EngineKind::ALL {
-        check_others(kind).await;
+        check_three_nodes(kind).await;
     }
 }
 
-async fn check_others(kind: EngineKind) {
-    let mut cluster = nodes(kind, 3);
-    wrap(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:error=EIO:when=40"]);
+/// A flush of node 0 fails. The other two nodes must continue to grant locks, and all grants must be readable through node 0
+/// after its restart.
+async fn check_three_nodes(kind: EngineKind) {
+    let mut cluster = prepare_cluster(kind, 3);
+    run_under_strace(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:error=EIO:when=40"]);
     cluster.start_all().expect("the nodes start");
     let mut holder = Holder::open(&cluster, 1).await;
     let mut held = Vec::new();
@@ -72,14 +80,15 @@ async fn check_others(kind: EngineKind) {
         let lock = format!("others-go-on-{number:04}");
         number += 1;
         assert!(number < 300, "no flush has failed");
-        let token = holder.insist(&lock).await;
+        let token = holder.acquire_with_retries(&lock).await;
         held.push((lock, token));
     }
-    holder.insist("without-it").await;
+    holder.acquire_with_retries("without-node-0").await;
     assert_ne!(leader(&cluster, 1).await, Some(0));
+    // Restart the node without strace.
     cluster.wrap(0, Vec::new());
     cluster.start_node(0).expect("the node starts");
-    holder.go_to(&cluster, 0);
+    holder.use_node(&cluster, 0);
     assert!(!held.is_empty());
     for (lock, token) in &held {
         assert_eq!(holder.token(lock).await, Some(*token), "{lock}");
@@ -89,9 +98,9 @@ async fn check_others(kind: EngineKind) {
 #[tokio::test]
 async fn a_node_with_a_hung_flush_says_so() {
     for kind in EngineKind::ALL {
-        let mut cluster = nodes(kind, 1);
+        let mut cluster = prepare_cluster(kind, 1);
         // Each flush from the 25th on takes 4 s.
-        wrap(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=25+"]);
+        run_under_strace(&mut cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=25+"]);
         cluster.start_all().expect("the node starts");
         let mut holder = Holder::open(&cluster, 0).await;
         let write = async {
@@ -101,14 +110,14 @@ async fn a_node_with_a_hung_flush_says_so() {
         };
         let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_palisade"));
         status.args(["status", "--context=", "--endpoints", &cluster.endpoints()[0]]);
-        let notice = async {
+        let reported = async {
             while !status.output().await.unwrap().stdout.starts_with(b"Degraded: n1 waits for its disk") {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
         };
         tokio::select! {
             () = write => {}
-            () = super::within("the status names the disk", notice) => {}
+            () = super::with_timeout("`palisade status` reports the slow disk", reported) => {}
         }
     }
 }

@@ -5,11 +5,12 @@ use rustix::process::Signal;
 
 use super::holder::Holder;
 use super::http2::{Exchange, exchanges};
-use super::trace::{Trace, contains, wrap};
-use super::{log_file, nodes, with_flags};
+use super::trace::{Trace, contains, run_under_strace};
+use super::{log_file, prepare_cluster, with_flags};
 
-/// strace slows the node down, so it needs long election timeouts to stay a follower. These are the longest ones that the
-/// shortest TTL allows.
+/// Flags for the traced node, which must stay a follower. strace slows it down, so with short election timeouts it could miss
+/// heartbeats and start an election. Longer timeouts than these are not allowed, because three elections must fit into the
+/// shortest TTL.
 const LONG_ELECTION_TIMEOUTS: [&str; 6] =
     ["--heartbeat", "50ms", "--election-min", "320ms", "--election-max", "330ms"];
 
@@ -21,8 +22,8 @@ async fn an_append_is_on_disk_before_it_is_acknowledged() {
 }
 
 async fn check_appends(kind: EngineKind) {
-    let mut cluster = nodes(kind, 3);
-    let file = wrap(&mut cluster, 2, &[]);
+    let mut cluster = prepare_cluster(kind, 3);
+    let file = run_under_strace(&mut cluster, 2, &[]);
     // Flags apply from the next start on, so only the traced node gets the long timeouts.
     cluster.start_node(0).expect("the node starts");
     cluster.start_node(1).expect("the node starts");
@@ -33,6 +34,7 @@ async fn check_appends(kind: EngineKind) {
     let last = held.last().expect("a lock").0.clone();
     super::until("the last append reaches the follower", || {
         let trace = std::fs::read_to_string(&file).unwrap_or_default();
+        // strace prints each byte as a hex escape.
         let escaped: String = last.bytes().map(|byte| format!("\\x{byte:02x}")).collect();
         trace.lines().any(|line| line.contains("pwrite") && line.contains(&escaped)).then_some(())
     })
@@ -53,13 +55,14 @@ async fn check_appends(kind: EngineKind) {
 /// acknowledgements.
 fn check_call(trace: &Trace, log: &std::path::Path, call: &Exchange, lock: &str) -> Vec<usize> {
     assert!(call.responses.len() <= call.requests.len(), "a response without a request");
+    // The leader sends many appends in one streaming call, and the follower responds to each of them in order.
     let appends = call.requests.iter().zip(&call.responses);
     let appends: Vec<_> = appends.filter(|(append, _)| contains(&append.bytes, lock.as_bytes())).collect();
     if appends.is_empty() {
         return Vec::new();
     }
     // The node writes an entry only once, even if the leader sends it again in a later call.
-    let durable = trace.durable(log, lock.as_bytes(), 0);
+    let durable = trace.durable_at(log, lock.as_bytes(), 0);
     appends
         .into_iter()
         .map(|(append, response)| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use palisade_proto::v1::{self, lock_service_client::LockServiceClient};
 use palisade_testkit::cluster::ProcessCluster;
 
-use super::within;
+use super::with_timeout;
 
 /// After this time, a call counts as lost.
 const RESPONSE_WAIT: Duration = Duration::from_secs(5);
@@ -13,16 +13,18 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(5);
 /// A session that uses one node.
 pub(crate) struct Holder {
     url: String,
+    /// The session key.
     key: String,
-    next: u64,
+    /// The request number of the next acquire request.
+    next_number: u64,
 }
 
 impl Holder {
-    /// Opens a session, and waits until the cluster is ready for it.
+    /// Opens a session, and retries until the cluster is ready. The TTL is an hour, so the session needs no keepalives.
     pub(crate) async fn open(cluster: &ProcessCluster, node: usize) -> Self {
         let url = format!("http://{}", cluster.nodes()[node].client_address);
         let key = format!("the holder of process {}", std::process::id());
-        let opened = within("a session is opened", async {
+        let opened = with_timeout("a session is opened", async {
             loop {
                 match open(&url, &key).await {
                     Ok(()) => return,
@@ -31,11 +33,11 @@ impl Holder {
             }
         });
         opened.await;
-        Self { url, key, next: 1 }
+        Self { url, key, next_number: 1 }
     }
 
     /// Uses another node from now on.
-    pub(crate) fn go_to(&mut self, cluster: &ProcessCluster, node: usize) {
+    pub(crate) fn use_node(&mut self, cluster: &ProcessCluster, node: usize) {
         self.url = format!("http://{}", cluster.nodes()[node].client_address);
     }
 
@@ -44,26 +46,27 @@ impl Holder {
         let part = v1::LockPart { lock: lock.to_owned(), ..v1::LockPart::default() };
         let acquire = v1::AcquireRequest {
             key: self.key.clone(),
-            number: self.next,
+            number: self.next_number,
             locks: vec![part],
             ..v1::AcquireRequest::default()
         };
-        self.next += 1;
-        let asked = async {
+        self.next_number += 1;
+        let call = async {
             let mut service =
                 LockServiceClient::connect(self.url.clone()).await.map_err(|why| why.to_string())?;
             Ok(service.acquire(acquire).await.map_err(|status| status.to_string())?.into_inner().token)
         };
-        tokio::time::timeout(RESPONSE_WAIT, asked).await.unwrap_or_else(|_| Err("no response".to_owned()))
+        tokio::time::timeout(RESPONSE_WAIT, call).await.unwrap_or_else(|_| Err("no response".to_owned()))
     }
 
     /// Acquires a free lock, and repeats the request until it has the token.
-    pub(crate) async fn insist(&mut self, lock: &str) -> u64 {
-        let number = self.next;
-        within("a free lock is granted", async {
+    pub(crate) async fn acquire_with_retries(&mut self, lock: &str) -> u64 {
+        let number = self.next_number;
+        with_timeout("a free lock is granted", async {
             loop {
-                // A failed request may have taken effect. With a new number, the next one would find the lock held.
-                self.next = number;
+                // Retry with the same request number, because the failed request may have taken effect. A request with a new
+                // number would be a new acquisition, and would find the lock held.
+                self.next_number = number;
                 match self.acquire(lock).await {
                     Ok(token) => return token,
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -78,15 +81,15 @@ impl Holder {
         let mut held = Vec::new();
         for number in 0..count {
             let lock = format!("{prefix}-{number:04}");
-            let token = self.insist(&lock).await;
+            let token = self.acquire_with_retries(&lock).await;
             held.push((lock, token));
         }
         held
     }
 
-    /// Returns the token of the current holder.
+    /// Returns the token of the current holder, or `None` if the lock is not held.
     pub(crate) async fn token(&self, lock: &str) -> Option<u64> {
-        within("the lock can be read", async {
+        with_timeout("the lock can be read", async {
             loop {
                 if let Some(lock) = get_lock(&self.url, lock).await {
                     return lock.held.then_some(lock.token);
@@ -107,15 +110,15 @@ async fn open(url: &str, key: &str) -> Result<(), String> {
 
 async fn get_lock(url: &str, lock: &str) -> Option<v1::Lock> {
     let mut service = LockServiceClient::connect(url.to_owned()).await.ok()?;
-    let asked = service.get_lock(v1::GetLockRequest { lock: lock.to_owned() });
-    tokio::time::timeout(RESPONSE_WAIT, asked).await.ok()?.ok()?.into_inner().lock
+    let call = service.get_lock(v1::GetLockRequest { lock: lock.to_owned() });
+    tokio::time::timeout(RESPONSE_WAIT, call).await.ok()?.ok()?.into_inner().lock
 }
 
-/// Returns the leader that a node reports.
-pub(crate) async fn leader(cluster: &ProcessCluster, asked: usize) -> Option<usize> {
-    let url = format!("http://{}", cluster.nodes()[asked].client_address);
+/// Returns the index of the leader that `node` reports, or `None` if it knows no leader or doesn't respond.
+pub(crate) async fn leader(cluster: &ProcessCluster, node: usize) -> Option<usize> {
+    let url = format!("http://{}", cluster.nodes()[node].client_address);
     let mut service = LockServiceClient::connect(url).await.ok()?;
-    let asked = service.get_status(v1::GetStatusRequest { local: true });
-    let response = tokio::time::timeout(RESPONSE_WAIT, asked).await.ok()?.ok()?.into_inner();
+    let call = service.get_status(v1::GetStatusRequest { local: true });
+    let response = tokio::time::timeout(RESPONSE_WAIT, call).await.ok()?.ok()?.into_inner();
     cluster.nodes().iter().position(|node| node.name == response.leader)
 }

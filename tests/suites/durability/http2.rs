@@ -1,14 +1,20 @@
 //! Finds gRPC requests and their responses in the system calls of a node.
 //!
-//! A response belongs to the request on the same connection and HTTP/2 stream. Headers aren't decoded. Times are line numbers of
-//! the trace.
+//! A response belongs to the request on the same connection and HTTP/2 stream. Headers aren't decoded. Times are line numbers in
+//! the output of strace.
+//!
+//! Start with `exchanges`. For each connection, it joins the bytes of the system calls, splits them into HTTP/2 frames, and joins
+//! the frames of each stream into gRPC messages.
 
 use std::collections::BTreeMap;
 
 use super::strace::Call;
 
+/// The bytes with which a client starts an HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The type of a DATA frame.
 const DATA: u8 = 0;
+/// The type of a HEADERS frame.
 const HEADERS: u8 = 1;
 
 /// An HTTP/2 frame. For received frames, `at` is the line at which the node had read the last byte. For sent frames, it is the line
@@ -33,19 +39,21 @@ pub(crate) struct Exchange {
     pub(crate) requests: Vec<Message>,
     pub(crate) responses: Vec<Message>,
     /// The line at which the node started to send the response, including its headers.
-    pub(crate) answered: Option<usize>,
+    pub(crate) answered_at: Option<usize>,
 }
 
 /// Returns all gRPC calls that the node received at `address`.
 pub(crate) fn exchanges(calls: &[Call], address: &str) -> Vec<Exchange> {
     let accepted = format!("TCP:[{address}->");
     let mut connections: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
-    for call in calls.iter().filter(|call| call.on.starts_with(&accepted)) {
-        connections.entry(&call.on).or_default().push(call);
+    for call in calls.iter().filter(|call| call.target.starts_with(&accepted)) {
+        connections.entry(&call.target).or_default().push(call);
     }
     connections.values().flat_map(|calls| streams(calls)).collect()
 }
 
+/// Returns the gRPC calls on one connection. `calls` are the system calls on its socket. Returns nothing if the bytes that were
+/// read don't start with the HTTP/2 preface.
 fn streams(calls: &[&Call]) -> Vec<Exchange> {
     let read = calls.iter().filter(|call| call.reads()).map(|call| (call.bytes(), call.ended)).collect();
     let written = calls.iter().filter(|call| call.writes()).map(|call| (call.bytes(), call.began)).collect();
@@ -60,27 +68,31 @@ fn streams(calls: &[&Call]) -> Vec<Exchange> {
     for frame in frames(&written, 0, Edge::First) {
         found.entry(frame.stream).or_default().1.push(frame);
     }
+    // Stream 0 has only the control frames of the connection.
     let calls = found.into_iter().filter(|(stream, _)| *stream != 0);
     calls
         .map(|(_, (read, written))| Exchange {
             requests: messages(&read, Edge::Last),
             responses: messages(&written, Edge::First),
-            answered: written.iter().find(|frame| matches!(frame.kind, DATA | HEADERS)).map(|frame| frame.at),
+            answered_at: written
+                .iter()
+                .find(|frame| matches!(frame.kind, DATA | HEADERS))
+                .map(|frame| frame.at),
         })
         .collect()
 }
 
-/// Selects the byte that decides on which line a frame or a message is.
+/// A frame or a message can span several system calls. This selects whether it gets the line of its first or of its last byte.
 #[derive(Clone, Copy)]
 enum Edge {
     First,
     Last,
 }
 
-/// Bytes from several system calls, with the line of each call.
+/// Bytes that were joined from several pieces (system calls or frames), with the line of each piece.
 struct Pieces {
     bytes: Vec<u8>,
-    /// The end of each piece, and its line.
+    /// For each piece, the offset in `bytes` at which it ends, and its line.
     ends: Vec<(usize, usize)>,
 }
 
@@ -104,6 +116,8 @@ impl Pieces {
     }
 }
 
+/// Splits the bytes of one direction of a connection into frames, after the first `skipped` bytes. Each piece has the bytes of
+/// a system call and its line. An incomplete last frame is left out.
 fn frames(pieces: &[(&[u8], usize)], skipped: usize, edge: Edge) -> Vec<Frame> {
     let all = Pieces::new(pieces.iter().copied());
     let mut frames = Vec::new();
@@ -120,6 +134,7 @@ fn frames(pieces: &[(&[u8], usize)], skipped: usize, edge: Edge) -> Vec<Frame> {
     frames
 }
 
+/// Returns the gRPC messages in the frames of one direction of a stream.
 fn messages(frames: &[Frame], edge: Edge) -> Vec<Message> {
     let data = frames.iter().filter(|frame| frame.kind == DATA);
     let all = Pieces::new(data.map(|frame| (frame.payload.as_slice(), frame.at)));

@@ -2,7 +2,7 @@
 //!
 //! Needs: strace.
 //!
-//! The nodes run under strace. A test looks only at the order of the system calls:
+//! The nodes run under strace. A test checks that the system calls of a node have this order:
 //!
 //! 1. The node has read a request.
 //! 2. It starts to write the request to its log, and the write returns.
@@ -18,8 +18,11 @@
 //! - [`failed_flush`] makes a flush fail. The process must exit and must not repeat the flush.
 //! - [`damage`] changes bytes of stored files. The node must not start.
 //!
-//! Every test runs with both storage engines. `scripts/prove-durability.sh` removes flushes from the program and checks that these
-//! tests fail then.
+//! The other modules are helpers: `holder` is the client, `trace` starts strace and searches its output, `strace` parses that
+//! output, and `http2` finds the gRPC calls in it.
+//!
+//! All tests of the log run with both storage engines, `segments` and `sled`. `scripts/prove-durability.sh` plants bugs in the
+//! program, for example a missing flush, and checks that these tests fail then.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod damage;
@@ -43,8 +46,8 @@ use palisade_testkit::cluster::ProcessCluster;
 /// Maximum time of each wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Prepares nodes with a storage engine, without starting them.
-fn nodes(kind: EngineKind, count: usize) -> ProcessCluster {
+/// Prepares a cluster of `count` nodes with the storage engine `kind`, without starting them.
+fn prepare_cluster(kind: EngineKind, count: usize) -> ProcessCluster {
     let cluster = ProcessCluster::new(Path::new(env!("CARGO_BIN_EXE_palisade")), count).expect("a cluster");
     with_flags(cluster, kind, &[])
 }
@@ -54,17 +57,18 @@ fn with_flags(cluster: ProcessCluster, kind: EngineKind, more: &[&str]) -> Proce
     cluster.with_arguments(&[&["--storage", kind.as_str()], more].concat())
 }
 
-/// Returns the data directory of a node, as strace prints it.
-fn data(cluster: &ProcessCluster, node: usize) -> PathBuf {
+/// Returns the data directory of a node, as strace prints it: with symbolic links resolved.
+fn data_dir(cluster: &ProcessCluster, node: usize) -> PathBuf {
     let directory = std::fs::canonicalize(cluster.directory()).expect("the directory exists");
     directory.join(&cluster.nodes()[node].name)
 }
 
 /// Returns the log file of a node. The tests write so little that the first segment is enough.
 fn log_file(cluster: &ProcessCluster, kind: EngineKind, node: usize) -> PathBuf {
-    data(cluster, node).join(log_name(kind))
+    data_dir(cluster, node).join(log_name(kind))
 }
 
+/// Returns the path of the log file relative to the data directory.
 fn log_name(kind: EngineKind) -> &'static str {
     match kind {
         EngineKind::Sled => "log/db",
@@ -74,7 +78,7 @@ fn log_name(kind: EngineKind) -> &'static str {
 
 /// Calls `found` until it returns a value.
 async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    within(what, async {
+    with_timeout(what, async {
         loop {
             if let Some(found) = found() {
                 return found;
@@ -86,7 +90,7 @@ async fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Waits for a future, for at most [`WAIT_TIMEOUT`].
-async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(WAIT_TIMEOUT, future).await;
     done.unwrap_or_else(|_| panic!("{what}: not within {WAIT_TIMEOUT:?}"))
 }

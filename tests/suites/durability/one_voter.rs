@@ -7,8 +7,8 @@ use rustix::process::Signal;
 
 use super::holder::Holder;
 use super::http2::{Exchange, exchanges};
-use super::trace::{Trace, contains, wrap};
-use super::{data, log_file, nodes};
+use super::trace::{Trace, contains, run_under_strace};
+use super::{data_dir, log_file, prepare_cluster};
 
 #[tokio::test]
 async fn a_request_is_on_disk_before_the_response() {
@@ -18,8 +18,8 @@ async fn a_request_is_on_disk_before_the_response() {
 }
 
 async fn check(kind: EngineKind) {
-    let mut cluster = nodes(kind, 1);
-    let file = wrap(&mut cluster, 0, &[]);
+    let mut cluster = prepare_cluster(kind, 1);
+    let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
     let held = Holder::open(&cluster, 0).await.acquire_many("answered-after-the-flush", 40).await;
     cluster.signal(0, Signal::TERM);
@@ -32,15 +32,16 @@ async fn check(kind: EngineKind) {
             |call: &&Exchange| call.requests.iter().any(|message| contains(&message.bytes, lock.as_bytes()));
         let call =
             calls.iter().find(has_lock).unwrap_or_else(|| panic!("no request for {lock} in the trace"));
-        let (read, answered) = (call.requests[0].at, call.answered.expect("a response"));
-        let durable = trace.durable(&log, lock.as_bytes(), read);
+        let (read, answered) = (call.requests[0].at, call.answered_at.expect("a response"));
+        let durable = trace.durable_at(&log, lock.as_bytes(), read);
         assert!(
             durable.is_some_and(|durable| durable < answered),
             "{lock}: read at line {read}, durable at {durable:?}, response at {answered}"
         );
     }
+    // sled stores large values as separate files in `blobs`, and its flush doesn't cover them. So there must be no such file.
     if kind == EngineKind::Sled {
-        let blobs = fs::read_dir(data(&cluster, 0).join("log/blobs")).expect("sled has this directory");
-        assert_eq!(blobs.count(), 0, "sled doesn't flush files in this directory");
+        let blobs = fs::read_dir(data_dir(&cluster, 0).join("log/blobs")).expect("sled has this directory");
+        assert_eq!(blobs.count(), 0, "sled has written a file that it doesn't flush");
     }
 }

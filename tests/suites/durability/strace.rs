@@ -1,7 +1,8 @@
-//! Reads the output of `strace -f -yy -xx` as a list of system calls.
+//! Parses the output of `strace -f -yy -xx` into a list of system calls.
 //!
-//! A call has the line of its start and the line of its return. If one call returns on an earlier line than another one starts, it
-//! had ended before the other one started. Calls that didn't return are left out.
+//! Line numbers serve as times. Each call has the line of its start and the line of its return. They differ if another thread
+//! made a call in between: strace then prints `<unfinished ...>`, and later `<... resumed>`. If call A returns on an earlier
+//! line than call B starts, A had ended before B started. Calls that didn't return are left out.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use std::collections::BTreeMap;
 pub(crate) struct Call {
     /// The name, for example `fdatasync`.
     pub(crate) name: String,
-    /// The file or the connection of the first argument, if that is a file descriptor.
-    pub(crate) on: String,
+    /// The path or the TCP connection behind the first argument. Empty if that argument is not a file descriptor.
+    pub(crate) target: String,
     /// The string arguments. Reads and writes have one string, with the bytes that were really transferred.
     pub(crate) strings: Vec<Vec<u8>>,
-    /// True if the call wrote the data to disk before it returned.
+    /// True for a write with `RWF_DSYNC`, which returns only when the data is on disk.
     pub(crate) durable: bool,
     /// The result, or -1 for an error.
     pub(crate) result: i64,
@@ -27,8 +28,8 @@ pub(crate) struct Call {
 const READS: [&str; 4] = ["read", "recvfrom", "readv", "recvmsg"];
 const WRITES: [&str; 7] = ["write", "writev", "sendto", "sendmsg", "pwrite64", "pwritev", "pwritev2"];
 
-/// Returns the names of the traced calls.
-pub(crate) fn traced() -> String {
+/// Returns the names of the calls to trace, separated by commas.
+pub(crate) fn traced_calls() -> String {
     let files = ["fdatasync", "fsync", "sync_file_range", "mkdir", "rename", "renameat", "renameat2"];
     READS.into_iter().chain(WRITES).chain(files).collect::<Vec<_>>().join(",")
 }
@@ -55,40 +56,49 @@ impl Call {
 
 /// Returns the calls of a trace, in the order of their returns.
 pub(crate) fn parse(trace: &str) -> Vec<Call> {
-    let mut entered: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
+    let mut unfinished: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
     let mut calls = Vec::new();
     for (at, line) in trace.lines().enumerate() {
         let Some((thread, rest)) = line.split_once(' ') else { continue };
         let rest = rest.trim_start();
         if let Some(head) = rest.strip_suffix(" <unfinished ...>") {
-            entered.insert(thread, (at, head));
+            unfinished.insert(thread, (at, head));
         } else if let Some(tail) = rest.strip_prefix("<... ") {
             let (began, head) =
-                entered.remove(thread).unwrap_or_else(|| panic!("no start of this call: {line}"));
+                unfinished.remove(thread).unwrap_or_else(|| panic!("no start of this call: {line}"));
             let (_, tail) = tail.split_once(" resumed>").unwrap_or_else(|| panic!("cannot read: {line}"));
-            calls.extend(call(&format!("{head}{tail}"), began, at));
+            calls.extend(parse_call(&format!("{head}{tail}"), began, at));
         } else {
-            calls.extend(call(rest, at, at));
+            calls.extend(parse_call(rest, at, at));
         }
     }
     calls
 }
 
-fn call(text: &str, began: usize, ended: usize) -> Option<Call> {
+/// Parses `name(arguments) = result`. Returns `None` for other lines, such as signals and exits.
+fn parse_call(text: &str, began: usize, ended: usize) -> Option<Call> {
     let (name, arguments) = text.split_once('(')?;
     let (arguments, result) = arguments.rsplit_once(" = ")?;
     let result = result.split(' ').next()?.parse().ok()?;
     let mut strings = strings(arguments);
-    if let Ok(moved) = usize::try_from(result)
-        && READS.iter().chain(&WRITES).any(|mover| *mover == name)
+    if let Ok(transferred) = usize::try_from(result)
+        && READS.iter().chain(&WRITES).any(|known| *known == name)
     {
         let mut bytes = strings.concat();
-        assert!(bytes.len() >= moved, "the trace has only {} of {moved} bytes", bytes.len());
-        bytes.truncate(moved);
+        assert!(bytes.len() >= transferred, "the trace has only {} of {transferred} bytes", bytes.len());
+        bytes.truncate(transferred);
         strings = vec![bytes];
     }
     let durable = name == "pwritev2" && arguments.contains("RWF_DSYNC");
-    Some(Call { name: name.to_owned(), on: descriptor(arguments), strings, durable, result, began, ended })
+    Some(Call {
+        name: name.to_owned(),
+        target: descriptor(arguments),
+        strings,
+        durable,
+        result,
+        began,
+        ended,
+    })
 }
 
 /// Returns the file or the connection of the first argument.
@@ -106,6 +116,7 @@ fn descriptor(arguments: &str) -> String {
     }
 }
 
+/// Returns the quoted arguments. With `-xx`, strace prints each byte as a hex escape, so a string never contains a quote.
 fn strings(arguments: &str) -> Vec<Vec<u8>> {
     arguments.split('"').skip(1).step_by(2).map(unescape).collect()
 }
@@ -124,8 +135,9 @@ fn an_interrupted_call_has_its_own_start_and_return() {
                  8 <... fdatasync resumed>) = -1 EIO (Input/output error) (INJECTED)\n\
                  7 +++ exited with 0 +++\n";
     let calls = parse(trace);
-    let found =
-        calls.iter().map(|call| (call.name.as_str(), call.on.as_str(), call.result, call.began, call.ended));
+    let found = calls
+        .iter()
+        .map(|call| (call.name.as_str(), call.target.as_str(), call.result, call.began, call.ended));
     let found: Vec<_> = found.collect();
     assert_eq!(
         found,

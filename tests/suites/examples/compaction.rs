@@ -1,5 +1,8 @@
-//! Tests the example `compaction`. It merges all segments of a bucket, lists the new one in the manifest, and deletes
-//! the old ones. The fence protects the manifest.
+//! Tests the example `compaction`, which stores orders in a bucket of an object store.
+//!
+//! The orders are in objects called segments, and one more object, the manifest, lists the current segments. `add` uploads a
+//! segment. `merge` joins all segments into a new one, lists only that one in the manifest, and deletes the old ones. The fence
+//! protects the manifest, unless the example runs with `--unconditional`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +14,7 @@ use super::{drill, example, run, text};
 
 const LOCK: &str = "orders/shard-7";
 
-/// A bucket, and the program with its usual flags.
+/// A bucket in a temporary folder, the binary of the example, and the flags that `arguments` adds to each command.
 struct Bucket {
     program: PathBuf,
     folder: tempfile::TempDir,
@@ -24,11 +27,11 @@ impl Bucket {
         let folder = tempfile::tempdir().unwrap();
         let (program, flags) = (example("compaction"), flags.iter().map(|&flag| flag.to_owned()).collect());
         let bucket = Self { program, folder, flags };
-        bucket.done("new", &[]).await;
+        bucket.run_ok("new", &[]).await;
         // The commands `add` and `merge` acquire the lock.
         let context = live.save(&live.root_context()).display().to_string();
-        let locked = ["--lock", LOCK, "--ttl", "2", "--context", &context];
-        let flags = [&bucket.flags[..], &locked.map(str::to_owned)].concat();
+        let lock_flags = ["--lock", LOCK, "--ttl", "2", "--context", &context];
+        let flags = [&bucket.flags[..], &lock_flags.map(str::to_owned)].concat();
         Self { flags, ..bucket }
     }
 
@@ -36,17 +39,18 @@ impl Bucket {
         self.folder.path().to_str().unwrap()
     }
 
-    fn words<'a>(&'a self, act: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+    fn arguments<'a>(&'a self, subcommand: &'a str, more: &[&'a str]) -> Vec<&'a str> {
         let flags = self.flags.iter().map(String::as_str);
-        [act, self.path()].into_iter().chain(more.iter().copied()).chain(flags).collect()
+        [subcommand, self.path()].into_iter().chain(more.iter().copied()).chain(flags).collect()
     }
 
-    async fn done(&self, act: &str, more: &[&str]) {
-        let result = run(&self.program, &self.words(act, more)).await;
-        assert!(result.status.success(), "{act}: {} {}", text(&result.stdout), text(&result.stderr));
+    /// Runs a subcommand of the example, which must succeed.
+    async fn run_ok(&self, subcommand: &str, more: &[&str]) {
+        let result = run(&self.program, &self.arguments(subcommand, more)).await;
+        assert!(result.status.success(), "{subcommand}: {} {}", text(&result.stdout), text(&result.stderr));
     }
 
-    /// Returns all lines without their tokens, or `None` if a segment of the manifest is missing.
+    /// Returns all stored orders without their tokens, or `None` if a segment of the manifest is missing.
     async fn read(&self, flags: &[&str]) -> Option<Vec<String>> {
         let result = run(&self.program, &[&["read", self.path()], flags].concat()).await;
         let line = |line: &str| line.split_once(' ').unwrap().1.to_owned();
@@ -54,24 +58,24 @@ impl Bucket {
     }
 
     /// Returns the number of objects, without the manifest.
-    fn segments(&self) -> usize {
-        fn files(folder: &Path) -> usize {
+    fn segment_count(&self) -> usize {
+        fn count_files(folder: &Path) -> usize {
             let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-            entries.map(|path| if path.is_dir() { files(&path) } else { 1 }).sum()
+            entries.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
         }
-        files(&self.folder.path().join("objects")) - 1
+        count_files(&self.folder.path().join("objects")) - 1
     }
 
     /// Pauses a merge of two segments before it writes the manifest, adds a third segment, and continues the merge.
     ///
     /// Returns the exit code and the output of the merge.
-    async fn paused(&self) -> (Option<i32>, String) {
-        self.done("add", &["first"]).await;
-        self.done("add", &["second"]).await;
-        let mut job = Job::start(&self.program, &self.words("merge", &["--stop"]));
+    async fn merge_with_pause(&self) -> (Option<i32>, String) {
+        self.run_ok("add", &["first"]).await;
+        self.run_ok("add", &["second"]).await;
+        let mut job = Job::start(&self.program, &self.arguments("merge", &["--stop"]));
         job.stopped().await;
-        assert_eq!(self.segments(), 3, "the merged segment must be uploaded");
-        self.done("add", &["third"]).await;
+        assert_eq!(self.segment_count(), 3, "the merged segment must be uploaded");
+        self.run_ok("add", &["third"]).await;
         job.signal(Signal::CONT);
         job.end().await
     }
@@ -81,33 +85,34 @@ impl Bucket {
 async fn paused_merge_is_rejected_and_loses_no_orders() {
     let live = Live::start_secure(3).await;
     let bucket = Bucket::new(&live, &[]).await;
-    let (code, output) = bucket.paused().await;
+    let (code, output) = bucket.merge_with_pause().await;
     assert_eq!(code, Some(4), "{output}");
     assert!(output.starts_with("rejected: "), "{output}");
     let all = ["first", "second", "third"].map(str::to_owned).to_vec();
     assert_eq!(bucket.read(&[]).await.as_ref(), Some(&all));
     // The next merge replaces all segments and deletes the old ones.
-    bucket.done("merge", &[]).await;
+    bucket.run_ok("merge", &[]).await;
     assert_eq!(bucket.read(&[]).await, Some(all));
-    assert_eq!(bucket.segments(), 1);
+    assert_eq!(bucket.segment_count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_fence_a_paused_merge_loses_all_orders() {
     let live = Live::start_secure(3).await;
     let bucket = Bucket::new(&live, &["--unconditional"]).await;
-    let (code, output) = bucket.paused().await;
+    let (code, output) = bucket.merge_with_pause().await;
     assert!(output.starts_with("done"), "the write must be accepted: {output}");
     assert_eq!(code, Some(1), "releasing the lost lock must fail");
     assert_eq!(bucket.read(&["--unconditional"]).await, None, "the manifest must list a deleted segment");
 }
 
-/// Runs the drill. It also checks the content of the bucket.
-async fn drilled(live: &Live, flags: &[&str]) -> (Option<i32>, String) {
+/// Runs `palisade drill` with a merge in a new bucket. Returns the exit code and the output of the drill.
+async fn run_drill(live: &Live, flags: &[&str]) -> (Option<i32>, String) {
     let bucket = Bucket::new(live, flags).await;
     let job = bucket.program.to_str().unwrap();
     let read = format!("{job} read {} {}", bucket.path(), flags.join(" "));
-    // The order of the second run must still be there after the late write of the first run.
+    // The drill runs the merge twice, and pauses the first run. After the late write of that run, the order of the second run
+    // must still be there. Each line starts with the token of its writer, and the variable has the token of the second run.
     let verify = format!("{read} | grep \"^$PALISADE_DRILL_SECOND \"");
     let command = [&[job, "merge", bucket.path(), "--stop", "an order"], flags].concat();
     drill(live, LOCK, &["--verify", &verify], &command).await
@@ -116,10 +121,10 @@ async fn drilled(live: &Live, flags: &[&str]) -> (Option<i32>, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_passes_only_with_the_fence() {
     let live = Live::start_secure(3).await;
-    let (code, page) = drilled(&live, &[]).await;
-    assert_eq!(code, Some(0), "{page}");
-    assert!(page.starts_with("REJECTED"), "{page}");
-    let (code, page) = drilled(&live, &["--unconditional"]).await;
-    assert_eq!(code, Some(1), "{page}");
-    assert!(page.starts_with("ACCEPTED"), "{page}");
+    let (code, output) = run_drill(&live, &[]).await;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.starts_with("REJECTED"), "{output}");
+    let (code, output) = run_drill(&live, &["--unconditional"]).await;
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.starts_with("ACCEPTED"), "{output}");
 }

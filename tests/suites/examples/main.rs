@@ -1,7 +1,7 @@
 //! Runs the examples `compaction` and `payout` as processes with a real cluster.
 //!
-//! One process is paused until its lease has expired, another one works, and the first one continues. Each test runs with the fence
-//! and without it.
+//! Both are in `crates/fence/examples`. In each test, one process is paused until its lease has expired, a second one gets the
+//! lock and writes, and then the first one continues. Each example is tested with its fence and without it.
 //!
 //! Needs: PostgreSQL.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
@@ -12,7 +12,7 @@ mod compaction;
 mod live;
 mod payout;
 #[path = "../stores/server.rs"]
-#[allow(dead_code, reason = "the other suite uses the rest")]
+#[allow(dead_code, reason = "the suite `stores` uses the rest")]
 mod server;
 
 use std::ffi::OsStr;
@@ -21,6 +21,7 @@ use std::process::{Output, Stdio};
 
 use self::live::Live;
 
+/// Builds an example of `palisade-fence`, and returns the path of its binary.
 fn example(name: &str) -> PathBuf {
     live::example::built(name, &["--package", "palisade-fence", "--features", "examples"])
 }
@@ -39,7 +40,8 @@ async fn run<S: AsRef<OsStr>>(program: &Path, arguments: &[S]) -> Output {
 /// Runs `palisade drill` with this command. Returns its exit code and its output.
 async fn drill(live: &Live, lock: &str, flags: &[&str], command: &[&str]) -> (Option<i32>, String) {
     let mut drill = live.palisade();
-    // The commands stop themselves. By default, the drill would stop a slow one too early, after 1 s.
+    // The examples pause themselves with SIGSTOP right before their write. By default, the drill pauses its command after 1 s.
+    // On a slow machine, that could be before the example has reached this point.
     drill.args(["drill", lock, "--after=30s", "--rejected-exit-code", "4"]).args(flags);
     drill.arg("--").args(command).stdin(Stdio::null());
     let output = live::soon("the drill ends", tokio::process::Command::from(drill).output()).await.unwrap();

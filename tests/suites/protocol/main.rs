@@ -1,7 +1,9 @@
-//! Clients in other languages can use the protocol: `protoc` and buf accept its files, and a node describes its service.
+//! Checks that clients in other languages can use the protocol: `protoc` and buf accept the `.proto` files, and a node describes
+//! its service through gRPC reflection.
 //!
-//! Needs: protoc, python3 with venv, and PyPI. `protoc` is the one of the distribution (3.21 in Debian 12); the current
-//! one, buf and the reflection client are installed from `requirements.txt` into a virtual environment below `target`.
+//! Needs: protoc, python3 with venv, and PyPI. The `protoc` of the distribution serves as an old version (3.21 in Debian 12).
+//! A current `protoc`, buf and the reflection client are installed from `requirements.txt` into a virtual environment in
+//! `target`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 use std::path::{Path, PathBuf};
@@ -15,18 +17,18 @@ const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/protocol"
 /// A method without arguments, for the reflection client.
 const METHOD: &str = "palisade.v1.LockService/GetStatus";
 
-/// The programs of the virtual environment.
-static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+/// The `bin` folder of the Python virtual environment, which is set up at the first use.
+static VENV_BIN: LazyLock<PathBuf> = LazyLock::new(|| {
     let environment = Path::new(env!("CARGO_TARGET_TMPDIR")).join("protocol");
     let programs = environment.join("bin");
-    succeed(Command::new("python3").args(["-m", "venv"]).arg(&environment));
+    run_ok(Command::new("python3").args(["-m", "venv"]).arg(&environment));
     let requirements = format!("{SUITE}/requirements.txt");
-    succeed(Command::new(programs.join("pip")).args(["install", "--quiet", "--requirement", &requirements]));
+    run_ok(Command::new(programs.join("pip")).args(["install", "--quiet", "--requirement", &requirements]));
     programs
 });
 
-/// Runs a command that must end with 0. Returns what it printed.
-fn succeed(command: &mut Command) -> String {
+/// Runs a command that must exit with 0. Returns its stdout and stderr.
+fn run_ok(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{command:?}: {}\n{printed}", output.status);
@@ -38,7 +40,7 @@ fn compile(protoc: &mut Command) {
     let folder = tempfile::tempdir().unwrap();
     let files =
         std::fs::read_dir(format!("{PROTOS}/palisade/v1")).unwrap().map(|entry| entry.unwrap().path());
-    let printed = succeed(
+    let printed = run_ok(
         protoc.arg("-I").arg(PROTOS).arg("--python_out").arg(folder.path()).args(files.collect::<Vec<_>>()),
     );
     assert_eq!(printed, "");
@@ -51,12 +53,12 @@ fn old_protoc_compiles_the_client_api() {
 
 #[test]
 fn current_protoc_compiles_the_client_api() {
-    compile(Command::new(PYTHON.join("python")).args(["-m", "grpc_tools.protoc"]));
+    compile(Command::new(VENV_BIN.join("python")).args(["-m", "grpc_tools.protoc"]));
 }
 
 #[test]
 fn buf_lint_finds_nothing() {
-    assert_eq!(succeed(Command::new(PYTHON.join("buf")).arg("lint").current_dir(PROTOS)), "");
+    assert_eq!(run_ok(Command::new(VENV_BIN.join("buf")).arg("lint").current_dir(PROTOS)), "");
 }
 
 #[test]
@@ -66,16 +68,9 @@ fn reflection_client_finds_and_calls_a_method() {
     cluster.start_all().unwrap();
     let context = cluster.directory().join("context.json").display().to_string();
     let create = ["context", "new", &context, "--endpoints", &cluster.endpoints()[0], "--key"];
-    succeed(Command::new(program).args(create).arg(cluster.key_file()));
-    succeed(Command::new(program).args([
-        "--context",
-        &context,
-        "--timeout",
-        "60s",
-        "status",
-        "--wait-ready",
-    ]));
+    run_ok(Command::new(program).args(create).arg(cluster.key_file()));
+    run_ok(Command::new(program).args(["--context", &context, "--timeout", "60s", "status", "--wait-ready"]));
     let client = format!("{SUITE}/reflection.py");
-    let printed = succeed(Command::new(PYTHON.join("python")).args([&client, &context, METHOD]));
+    let printed = run_ok(Command::new(VENV_BIN.join("python")).args([&client, &context, METHOD]));
     assert!(printed.contains("cluster_name: \"test\""), "{printed}");
 }

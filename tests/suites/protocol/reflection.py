@@ -1,4 +1,4 @@
-"""Calls a method of a node without its protos: python3 reflection.py CONTEXT SERVICE/METHOD"""
+"""Calls a method of a node without the .proto files, through gRPC reflection: python3 reflection.py CONTEXT SERVICE/METHOD"""
 
 import json
 import sys
@@ -11,7 +11,10 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoRe
 
 
 def services(channel, version):
-    """Lists the services. Both versions of reflection have the same messages; the Python library calls only v1alpha."""
+    """Lists the services through one version of the reflection API, "v1" or "v1alpha".
+
+    The Python library supports only v1alpha. Both versions have the same messages, so this function builds the call itself.
+    """
     list_services = channel.stream_stream(
         f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
         reflection_pb2.ServerReflectionRequest.SerializeToString,

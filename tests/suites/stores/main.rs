@@ -1,5 +1,8 @@
 //! Runs the conformance tests of `palisade-fence` for PostgreSQL, Redis and object stores: fixed scenarios, and random runs.
 //!
+//! The tests themselves are in `palisade_fence::conformance`. For each store, a module here implements their trait `Subject`: a
+//! resource to which lock holders append lines through a fence. The module also has the tests that apply only to its store.
+//!
 //! Needs: PostgreSQL and `redis-server`. The tests start their own servers, each with a temporary folder and a socket in it.
 //!
 //! `PALISADE_STORE_RUNS` sets the number of random runs per store. The default is 50.
@@ -15,6 +18,8 @@ use palisade_fence::conformance::Subject;
 use palisade_fence::conformance::runs::check;
 use palisade_fence::fence::Scope;
 
+/// Runs random histories in which paused or disconnected holders write to the resource that `make` creates. Panics if the fence
+/// accepts a stale write. Prints the statistics of the runs with the fence and of those without it.
 fn random_runs<S: Subject>(name: &str, make: impl Fn(Scope) -> S) {
     let runs = std::env::var("PALISADE_STORE_RUNS").map_or(50, |runs| runs.parse().unwrap());
     let (fenced, unfenced) = check(make, runs);

@@ -1,4 +1,10 @@
-//! Tests the adapter for object stores with an in-memory store that imitates the properties of others.
+//! Tests the adapter for object stores. The tests use an in-memory store, and `QuirkyStore`, which imitates difficult
+//! properties of real stores.
+//!
+//! The adapter keeps the data and the high-water marks in one object. It reads the object, checks the token, and writes the
+//! object back on the condition that its entity tag (`ETag`) is unchanged.
+//!
+//! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
 use std::fmt;
 use std::future::Future;
@@ -32,32 +38,33 @@ fn path() -> Path {
     Path::from("orders/manifest")
 }
 
-fn run<R>(work: impl Future<Output = R>) -> R {
+fn block_on<R>(work: impl Future<Output = R>) -> R {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
 }
 
-/// How the store differs from the in-memory store.
+/// How a `QuirkyStore` differs from the plain in-memory store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum Quirk {
     /// The entity tag is a hash of the content, as in some stores.
     ContentHashAsTag,
     /// Each write succeeds, even if its condition is false.
     IgnoresConditions,
 }
 
-struct Store {
-    kind: Kind,
+struct QuirkyStore {
+    quirk: Quirk,
     objects: InMemory,
+    /// Makes the check of a condition and its write one atomic step.
     writing: tokio::sync::Mutex<()>,
-    /// If true, the response to the next write is lost. The client repeats the write, which fails because the first one has
-    /// succeeded.
+    /// If true, the next write succeeds but returns "condition failed". This happens with a real store if the response is lost:
+    /// its client library repeats the write, and the first attempt has changed the entity tag by then.
     lose_response: AtomicBool,
 }
 
-impl Store {
-    fn new(kind: Kind) -> Arc<Self> {
+impl QuirkyStore {
+    fn new(quirk: Quirk) -> Arc<Self> {
         let (objects, writing) = (InMemory::new(), tokio::sync::Mutex::new(()));
-        Arc::new(Self { kind, objects, writing, lose_response: AtomicBool::new(false) })
+        Arc::new(Self { quirk, objects, writing, lose_response: AtomicBool::new(false) })
     }
 
     async fn tag(&self, at: &Path) -> Result<String> {
@@ -66,24 +73,24 @@ impl Store {
     }
 }
 
-impl fmt::Debug for Store {
+impl fmt::Debug for QuirkyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.kind.fmt(f)
+        self.quirk.fmt(f)
     }
 }
 
-impl fmt::Display for Store {
+impl fmt::Display for QuirkyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
 }
 
 #[async_trait]
-impl ObjectStore for Store {
+impl ObjectStore for QuirkyStore {
     async fn put_opts(&self, at: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let _writing = self.writing.lock().await;
         let condition_failed = |why: &str| Error::Precondition { path: at.to_string(), source: why.into() };
-        if self.kind == Kind::ContentHashAsTag {
+        if self.quirk == Quirk::ContentHashAsTag {
             match options.mode {
                 PutMode::Overwrite => (),
                 PutMode::Create if self.objects.head(at).await.is_err() => (),
@@ -144,30 +151,30 @@ impl ObjectStore for Store {
 }
 
 /// The subject of the conformance tests: an object that is written through a fence.
-struct Lines {
+struct FencedLines {
     fence: Fence<ObjectResource>,
     scope: Scope,
     store: Arc<dyn ObjectStore>,
 }
 
-fn lines(store: Arc<dyn ObjectStore>, scope: Scope) -> Lines {
-    let resource = run(ObjectResource::create(Arc::clone(&store), path())).unwrap();
-    Lines { fence: Fence::new(resource, scope.clone()), scope, store }
+fn new_subject(store: Arc<dyn ObjectStore>, scope: Scope) -> FencedLines {
+    let resource = block_on(ObjectResource::create(Arc::clone(&store), path())).unwrap();
+    FencedLines { fence: Fence::new(resource, scope.clone()), scope, store }
 }
 
 fn with_line(data: &Bytes, line: &str) -> Bytes {
     [data, line.as_bytes(), b"\n"].concat().into()
 }
 
-impl Subject for Lines {
+impl Subject for FencedLines {
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError> {
-        run(self.fence.claim(held))
+        block_on(self.fence.claim(held))
     }
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
         // With many concurrent writers, a write can fail repeatedly. Then it has to be repeated, as the error says.
         loop {
-            match run(self.fence.update(held, |data| Ok(with_line(data, line)))) {
+            match block_on(self.fence.update(held, |data| Ok(with_line(data, line)))) {
                 Err(FenceError::Contended { .. }) => (),
                 outcome => return outcome,
             }
@@ -175,76 +182,77 @@ impl Subject for Lines {
     }
 
     fn raise_to_floor(&self, floor: &SignedFloor) -> Result<HighWaterMark, FenceError> {
-        run(self.fence.raise_to_floor(floor))
+        block_on(self.fence.raise_to_floor(floor))
     }
 
     fn lines(&self) -> Vec<String> {
-        let data = run(self.fence.adapter().read()).unwrap();
+        let data = block_on(self.fence.adapter().read()).unwrap();
         String::from_utf8(data.to_vec()).unwrap().lines().map(str::to_owned).collect()
     }
 
     fn reopen(self) -> Self {
-        let resource = run(ObjectResource::open(Arc::clone(&self.store), path())).unwrap();
+        let resource = block_on(ObjectResource::open(Arc::clone(&self.store), path())).unwrap();
         Self { fence: Fence::new(resource, self.scope.clone()), ..self }
     }
 
     fn append_without_fence(&self, line: &str) {
-        run(async {
+        block_on(async {
             let body = self.store.get(&path()).await.unwrap().bytes().await.unwrap();
             self.store.put(&path(), with_line(&body, line).into()).await.unwrap();
         });
     }
 
-    /// The data has been uploaded to another object, and the process dies before it updates the fenced one.
+    /// Imitates a process that uploads its data to a separate object, and dies before it updates the fenced object.
     fn crash_before_commit(self, held: &dyn HeldLock, line: &str) -> Option<Self> {
         let at = self.fence.data_path(held, "0001");
-        run(self.store.put(&at, line.to_owned().into_bytes().into())).unwrap();
+        block_on(self.store.put(&at, line.to_owned().into_bytes().into())).unwrap();
         Some(self.reopen())
     }
 }
 
 #[test]
 fn object_store_passes_all_scenarios() {
-    check(|scope| lines(Arc::new(InMemory::new()), scope));
+    check(|scope| new_subject(Arc::new(InMemory::new()), scope));
 }
 
 #[test]
 fn store_with_content_hashes_as_tags_passes_all_scenarios() {
-    check(|scope| lines(Store::new(Kind::ContentHashAsTag), scope));
+    check(|scope| new_subject(QuirkyStore::new(Quirk::ContentHashAsTag), scope));
 }
 
 #[test]
 fn object_store_passes_random_runs() {
-    random_runs("object store", |scope| lines(Store::new(Kind::ContentHashAsTag), scope));
+    random_runs("object store", |scope| new_subject(QuirkyStore::new(Quirk::ContentHashAsTag), scope));
 }
 
-fn setup(store: Arc<dyn ObjectStore>) -> (SigningCluster, Lines) {
+/// Returns a fake cluster that signs any token, and an empty resource that its lock `a` protects.
+fn setup(store: Arc<dyn ObjectStore>) -> (SigningCluster, FencedLines) {
     let cluster = SigningCluster::new(1);
     let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
-    (cluster, lines(store, scope))
+    (cluster, new_subject(store, scope))
 }
 
-/// If a newer holder writes the same data, the entity tag doesn't change. So a condition alone accepts the late write of a paused
-/// holder. The fence rejects it, because the object contains the token.
+/// If the entity tag is a hash of the content and a newer holder writes the same data, the tag doesn't change. So a conditional
+/// write without a fence accepts the late write of a paused holder. The fence rejects it, because the object contains the token.
 #[test]
 fn stale_write_is_rejected_even_if_the_data_is_identical() {
-    let store = Store::new(Kind::ContentHashAsTag);
-    let (bare, bytes) = (Path::from("bare"), || PutPayload::from_static(b"same"));
-    run(async {
-        store.put(&bare, bytes()).await.unwrap();
-        let seen_before_the_pause = store.head(&bare).await.unwrap().e_tag;
-        store.put(&bare, bytes()).await.unwrap();
+    let store = QuirkyStore::new(Quirk::ContentHashAsTag);
+    let (unfenced, bytes) = (Path::from("bare"), || PutPayload::from_static(b"same"));
+    block_on(async {
+        store.put(&unfenced, bytes()).await.unwrap();
+        let seen_before_the_pause = store.head(&unfenced).await.unwrap().e_tag;
+        store.put(&unfenced, bytes()).await.unwrap();
         let condition = PutMode::Update(UpdateVersion { e_tag: seen_before_the_pause, version: None });
         let stale = PutPayload::from_static(b"stale");
         let options = PutOptions { mode: condition, ..PutOptions::default() };
         assert!(
-            store.put_opts(&bare, stale, options).await.is_ok(),
+            store.put_opts(&unfenced, stale, options).await.is_ok(),
             "the condition alone must accept the stale write"
         );
     });
     let (cluster, subject) = setup(store);
     let (old, new) = (cluster.exclusive("a", 34), cluster.exclusive("a", 41));
-    run(async {
+    block_on(async {
         subject.fence.update(&old, |_| Ok("same".into())).await.unwrap();
         subject.fence.update(&new, |_| Ok("same".into())).await.unwrap();
         assert!(subject.fence.update(&old, |_| Ok("stale".into())).await.unwrap_err().is_stale());
@@ -256,13 +264,13 @@ fn stale_write_is_rejected_even_if_the_data_is_identical() {
 /// The fence reads the object again, and rejects the old token before it calls the closure a second time.
 #[test]
 fn claim_between_read_and_write_rejects_the_write() {
-    let (cluster, subject) = setup(Store::new(Kind::ContentHashAsTag));
+    let (cluster, subject) = setup(QuirkyStore::new(Quirk::ContentHashAsTag));
     let (old, new) = (cluster.exclusive("a", 34), cluster.exclusive("a", 41));
     subject.append(&old, "old").unwrap();
     let mut calls = 0;
-    let result = run(subject.fence.update(&old, |data| {
+    let result = block_on(subject.fence.update(&old, |data| {
         calls += 1;
-        // The claim needs its own thread, because `run` can't be called inside `run`.
+        // The claim needs its own thread, because `block_on` can't be nested.
         std::thread::scope(|threads| threads.spawn(|| subject.claim(&new).unwrap()).join().unwrap());
         Ok(with_line(data, "stale"))
     }));
@@ -271,11 +279,13 @@ fn claim_between_read_and_write_rejects_the_write() {
     assert_eq!(subject.lines(), ["old"]);
 }
 
+/// Two tasks of one holder append the same line at the same time, so the condition of the slower write fails. Its task must not
+/// mistake the other write for its own write with a lost response. It must append its line as well.
 #[test]
 fn identical_concurrent_writes_are_both_done() {
-    let (cluster, subject) = setup(Store::new(Kind::ContentHashAsTag));
+    let (cluster, subject) = setup(QuirkyStore::new(Quirk::ContentHashAsTag));
     let (held, other_write) = (cluster.exclusive("a", 34), std::sync::Once::new());
-    let written = run(subject.fence.update(&held, |data| {
+    let written = block_on(subject.fence.update(&held, |data| {
         let append = || subject.append(&held, "same").unwrap();
         other_write.call_once(|| std::thread::scope(|threads| threads.spawn(append).join().unwrap()));
         Ok(with_line(data, "same"))
@@ -286,7 +296,7 @@ fn identical_concurrent_writes_are_both_done() {
 
 #[test]
 fn write_with_a_lost_response_is_done_once() {
-    let store = Store::new(Kind::ContentHashAsTag);
+    let store = QuirkyStore::new(Quirk::ContentHashAsTag);
     let (cluster, subject) = setup(Arc::clone(&store) as _);
     store.lose_response.store(true, Ordering::Relaxed);
     subject.append(&cluster.exclusive("a", 34), "once").unwrap();
@@ -296,10 +306,10 @@ fn write_with_a_lost_response_is_done_once() {
 
 #[test]
 fn store_that_ignores_conditions_is_rejected() {
-    let store: Arc<dyn ObjectStore> = Store::new(Kind::IgnoresConditions);
-    let made = run(ObjectResource::create(Arc::clone(&store), path()));
-    assert!(matches!(made, Err(FenceError::Unfit { .. })), "{made:?}");
-    let opened = run(ObjectResource::open(store, path()));
+    let store: Arc<dyn ObjectStore> = QuirkyStore::new(Quirk::IgnoresConditions);
+    let created = block_on(ObjectResource::create(Arc::clone(&store), path()));
+    assert!(matches!(created, Err(FenceError::Unfit { .. })), "{created:?}");
+    let opened = block_on(ObjectResource::open(store, path()));
     assert!(matches!(opened, Err(FenceError::NoMarks { .. })), "{opened:?}");
 }
 
@@ -307,12 +317,12 @@ fn store_that_ignores_conditions_is_rejected() {
 fn missing_object_rejects_every_token() {
     let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let (cluster, subject) = setup(Arc::clone(&store));
-    let again = run(ObjectResource::create(Arc::clone(&store), path()));
+    let again = block_on(ObjectResource::create(Arc::clone(&store), path()));
     assert!(matches!(again, Err(FenceError::MarksExist { .. })), "{again:?}");
     subject.append(&cluster.exclusive("a", 34), "kept").unwrap();
     assert_eq!(subject.lines(), ["kept"]);
-    run(store.delete(&path())).unwrap();
-    assert!(matches!(run(ObjectResource::open(store, path())), Err(FenceError::NoMarks { .. })));
+    block_on(store.delete(&path())).unwrap();
+    assert!(matches!(block_on(ObjectResource::open(store, path())), Err(FenceError::NoMarks { .. })));
     assert!(matches!(subject.claim(&cluster.exclusive("a", 90)), Err(FenceError::NoMarks { .. })));
 }
 
@@ -321,18 +331,21 @@ fn damaged_object_rejects_every_token() {
     let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
     let (cluster, subject) = setup(Arc::clone(&store));
     subject.append(&cluster.exclusive("a", 34), "kept").unwrap();
-    let good = run(async { store.get(&path()).await.unwrap().bytes().await.unwrap() });
-    let header = good.iter().position(|byte| *byte == b'\n').unwrap();
+    let good = block_on(async { store.get(&path()).await.unwrap().bytes().await.unwrap() });
+    let header_end = good.iter().position(|byte| *byte == b'\n').unwrap();
     // The header is cut off at each byte, has a second mark that is incomplete, or has a mark of 0.
-    let twice = String::from_utf8(good.to_vec()).unwrap().replace("]}", ",{\"cluster\":\"00\"}]}");
-    let mut damaged: Vec<Bytes> = (0..=header).map(|end| good.slice(..end)).collect();
-    damaged.extend([twice.into(), String::from_utf8(good.to_vec()).unwrap().replace(":34", ":0").into()]);
+    let incomplete_mark = String::from_utf8(good.to_vec()).unwrap().replace("]}", ",{\"cluster\":\"00\"}]}");
+    let mut damaged: Vec<Bytes> = (0..=header_end).map(|end| good.slice(..end)).collect();
+    damaged.extend([
+        incomplete_mark.into(),
+        String::from_utf8(good.to_vec()).unwrap().replace(":34", ":0").into(),
+    ]);
     for bytes in damaged {
-        run(store.put(&path(), bytes.clone().into())).unwrap();
+        block_on(store.put(&path(), bytes.clone().into())).unwrap();
         let result = subject.claim(&cluster.exclusive("a", 90));
         assert!(matches!(result, Err(FenceError::Damaged { .. })), "{result:?} with {bytes:?}");
     }
-    run(store.put(&path(), good.into())).unwrap();
+    block_on(store.put(&path(), good.into())).unwrap();
     assert!(subject.append(&cluster.exclusive("a", 33), "stale").unwrap_err().is_stale());
 }
 
@@ -341,11 +354,12 @@ fn mark_can_be_reset_and_data_paths_contain_the_token() {
     let (cluster, subject) = setup(Arc::new(InMemory::new()));
     let lock = LockName::new("a").unwrap();
     let holder = cluster.exclusive("a", 34);
+    // The highest possible token locks out all holders, until the mark is reset.
     subject.claim(&cluster.exclusive("a", palisade_core::limits::TOKEN_MAX)).unwrap();
     assert!(subject.claim(&holder).unwrap_err().is_stale());
     let mark = Token::new(34).map(HighWaterMark);
-    run(subject.fence.reset_high_water_mark(&lock, Slot(0), mark)).unwrap();
-    assert_eq!(run(subject.fence.high_water_mark(&lock, Slot(0))).unwrap(), mark);
+    block_on(subject.fence.reset_high_water_mark(&lock, Slot(0), mark)).unwrap();
+    assert_eq!(block_on(subject.fence.high_water_mark(&lock, Slot(0))).unwrap(), mark);
     subject.append(&cluster.exclusive("a", 34), "current holder").unwrap();
     assert_eq!(
         subject.fence.data_path(&holder, "0004").as_ref(),

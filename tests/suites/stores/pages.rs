@@ -1,4 +1,7 @@
 //! Compiles and tests the code in `docs/adapters`.
+//!
+//! An item below a comment that names a page appears literally in that page. `tests/tidy/pages.rs` compares the two, so change
+//! them together.
 
 use std::sync::Arc;
 
@@ -36,7 +39,7 @@ fn run<R>(work: impl Future<Output = R>) -> R {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
 }
 
-/// Returns a connection to a new schema. The server stops when the last test has dropped it.
+/// Returns the shared server, and a connection to a new schema. The server stops when the last `Arc` is dropped.
 async fn database(name: &str) -> (Arc<server::Server>, Client) {
     let server = server::postgres();
     let settings = format!("host={} user=postgres dbname=postgres", server.folder.path().display());
@@ -66,7 +69,7 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     blocks.filter_map(|rest| rest.split("```").next()).collect()
 }
 
-/// Callers can spawn their work, because the futures of a fence are `Send` if the store's are.
+/// The futures of a fence must be `Send` if those of its store are, so that callers can pass them to `tokio::spawn`.
 #[test]
 fn futures_of_a_fence_can_be_spawned() {
     fn spawnable(work: impl Future + Send) {
@@ -103,11 +106,12 @@ fn code_in_postgresql_page_works() {
         let stale = pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN - 1), 8).await.unwrap_err();
         assert!(stale.downcast_ref::<FenceError>().is_some_and(FenceError::is_stale), "{stale}");
         pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN + 1), 8).await.unwrap();
+        // The SQL of the page has installed a trigger. It rejects a write without a token check, with the SQLSTATE PF428.
         let unchecked = db.batch_execute("DELETE FROM orders").await.unwrap_err();
         assert_eq!(unchecked.code().unwrap().code(), "PF428");
-        let stamp = "SELECT count(*) FROM orders WHERE paid AND fencing_token = $1";
+        let count_stamped = "SELECT count(*) FROM orders WHERE paid AND fencing_token = $1";
         let token = (TOKEN + 1).cast_signed();
-        assert_eq!(db.query_one(stamp, &[&token]).await.unwrap().get::<_, i64>(0), 1);
+        assert_eq!(db.query_one(count_stamped, &[&token]).await.unwrap().get::<_, i64>(0), 1);
     });
 }
 
@@ -185,13 +189,13 @@ fn code_in_redis_page_works() {
         redis::Client::open(format!("unix://{}/redis.sock", server.folder.path().display())).unwrap();
     let mut redis = client.get_connection().unwrap();
     // Create the marks in the way that the page describes for other languages.
-    let made: i64 = redis::cmd("HSETNX")
+    let created: i64 = redis::cmd("HSETNX")
         .arg("{orders}:marks")
         .arg("version")
         .arg("palisade-marks 1")
         .query(&mut redis)
         .unwrap();
-    assert_eq!(made, 1);
+    assert_eq!(created, 1);
     let cluster = SigningCluster::new(1);
     let orders = Fence::new(RedisMarks::open(&mut redis, "{orders}:marks").unwrap(), scope(&cluster));
     push(&orders, &mut redis, &cluster.exclusive(LOCK, 41), "one").unwrap();

@@ -1,5 +1,7 @@
 //! Tests the adapter for PostgreSQL and its SQL functions. The functions fail with their own SQLSTATE: `PF412` for a
 //! stale token, `PF428` for a write without a token check, and `PF400` for a number that isn't a token.
+//!
+//! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -20,18 +22,20 @@ use tokio_postgres::{Client, IsolationLevel, NoTls, Transaction};
 use crate::random_runs;
 use crate::server::{self, Server};
 
-/// Number of connections per subject. The threads of a test share them.
+/// Number of connections per `FencedLines`. The threads of a test share them.
 const CLIENTS: usize = 8;
+/// `orders` is the resource of most tests. `stamped` is for the trigger `palisade_stamp`, which stores the token in each row.
 const TABLES: &str = "CREATE TABLE orders (id bigserial PRIMARY KEY, line text NOT NULL);
     CREATE TABLE stamped (line text NOT NULL, fencing_token bigint);";
 
 /// The subject of the conformance tests: the table `orders` in its own schema.
-struct Lines {
+struct FencedLines {
     fence: Fence<PostgresMarks>,
     scope: Scope,
     schema: String,
     /// Must be declared before `runtime`, because the connections have to be dropped first.
     clients: Vec<Mutex<Client>>,
+    /// Counts the calls of `run`, which uses the connections in turn.
     next: AtomicUsize,
     runtime: Runtime,
     server: Arc<Server>,
@@ -48,15 +52,16 @@ async fn connect(socket: &Path, schema: &str) -> Client {
     client
 }
 
-fn lines(scope: Scope) -> Lines {
+fn new_subject(scope: Scope) -> FencedLines {
     static SCHEMAS: AtomicU64 = AtomicU64::new(0);
     let server = server::postgres();
     let schema = format!("s{}", SCHEMAS.fetch_add(1, Ordering::Relaxed));
-    Lines::at(server, schema, scope, true)
+    FencedLines::open(server, schema, scope, true)
 }
 
-impl Lines {
-    fn at(server: Arc<Server>, schema: String, scope: Scope, is_new: bool) -> Self {
+impl FencedLines {
+    /// Connects to a schema. If `is_new`, also creates the high-water marks, the tables and the triggers.
+    fn open(server: Arc<Server>, schema: String, scope: Scope, is_new: bool) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (fence, clients) = runtime.block_on(async {
@@ -65,7 +70,7 @@ impl Lines {
             let marks = if is_new {
                 let marks = PostgresMarks::create(&mut client).await.unwrap();
                 client.batch_execute(TABLES).await.unwrap();
-                client.batch_execute(&trigger()).await.unwrap();
+                client.batch_execute(&triggers_sql()).await.unwrap();
                 marks
             } else {
                 PostgresMarks::open(&client).await.unwrap()
@@ -85,14 +90,14 @@ impl Lines {
         self.runtime.block_on(work(&mut client))
     }
 
-    /// Runs a step in a new transaction.
-    fn step<R>(
+    /// Runs `work` in a new transaction, and commits it if `work` succeeds.
+    fn in_transaction<R>(
         &self,
-        step: impl AsyncFnOnce(&Transaction<'_>) -> Result<R, FenceError>,
+        work: impl AsyncFnOnce(&Transaction<'_>) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
         self.run(async |client| {
             let transaction = client.transaction().await.unwrap();
-            let done = step(&transaction).await?;
+            let done = work(&transaction).await?;
             transaction.commit().await.map_err(FenceError::effect)?;
             Ok(done)
         })
@@ -112,8 +117,9 @@ impl Lines {
     }
 }
 
-/// Returns triggers that require a token for each write. They allow all locks that the scenarios use.
-fn trigger() -> String {
+/// Returns SQL for triggers that reject each write without a token check. The trigger of `orders` lists all locks that the
+/// conformance tests use.
+fn triggers_sql() -> String {
     let cluster = SigningCluster::new(1).id();
     format!(
         "CREATE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON orders FOR EACH STATEMENT
@@ -125,20 +131,20 @@ fn trigger() -> String {
 
 const INSERT: &str = "INSERT INTO orders (line) VALUES ($1)";
 
-impl Subject for Lines {
+impl Subject for FencedLines {
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError> {
-        self.step(async |transaction| self.fence.claim_in(transaction, held).await)
+        self.in_transaction(async |transaction| self.fence.claim_in(transaction, held).await)
     }
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
-        self.step(async |transaction| {
+        self.in_transaction(async |transaction| {
             self.fence.admit_in(transaction, held).await?;
             transaction.execute(INSERT, &[&line]).await.map(drop).map_err(FenceError::effect)
         })
     }
 
     fn raise_to_floor(&self, floor: &SignedFloor) -> Result<HighWaterMark, FenceError> {
-        self.step(async |transaction| self.fence.raise_to_floor_in(transaction, floor).await)
+        self.in_transaction(async |transaction| self.fence.raise_to_floor_in(transaction, floor).await)
     }
 
     fn lines(&self) -> Vec<String> {
@@ -149,7 +155,7 @@ impl Subject for Lines {
 
     fn reopen(self) -> Self {
         let Self { server, schema, scope, .. } = self;
-        Self::at(server, schema, scope, false)
+        Self::open(server, schema, scope, false)
     }
 
     /// Disables the triggers, as an admin of the database can do.
@@ -193,21 +199,24 @@ impl Subject for Lines {
 
 #[test]
 fn postgresql_passes_all_scenarios() {
-    check(lines);
+    check(new_subject);
 }
 
 #[test]
 fn postgresql_passes_random_runs() {
-    random_runs("PostgreSQL", lines);
+    random_runs("PostgreSQL", new_subject);
 }
 
-fn setup() -> (SigningCluster, Lines) {
+/// Returns a fake cluster that signs any token, and an empty resource that its lock `a` protects.
+fn setup() -> (SigningCluster, FencedLines) {
     let cluster = SigningCluster::new(1);
     let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
-    (cluster, lines(scope))
+    (cluster, new_subject(scope))
 }
 
-/// A stale transaction waits until the newer holder has committed. Then it is rejected, or must be repeated and is rejected then.
+/// A stale holder checks its token while a newer holder has an open transaction, so it waits for the row of the mark. After the
+/// newer holder has committed, the stale check must fail. With READ COMMITTED, the token is rejected at once. With stricter
+/// isolation, PostgreSQL reports a serialization failure (`Contended`), and the retry is rejected.
 #[test]
 fn waiting_stale_transaction_is_rejected_at_each_isolation() {
     for (isolation, must_repeat) in [
@@ -256,6 +265,7 @@ fn sql_interface_and_crate_share_their_marks() {
     };
     subject.sql(&write("34")).unwrap();
     assert_eq!(subject.sql_state(&write("33")), "PF412");
+    // 9007199254740992 is 2^53, the first number above the highest token.
     for invalid in ["0", "-1", "9007199254740992", "NULL"] {
         assert_eq!(subject.sql_state(&write(invalid)), "PF400", "{invalid}");
     }
@@ -303,6 +313,7 @@ fn writes_without_a_token_check_are_rejected() {
     assert_eq!(subject.lines(), ["one", "two"]);
 }
 
+/// `palisade_stamp` stores the token of the writer in each row, and rejects later changes of that row with a lower token.
 #[test]
 fn stamped_rows_reject_tokens_below_their_own() {
     let (cluster, subject) = setup();
@@ -311,7 +322,7 @@ fn stamped_rows_reject_tokens_below_their_own() {
     assert_eq!(subject.sql_state("INSERT INTO stamped VALUES ('x')"), "PF428");
     // The trigger replaces the 7 by the token of the transaction.
     subject.sql(&format!("{}; INSERT INTO stamped VALUES ('x', 7); COMMIT", admit(41))).unwrap();
-    let stamp = |subject: &Lines| -> i64 {
+    let stamp = |subject: &FencedLines| -> i64 {
         subject.run(async |client| {
             client.query_one("SELECT fencing_token FROM stamped", &[]).await.unwrap().get(0)
         })
@@ -326,10 +337,12 @@ fn stamped_rows_reject_tokens_below_their_own() {
     assert_eq!(stamp(&subject), 42);
 }
 
+/// With `synchronous_commit = off`, a crash of PostgreSQL could undo a raised mark. So the adapter refuses to work in such a
+/// database session.
 #[test]
 fn session_without_durable_commits_is_rejected() {
     let (cluster, subject) = setup();
-    let result = subject.step(async |transaction| {
+    let result = subject.in_transaction(async |transaction| {
         transaction.batch_execute("SET LOCAL synchronous_commit = off").await.unwrap();
         subject.fence.claim_in(transaction, &cluster.exclusive("a", 34)).await
     });
@@ -337,29 +350,31 @@ fn session_without_durable_commits_is_rejected() {
 }
 
 #[test]
-fn floors_and_resets_work() {
+fn floor_rejects_a_token_and_mark_can_be_reset() {
     let (cluster, subject) = setup();
     let lock = LockName::new("a").unwrap();
     let mark = |number| Token::new(number).map(HighWaterMark);
-    let floored = subject.step(async |transaction| {
+    let below_floor = subject.in_transaction(async |transaction| {
         let marks = PostgresMarks::open(transaction).await.unwrap();
         let fence = Fence::new(marks, subject.scope.clone())
             .with_floors(|_, _| Floor::Known(Token::new(41).unwrap()));
         fence.claim_in(transaction, &cluster.exclusive("a", 34)).await
     });
     assert!(
-        matches!(floored, Err(FenceError::Stale { lowest_accepted, .. }) if lowest_accepted.get() == 41),
-        "{floored:?}"
+        matches!(below_floor, Err(FenceError::Stale { lowest_accepted, .. }) if lowest_accepted.get() == 41),
+        "{below_floor:?}"
     );
+    // The highest possible token locks out all holders, until the mark is reset.
     subject.claim(&cluster.exclusive("a", palisade_core::limits::TOKEN_MAX)).unwrap();
     assert!(subject.append(&cluster.exclusive("a", 34), "locked out").unwrap_err().is_stale());
     let reset = |mark| {
-        let reset = subject.step(async |transaction| {
+        let reset = subject.in_transaction(async |transaction| {
             subject.fence.reset_high_water_mark_in(transaction, &lock, Slot(0), mark).await
         });
         assert_eq!(reset.unwrap(), mark);
-        let read = subject
-            .step(async |transaction| subject.fence.high_water_mark_in(transaction, &lock, Slot(0)).await);
+        let read = subject.in_transaction(async |transaction| {
+            subject.fence.high_water_mark_in(transaction, &lock, Slot(0)).await
+        });
         assert_eq!(read.unwrap(), mark);
     };
     reset(mark(34));
@@ -372,7 +387,7 @@ fn marks_survive_a_server_crash() {
     let server = Arc::new(server::start_postgres());
     let cluster = SigningCluster::new(1);
     let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
-    let subject = Lines::at(Arc::clone(&server), "s".to_owned(), scope, true);
+    let subject = FencedLines::open(Arc::clone(&server), "s".to_owned(), scope, true);
     let again = subject.run(async |client| PostgresMarks::create(client).await.map(drop));
     assert!(matches!(again, Err(FenceError::MarksExist { .. })), "{again:?}");
     subject.append(&cluster.exclusive("a", 34), "before").unwrap();

@@ -1,4 +1,6 @@
-//! Tests the adapter for Redis and its script.
+//! Tests the adapter for Redis and its Lua script, which checks the token and runs the caller's commands in one atomic step.
+//!
+//! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +22,7 @@ use crate::random_runs;
 use crate::server::{self, Server};
 
 /// Returns the shared server, and starts it if necessary.
-fn running() -> Arc<Server> {
+fn shared_server() -> Arc<Server> {
     static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     server::shared(&RUNNING, start)
 }
@@ -44,10 +46,12 @@ pub(crate) fn start() -> Server {
 }
 
 /// The subject of the conformance tests: a list, and the hash with its high-water marks.
-struct Lines {
+struct FencedLines {
     fence: Fence<RedisMarks>,
     scope: Scope,
+    /// The Redis key of the hash.
     marks: String,
+    /// The Redis key of the list.
     list: String,
     server: Arc<Server>,
 }
@@ -57,19 +61,20 @@ fn connect(server: &Server) -> Connection {
     redis::Client::open(format!("unix://{}", socket.display())).unwrap().get_connection().unwrap()
 }
 
-fn lines(scope: Scope) -> Lines {
+fn new_subject(scope: Scope) -> FencedLines {
     static SUBJECTS: AtomicU64 = AtomicU64::new(0);
-    at(running(), SUBJECTS.fetch_add(1, Ordering::Relaxed), scope)
+    create_subject(shared_server(), SUBJECTS.fetch_add(1, Ordering::Relaxed), scope)
 }
 
-fn at(server: Arc<Server>, subject: u64, scope: Scope) -> Lines {
+/// Creates an empty resource. `number` makes its keys unique on the server.
+fn create_subject(server: Arc<Server>, number: u64, scope: Scope) -> FencedLines {
     // Redis Cluster stores keys with the same text in braces on the same node, which a script requires.
-    let (marks, list) = (format!("{{s{subject}}}:marks"), format!("{{s{subject}}}:orders"));
+    let (marks, list) = (format!("{{s{number}}}:marks"), format!("{{s{number}}}:orders"));
     let fence = Fence::new(RedisMarks::create(&mut connect(&server), &marks).unwrap(), scope.clone());
-    Lines { fence, scope, marks, list, server }
+    FencedLines { fence, scope, marks, list, server }
 }
 
-impl Lines {
+impl FencedLines {
     fn connect(&self) -> Connection {
         connect(&self.server)
     }
@@ -79,7 +84,7 @@ impl Lines {
     }
 }
 
-impl Subject for Lines {
+impl Subject for FencedLines {
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError> {
         self.fence.claim_in(RedisWrite::from(&mut self.connect()), held)
     }
@@ -115,18 +120,19 @@ impl Subject for Lines {
 
 #[test]
 fn redis_passes_all_scenarios() {
-    check(lines);
+    check(new_subject);
 }
 
 #[test]
 fn redis_passes_random_runs() {
-    random_runs("Redis", lines);
+    random_runs("Redis", new_subject);
 }
 
-fn setup() -> (SigningCluster, Lines) {
+/// Returns a fake cluster that signs any token, and an empty resource that its lock `a` protects.
+fn setup() -> (SigningCluster, FencedLines) {
     let cluster = SigningCluster::new(1);
     let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
-    (cluster, lines(scope))
+    (cluster, new_subject(scope))
 }
 
 #[test]
@@ -135,8 +141,8 @@ fn commands_run_in_order_until_one_fails() {
     let holder = cluster.exclusive("a", 34);
     let push = |line: &str| cmd("RPUSH").arg(&subject.list).arg(line).to_owned();
     let read = cmd("LRANGE").arg(&subject.list).arg(0).arg(-1).to_owned();
-    let nothing = cmd("LINDEX").arg(&subject.list).arg(9).to_owned();
-    let replies = subject.write(&holder, &[push("one"), nothing, read]).unwrap();
+    let out_of_range = cmd("LINDEX").arg(&subject.list).arg(9).to_owned();
+    let replies = subject.write(&holder, &[push("one"), out_of_range, read]).unwrap();
     let line = Value::BulkString(b"one".to_vec());
     assert_eq!(replies, [Value::Int(1), Value::Nil, Value::Array(vec![line])]);
     let wrong = cmd("INCR").arg(&subject.list).to_owned();
@@ -165,8 +171,8 @@ fn script_and_crate_share_their_marks() {
     let (cluster, subject) = setup();
     subject.append(&cluster.exclusive("a", 34), "by the library").unwrap();
     let write = |token: u64| -> Vec<Value> {
-        // After the field of the mark come the token, the token floor (0 for none), and the number of words of the
-        // command.
+        // After the 2 keys, the script takes the hash field of the mark (CLUSTER/SLOT/LOCK), the token, the token floor (0 for
+        // none), the number of words in the command (3), and these words.
         cmd("EVAL")
             .arg(SCRIPT)
             .arg(2)
@@ -181,6 +187,7 @@ fn script_and_crate_share_their_marks() {
     };
     let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
     assert_eq!(write(33), [text("stale"), text("34")]);
+    // This is the highest token, 2^53 - 1. Lua's floating-point numbers must still distinguish it from the one before.
     assert_eq!(write(9_007_199_254_740_991)[0], text("admitted"));
     assert_eq!(write(9_007_199_254_740_990), [text("stale"), text("9007199254740991")]);
     assert!(subject.append(&cluster.exclusive("a", 34), "stale").unwrap_err().is_stale());
@@ -214,7 +221,8 @@ fn invalid_mark_rejects_every_token_until_it_is_reset() {
 fn marks_survive_a_server_crash() {
     let server = Arc::new(start());
     let cluster = SigningCluster::new(1);
-    let subject = at(Arc::clone(&server), 0, Scope::new(cluster.id(), LockName::new("a").unwrap()));
+    let subject =
+        create_subject(Arc::clone(&server), 0, Scope::new(cluster.id(), LockName::new("a").unwrap()));
     let again = RedisMarks::create(&mut subject.connect(), &subject.marks).map(drop);
     assert!(matches!(again, Err(FenceError::MarksExist { .. })), "{again:?}");
     subject.append(&cluster.exclusive("a", 34), "before").unwrap();

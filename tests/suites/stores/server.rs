@@ -1,4 +1,5 @@
-//! Starts PostgreSQL and Redis for tests, each in a temporary folder.
+//! Starts and stops database servers for tests, each in a temporary folder. This file has the setup of PostgreSQL, and
+//! `redis.rs` has that of Redis.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -16,6 +17,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// A running server. Dropping it stops the server and removes its data.
 pub(crate) struct Server {
+    /// Returns the command that starts the server.
     start: Box<dyn Fn() -> Command + Send + Sync>,
     is_up: Box<dyn Fn() -> bool + Send + Sync>,
     child: Mutex<Child>,
@@ -53,7 +55,7 @@ impl Server {
         let mut child = self.child.lock().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
-        // The other processes of PostgreSQL exit a little later. Until then, a new server can't start.
+        // The other processes of PostgreSQL exit a little later. Until then, a new server exits at once, so start it again.
         for _ in 0..ATTEMPTS {
             if child.try_wait().unwrap().is_some() {
                 *child = (self.start)().spawn().unwrap();
@@ -79,7 +81,7 @@ impl Drop for Server {
     }
 }
 
-/// Returns the running server, or starts a new one.
+/// Returns the server in `running` if another test still uses it. Otherwise, starts a new one and stores it there.
 pub(crate) fn shared(running: &Mutex<Weak<Server>>, start: impl FnOnce() -> Server) -> Arc<Server> {
     let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
     running.upgrade().unwrap_or_else(|| {
@@ -89,12 +91,13 @@ pub(crate) fn shared(running: &Mutex<Weak<Server>>, start: impl FnOnce() -> Serv
     })
 }
 
+/// Returns the PostgreSQL server that concurrent tests share.
 pub(crate) fn postgres() -> Arc<Server> {
     static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     shared(&RUNNING, start_postgres)
 }
 
-/// Returns the path of a program of the newest installed version.
+/// Returns the path of a program of the newest PostgreSQL in `/usr/lib/postgresql`, or only its name if there is none.
 fn postgres_program(name: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let mut folders: Vec<(u32, PathBuf)> = versions
@@ -107,17 +110,19 @@ fn postgres_program(name: &str) -> PathBuf {
     folders.pop().map_or_else(|| PathBuf::from(name), |(_, program)| program)
 }
 
-/// Returns the user or group ID of `postgres`, because PostgreSQL can't run as root.
-fn id(option: &str) -> u32 {
+/// Returns the user ID (`-u`) or the group ID (`-g`) of the user `postgres`.
+fn postgres_id(option: &str) -> u32 {
     let output = Command::new("id").args([option, "postgres"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
 }
 
+/// Returns a command for a program of PostgreSQL. If the test runs as root, the command runs as the user `postgres`, because
+/// PostgreSQL refuses to run as root.
 fn as_postgres(program: &str) -> Command {
     let mut command = Command::new(postgres_program(program));
-    let me = Command::new("id").arg("-u").output().unwrap().stdout;
-    if me.trim_ascii() == b"0" {
-        command.uid(id("-u")).gid(id("-g"));
+    let own_uid = Command::new("id").arg("-u").output().unwrap().stdout;
+    if own_uid.trim_ascii() == b"0" {
+        command.uid(postgres_id("-u")).gid(postgres_id("-g"));
     }
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
@@ -129,13 +134,13 @@ pub(crate) fn start_postgres() -> Server {
         println!("not root, so PostgreSQL runs as the current user");
     }
     let data = folder.path().join("data");
-    let made = as_postgres("initdb")
+    let status = as_postgres("initdb")
         .current_dir(folder.path())
         .args(["-U", "postgres", "-A", "trust", "--no-sync", "-E", "UTF8", "-D"])
         .arg(&data)
         .status()
         .unwrap();
-    assert!(made.success(), "initdb: {made}");
+    assert!(status.success(), "initdb: {status}");
     let socket = folder.path().to_owned();
     let start = {
         let socket = socket.clone();

@@ -1,4 +1,7 @@
-//! Tests the verifiers in `docs/verify` with sequencers of a running cluster. `tls/` connects to a node in each language.
+//! Tests the sample programs in `docs/verify`, which verify sequencers (signed JWTs) in other languages. A verifier reads one
+//! sequencer per line, and prints its token or a line that starts with `rejected`.
+//!
+//! `tls/` checks that programs in other languages can connect to a node with TLS.
 //!
 //! Needs: Python with PyJWT and cryptography (Debian: python3-jwt), Node.js, Java, Go, curl and OpenSSL.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
@@ -31,9 +34,12 @@ const VERIFIERS: [(&str, &[&str], &str); 4] = [
     ("Java", &["java"], "Verify.java"),
 ];
 
+/// What a verifier must know about a cluster: its public keys and its ID.
 struct Keys {
     _folder: TempDir,
+    /// The file with the public keys, as a JWKS.
     path: PathBuf,
+    /// The cluster ID.
     cluster: String,
 }
 
@@ -75,8 +81,11 @@ impl Keys {
     }
 }
 
-/// Returns copies of a text with one character changed. The last character is replaced by all others, and also removed.
-fn altered(text: &str) -> Vec<String> {
+/// Returns copies of a text with one character changed, one copy for each position.
+///
+/// The last character is also replaced by every other base64url character, and removed. Some of its bits are unused, so a
+/// lenient decoder would get the same signature from different characters.
+fn altered_copies(text: &str) -> Vec<String> {
     let change = |at: usize, byte: u8| {
         let mut bytes = text.as_bytes().to_vec();
         bytes[at] = byte;
@@ -96,7 +105,7 @@ fn start_cluster() -> ProcessCluster {
     ProcessCluster::start(Path::new(env!("CARGO_BIN_EXE_palisade")), 1).unwrap()
 }
 
-/// Returns the keys of a cluster, a sequencer and its token.
+/// Acquires the lock. Returns the public keys of the cluster, the sequencer of the grant, and its token.
 fn acquire(cluster: &ProcessCluster) -> (Keys, String, u64) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
@@ -120,12 +129,14 @@ fn verifiers_accept_a_sequencer_and_reject_changed_ones() {
         let lines = keys.verify(verifier, LOCK, std::slice::from_ref(&sequencer));
         assert_eq!(lines, [token.to_string()], "{}", verifier.0);
     }
-    keys.check_all_rejected(LOCK, &altered(&sequencer));
+    keys.check_all_rejected(LOCK, &altered_copies(&sequencer));
     keys.check_all_rejected("orders/shard-8", std::slice::from_ref(&sequencer));
     let other_cluster = Keys { cluster: "0".repeat(32), ..keys };
     other_cluster.check_all_rejected(LOCK, &[sequencer]);
 }
 
+/// The signing key is derived from the cluster key, not stored in the data directory. So a resource can keep its public keys
+/// when the cluster is bootstrapped again.
 #[test]
 fn the_old_keys_verify_sequencers_after_all_data_is_lost() {
     let mut cluster = start_cluster();
@@ -163,7 +174,7 @@ fn verifiers_reject_other_signed_texts() {
         with("palisade-sequencer+jwt", "none"),
         with("palisade-sequencer+jwt", "HS256"),
         unsigned,
-        // This header is "x\n34\n". An error that quotes it would print a line that looks like a token.
+        // This header decodes to "x\n34\n". If a verifier quoted it in its error, it would print a line that looks like a token.
         format!("eAozNAo.{}", genuine.split_once('.').unwrap().1),
         genuine.replace('.', ".."),
         format!("{genuine}="),

@@ -1,4 +1,5 @@
-//! Programs in other languages connect to a node with only the authority file and their standard library.
+//! Checks that programs in other languages can connect to a node with TLS. They get only the certificate of the cluster's
+//! authority, and use only their standard library.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -34,6 +35,7 @@ fn other_languages_connect_with_the_authority_file() {
     fs::write(&own, cluster.key().authority()).unwrap();
     fs::write(&other, ClusterKey::generate(&Host::system()).authority()).unwrap();
     let url = format!("https://{}/.well-known/jwks.json", cluster.endpoints()[0]);
+    // Wait until the node responds.
     let deadline = Instant::now() + Duration::from_secs(60);
     while !get(CLIENTS[0], &own, &url).status.success() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(100));

@@ -20,9 +20,9 @@ RUN mkdir -p data prebuilt \
 
 FROM ${BASE_IMAGE}
 COPY --from=build /src/prebuilt/palisade /usr/local/bin/palisade
-# The base image has no commands. With this one, `palisade lock NAME -- true` tests a cluster.
+# The base image has no commands. `true` is added so that `palisade lock NAME -- true` can test a cluster.
 COPY --from=build /bin/true /usr/local/bin/true
-# A new volume gets the owner of the directory where it is mounted.
+# Create empty mount points that belong to the user 65532. A new volume gets the owner of the directory where it is mounted.
 COPY --from=build --chown=65532:65532 /src/data /var/lib/palisade
 COPY --from=build --chown=65532:65532 /src/data /etc/palisade/key
 COPY --from=build --chown=65532:65532 /src/data /etc/palisade/context

@@ -55,7 +55,8 @@ x-monitoring: &monitoring
   restart: unless-stopped
 
 services:
-  # These two run before the nodes, and then end. They create the cluster key, and a context that may do everything.
+  # `key` and `context` run before the nodes, and then exit. They create the cluster key, and a context (the connection file of
+  # a client) with all rights.
   key:
     <<: *container
     build: .

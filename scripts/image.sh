@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the container image without a registry, with the Dockerfile of this repository. The base images consist of files of
-# this machine, and the program must have been built before.
+# Builds the container image without a registry, with the Dockerfile of this repository. The script assembles the Dockerfile's
+# two base images from files of the host. The program must already be built.
 #
 #   scripts/image.sh [PROGRAM [IMAGE]]      [default: target/release/palisade palisade]
 #
@@ -21,23 +21,23 @@ work=$(mktemp -d)
 base=palisade-base:$$
 build=palisade-build:$$
 stage=palisade-stage:$$
-tidy() {
+clean_up() {
     local status=$?
     rm -rf "$work"
     docker rmi "$stage" "$base" "$build" >/dev/null 2>&1 || true
     exit $status
 }
-trap tidy EXIT
+trap clean_up EXIT
 
-# copy ROOT FILE...: copies files of this machine to the same paths below ROOT.
+# copy ROOT FILE...: copies files of the host to the same paths below ROOT.
 copy() {
     local root=$1
     shift
     cp -L --parents "$@" "$root"
 }
 
-# linked PROGRAM: prints the paths of its shared libraries and of the loader.
-linked() {
+# libraries_of PROGRAM: prints the paths of its shared libraries and of the loader.
+libraries_of() {
     ldd "$1" | grep -o '/[^ ]*'
 }
 
@@ -54,7 +54,7 @@ cp Dockerfile "$work/context"
 
 # The base image has the libraries, the user 65532, and the configuration for name resolution. libc before 2.34 loads the
 # modules for name resolution at run time, so ldd doesn't list them.
-mapfile -t libraries < <(linked "$program")
+mapfile -t libraries < <(libraries_of "$program")
 copy "$work/base" "${libraries[@]}"
 for library in "${libraries[@]}"; do
     [[ $library == */libc.so.6 ]] || continue
@@ -70,7 +70,7 @@ import "$work/base" "$base"
 
 # The build image has the commands that the Dockerfile runs or copies if the program is already built.
 for command in /bin/sh /bin/mkdir /bin/cp /bin/true; do
-    mapfile -t libraries < <(linked "$command")
+    mapfile -t libraries < <(libraries_of "$command")
     copy "$work/build" "$command" "${libraries[@]}"
 done
 import "$work/build" "$build"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Proves that the durability suite finds errors. Applies each patch in tests/mutants/durability/ to a copy of the repository,
-# one at a time, and expects the suite to fail. Without a patch, the suite must pass.
+# Proves that the durability suite finds bugs. Each patch in tests/mutants/durability/ adds one bug. The script applies them
+# to a copy of HEAD, one at a time, and expects the suite to fail. Without a patch, the suite must pass.
 #
 #   scripts/prove-durability.sh
 #
@@ -17,37 +17,37 @@ git worktree add --quiet --detach "$copy/palisade" HEAD
 cd "$copy/palisade"
 log=$copy/log
 
-built() {
+builds() {
     cargo test --quiet --locked --package palisade --test durability --no-run > "$log" 2>&1
 }
 
-check() {
+tests_pass() {
     RUST_BACKTRACE=0 cargo test --quiet --locked --package palisade --test durability > "$log" 2>&1
 }
 
-printf '%-32s %s\n' PROGRAM VERDICT
-if ! check; then
+printf '%-32s %s\n' PATCH VERDICT
+if ! tests_pass; then
     cat "$log"
-    printf '%-32s %s\n' 'as it is' 'FAILS, so the patches prove nothing'
+    printf '%-32s %s\n' '(no patch)' 'FAILS, so the patches prove nothing'
     exit 1
 fi
-printf '%-32s %s\n' 'as it is' 'passes'
+printf '%-32s %s\n' '(no patch)' 'passes'
 
-survivors=0
+failures=0
 for patch in "$root"/tests/mutants/durability/*.patch; do
     name=$(basename "$patch" .patch)
     # The first line of a patch names the tests that must notice it.
     expected=$(sed -n '1s/^Noticed by: //p' "$patch")
     if ! git apply "$patch"; then
         verdict='DOES NOT APPLY'
-        survivors=$((survivors + 1))
-    elif ! built; then
+        failures=$((failures + 1))
+    elif ! builds; then
         cat "$log"
         verdict='DOES NOT BUILD'
-        survivors=$((survivors + 1))
-    elif check; then
-        verdict='SURVIVES'
-        survivors=$((survivors + 1))
+        failures=$((failures + 1))
+    elif tests_pass; then
+        verdict='NOT NOTICED'
+        failures=$((failures + 1))
     else
         verdict=noticed
         for test in $expected; do
@@ -55,11 +55,11 @@ for patch in "$root"/tests/mutants/durability/*.patch; do
                 verdict="$verdict by $test"
             else
                 verdict="$verdict, but NOT by $test"
-                survivors=$((survivors + 1))
+                failures=$((failures + 1))
             fi
         done
     fi
     printf '%-32s %s\n' "$name" "$verdict"
     git checkout --quiet -- crates
 done
-exit $((survivors > 0))
+exit $((failures > 0))

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Proves that the random test of the lock table finds errors. Applies each patch in tests/mutants/ to a copy of the
-# repository, one at a time, and expects the test to fail. Without a patch, the test must pass.
+# Proves that the random test of the lock table finds bugs. Each patch in tests/mutants/ adds one bug. The script applies
+# them to a copy of HEAD, one at a time, and expects the test to fail. Without a patch, the test must pass.
 #
-#   scripts/prove-properties.sh [CASES]
+#   scripts/prove-properties.sh [CASES]      [default: 20000 random cases]
 #
-# Builds only the table, its codec and the test, in CARGO_TARGET_DIR [default: target/mutants]. Exits with 1 if the test
+# Builds only the lock table, its codec and the test, in CARGO_TARGET_DIR [default: target/mutants]. Exits with 1 if the test
 # doesn't notice a patch.
 set -euo pipefail
 
@@ -37,38 +37,38 @@ proptest.workspace = true
 TOML
 sed -i 's|^members = \[|members = ["proof", |' Cargo.toml
 log=$copy/log
-# The messages of the test start with one of these words.
-noticed='(wrong|different) .{0,60}'
+# The failure messages of the test start with one of these words.
+failure_pattern='(wrong|different) .{0,60}'
 
-check() {
+tests_pass() {
     PALISADE_PROPERTY_CASES=$cases RUST_BACKTRACE=0 cargo test --quiet --package proof --lib > "$log" 2>&1
 }
 
-printf '%-32s %s\n' TABLE VERDICT
-if ! check; then
+printf '%-32s %s\n' PATCH VERDICT
+if ! tests_pass; then
     cat "$log"
-    printf '%-32s %s\n' 'as it is' 'FAILS, so the patches prove nothing'
+    printf '%-32s %s\n' '(no patch)' 'FAILS, so the patches prove nothing'
     exit 1
 fi
-printf '%-32s %s\n' 'as it is' 'passes'
+printf '%-32s %s\n' '(no patch)' 'passes'
 
-survivors=0
+failures=0
 for patch in "$root"/tests/mutants/*.patch; do
     name=$(basename "$patch" .patch)
     if ! git apply "$patch"; then
         verdict='DOES NOT APPLY'
-        survivors=$((survivors + 1))
-    elif check; then
-        verdict='SURVIVES'
-        survivors=$((survivors + 1))
+        failures=$((failures + 1))
+    elif tests_pass; then
+        verdict='NOT NOTICED'
+        failures=$((failures + 1))
     elif grep -q "the_table_agrees_with_the_reference' .*panicked" "$log"; then
-        verdict="noticed: $(grep -m1 -oE "$noticed" "$log" || echo otherwise)"
+        verdict="noticed: $(grep -m1 -oE "$failure_pattern" "$log" || echo 'with another message')"
     else
         cat "$log"
         verdict='DOES NOT BUILD'
-        survivors=$((survivors + 1))
+        failures=$((failures + 1))
     fi
     printf '%-32s %s\n' "$name" "$verdict"
     git checkout --quiet -- crates
 done
-exit $((survivors > 0))
+exit $((failures > 0))

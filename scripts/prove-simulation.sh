@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Proves that the simulation finds errors. Applies each patch in tests/mutants/simulation/ to a copy of the repository, one
-# at a time, and expects at least one seed to fail. Without a patch, all seeds must pass.
+# Proves that the simulation finds bugs. Each patch in tests/mutants/simulation/ adds one bug. The script applies them to a
+# copy of HEAD, one at a time, and expects at least one seed to fail. Without a patch, all seeds must pass.
 #
-#   scripts/prove-simulation.sh [SEEDS]
+#   scripts/prove-simulation.sh [SEEDS]      [default: 20 seeds, each of which is one simulated run of a cluster]
 #
 # Builds in CARGO_TARGET_DIR [default: target/mutants]. Exits with 1 if no seed notices a patch.
 set -euo pipefail
@@ -18,35 +18,35 @@ git worktree add --quiet --detach "$copy/palisade" HEAD
 cd "$copy/palisade"
 log=$copy/log
 
-check() {
+tests_pass() {
     PALISADE_SIM_SEEDS=$seeds RUST_BACKTRACE=0 cargo test --quiet --test simulation -- --nocapture > "$log" 2>&1
 }
 
-printf '%-32s %s\n' PRODUCT VERDICT
-if ! check; then
+printf '%-32s %s\n' PATCH VERDICT
+if ! tests_pass; then
     cat "$log"
-    printf '%-32s %s\n' 'as it is' 'FAILS, so the patches prove nothing'
+    printf '%-32s %s\n' '(no patch)' 'FAILS, so the patches prove nothing'
     exit 1
 fi
-printf '%-32s %s\n' 'as it is' "passes $seeds seeds"
+printf '%-32s %s\n' '(no patch)' "passes $seeds seeds"
 
-survivors=0
+failures=0
 for patch in "$root"/tests/mutants/simulation/*.patch; do
     name=$(basename "$patch" .patch)
     if ! git apply "$patch"; then
         verdict='DOES NOT APPLY'
-        survivors=$((survivors + 1))
-    elif check; then
-        verdict='SURVIVES'
-        survivors=$((survivors + 1))
+        failures=$((failures + 1))
+    elif tests_pass; then
+        verdict='NOT NOTICED'
+        failures=$((failures + 1))
     elif grep -q 'PALISADE_SIM_SEED=' "$log"; then
         verdict="noticed: $(grep -m1 -oE 'PALISADE_SIM_SEED=[0-9]+' "$log"): $(grep -A1 -m1 'violations: \[' "$log" | tail -n 1 | cut -c1-120)"
     else
         cat "$log"
         verdict='DOES NOT BUILD'
-        survivors=$((survivors + 1))
+        failures=$((failures + 1))
     fi
     printf '%-32s %s\n' "$name" "$verdict"
     git checkout --quiet -- crates
 done
-exit $((survivors > 0))
+exit $((failures > 0))

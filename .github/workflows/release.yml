@@ -1,5 +1,5 @@
-# A tag such as v0.1.0 builds archives and an image for two processors, and the packages of the clients. If all builds succeed,
-# it pushes the image and drafts a release with the files. It uploads nothing to the package registries of the languages.
+# A tag such as v0.1.0 builds archives and an image for x86_64 and aarch64, and the packages of the clients. If all builds
+# succeed, the workflow pushes the image and drafts a release with the files. It uploads nothing to PyPI, npm and the like.
 name: Release
 
 on:
@@ -17,7 +17,7 @@ jobs:
   program:
     strategy:
       matrix:
-        # The program needs at least the libc of the machine that builds it, so these machines are old on purpose.
+        # The program only runs with a libc that is at least as new as that of the build machine. So these runners are old.
         include:
           - { runner: ubuntu-22.04, processor: x86_64 }
           - { runner: ubuntu-22.04-arm, processor: aarch64 }

@@ -17,10 +17,11 @@ class Call:
     def __init__(self, number):
         self.number = number
         self.answer = Future()
-        # For a `lock` call, this gets the time at which the client reported the loss.
+        # Only for a `lock` call: if the client reports that the lock is lost, this gets the time of the report.
         self.loss = Future()
 
     def result(self):
+        """Waits for the answer, and fails if it is an error."""
         answer = self.answer.result(ANSWER_SECONDS)
         assert "error" not in answer, f"the call failed: {answer}"
         return answer
@@ -32,6 +33,7 @@ class Call:
         return answer.get("message", "")
 
     def lost_at(self):
+        """Waits until the client reports that the lock is lost, and returns the `time.monotonic()` of the report."""
         return self.loss.result(ANSWER_SECONDS)
 
     @property
@@ -40,6 +42,11 @@ class Call:
 
 
 class Actor:
+    """One process with one client. Methods return a `Call` without waiting for its answer, unless they say otherwise.
+
+    `ttl` is in seconds. An argument named `held` is the `Call` that has acquired the lock.
+    """
+
     def __init__(self, command, environment, context, ttl):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
         self.process = subprocess.Popen(command, env=environment, **pipes)
@@ -68,8 +75,8 @@ class Actor:
     def unlock(self, held):
         return self.send("unlock", lock=held.number)
 
-    def keeps(self, held, seconds):
-        """Checks that the actor has the lock for this long."""
+    def assert_keeps(self, held, seconds):
+        """Blocks for `seconds`, and fails if the actor loses the lock meanwhile."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             time.sleep(0.25)

@@ -1,6 +1,7 @@
 """Starts three real nodes with TLS for a test, and kills, freezes and restarts them.
 
-Tests in Python use `Cluster`. Other tests run as a command, which finds the cluster through PALISADE_CONTEXT:
+Tests in Python use `Cluster`. For other tests, this script starts a cluster and runs a command, which finds the cluster through
+PALISADE_CONTEXT:
 
     python3 clients/conformance/cluster.py COMMAND...
 
@@ -32,8 +33,9 @@ _reservations = []
 
 def free_port():
     """Returns a port that no other test takes while this process runs, even if nothing listens there for a while."""
-    # Outgoing connections use higher ports.
+    # The kernel takes the ports of outgoing connections from a higher range, so these don't collide with them.
     for port in range(9200, 10000):
+        # An abstract Unix socket serves as a lock on the port. Only one process can bind its name, until that process exits.
         reservation = socket.socket(socket.AF_UNIX)
         try:
             reservation.bind(f"\0palisade-test-port-{port}")
@@ -47,7 +49,7 @@ def free_port():
 
 
 def memory_folder():
-    """Returns a folder in memory, or `None` if there is none with enough space. Nodes report a problem below 1 GiB."""
+    """Returns a folder in memory, or `None` unless it has 2 GiB free. With less than 1 GiB, nodes would warn about disk space."""
     folder = "/dev/shm"
     return folder if os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30 else None
 
@@ -81,7 +83,7 @@ class Cluster:
         if not PROGRAM.is_file():
             raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
         self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
-        # On a busy disk, one flush can outlast a short lease. The tests in Rust cover real disks.
+        # Keep the data in memory, because on a busy disk one fsync can outlast a short lease. The tests in Rust cover real disks.
         self._data = tempfile.TemporaryDirectory(prefix="palisade-data-", dir=memory_folder())
         self._authority = ["--authority", authority] if authority else []
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
@@ -161,6 +163,7 @@ class Cluster:
         wait_until(lambda: all(self.request(node, "/health")[0] == 200 for node in self._running()), "the nodes are ready")
 
     def leader(self):
+        """Waits until there is a leader, and returns its number, 0 to 2."""
         return int(wait_until(lambda: self.call("get_status")["leader"], "there is a leader")[1:]) - 1
 
     def connect(self, node):

@@ -11,7 +11,8 @@ from cluster import NODES, CallFailed, free_port, wait_until
 from scenario import MEDIUM_TTL, SHORT_TTL, scenario
 
 
-def survives(test, fault):
+def assert_lock_survives(test, fault):
+    """Applies `fault` to the leader, to which a holder and a waiter are connected. Both must continue at another node."""
     leader = test.cluster.leader()
     context = test.context_that_starts_at(leader)
     a, b = test.actor(context, MEDIUM_TTL), test.actor(context, MEDIUM_TTL)
@@ -19,19 +20,19 @@ def survives(test, fault):
     waiting = b.lock(test.name)
     test.wait_for_queue(1)
     with fault(leader):
-        a.keeps(held, MEDIUM_TTL)
+        a.assert_keeps(held, MEDIUM_TTL)
         a.unlock(held).result()
         assert waiting.token > held.token
 
 
 @scenario
 def lock_survives_a_killed_leader(test):
-    survives(test, test.cluster.killed)
+    assert_lock_survives(test, test.cluster.killed)
 
 
 @scenario
 def lock_survives_a_frozen_leader(test):
-    survives(test, test.cluster.frozen)
+    assert_lock_survives(test, test.cluster.frozen)
 
 
 @scenario
@@ -40,10 +41,10 @@ def holder_and_waiter_survive_a_restart_of_all_nodes(test):
     held = a.hold(test.name)
     waiting = b.lock(test.name)
     test.wait_for_queue(1)
-    # An HTTP client learns that it is in the queue after a third of its TTL.
-    a.keeps(held, MEDIUM_TTL * 2 / 3)
+    # An HTTP client gets its first response (status 202) after a third of its TTL. Wait until `b` knows that it is in the queue.
+    a.assert_keeps(held, MEDIUM_TTL * 2 / 3)
     with test.cluster.killed(*NODES):
-        a.keeps(held, 1)
+        a.assert_keeps(held, 1)
     a.unlock(held).result()
     assert waiting.token > held.token
 
@@ -54,11 +55,12 @@ def holder_stops_within_its_lease_without_a_cluster(test):
     held = actor.hold(test.name)
     with test.cluster.frozen(*NODES):
         began = time.monotonic()
+        # The local lease is 89% of the TTL, so it has ended after this time.
         time.sleep(SHORT_TTL * 0.95)
         actor.check(held).fails_with("lost")
         # `check` reads the clock, so it is exact. The notification needs a timer, which is late on a busy machine.
         assert held.lost_at() - began < SHORT_TTL + 3
-    # The nodes now answer the renewals that were waiting.
+    # The nodes continue, and answer the renewals that were sent during the freeze. These must not bring the lock back.
     test.cluster.wait_ready()
     actor.check(held).fails_with("lost")
     actor.unlock(held).fails_with("lost")
@@ -112,7 +114,8 @@ def grant_that_expired_during_a_freeze_is_not_returned(test):
     test.wait_for_queue(1)
     b.process.send_signal(signal.SIGSTOP)
     a.unlock(held).result()
-    # `b` gets the lock first. Its grant waits in its socket until the lease has ended.
+    # The frozen `b` is granted the lock, and the response stays unread in its socket. `a` gets the lock again when the lease of
+    # `b` has expired. `b` must then ignore the old response and ask again.
     held = a.hold(test.name)
     b.process.send_signal(signal.SIGCONT)
     wait_until(lambda: waiting.answer.done() or test.state()["queue"], "the waiter queues again")
@@ -125,7 +128,8 @@ def lost_lock_is_not_released_while_the_work_runs(test):
     relay, context = test.use_relay()
     actor = test.actor(context, SHORT_TTL)
     held = actor.hold(test.name)
-    # The cluster receives the renewals. So the session is still open when the client gives up.
+    # The cluster receives the renewals, but the client gets no responses. So the client considers the lock lost while its session
+    # is still open, and a release would succeed. The client must not send one, because the work may still be running.
     with relay.responses_held_back():
         held.lost_at()
     test.wait_for_expiry()
@@ -135,6 +139,7 @@ def lost_lock_is_not_released_while_the_work_runs(test):
 
 @scenario
 def unlock_after_a_loss_keeps_the_lock_delay(test):
+    """The client considers its lock lost while the session is still open. `unlock` must let the lease expire, not release."""
     relay, context = test.use_relay()
     actor = test.actor(context, SHORT_TTL)
     held = actor.hold(test.name)
@@ -149,7 +154,7 @@ def unlock_after_a_loss_keeps_the_lock_delay(test):
 def broken_lock_is_reported_as_lost(test):
     actor = test.actor(ttl=MEDIUM_TTL)
     held = actor.hold(test.name)
-    # The call fails if it was repeated after a change of leader.
+    # `cluster.call` repeats the call after a change of leader. The repeat fails if the first attempt has already broken the lock.
     with contextlib.suppress(CallFailed):
         test.cluster.call("break_lock", lock=test.name, token=held.token)
     assert not test.state()["held"]
@@ -163,7 +168,7 @@ def unresponsive_node_is_skipped(test):
     endpoints = [f"127.0.0.1:{silent.getsockname()[1]}", *test.cluster.endpoints]
     actor = test.actor(test.cluster.write_context(endpoints=endpoints), MEDIUM_TTL)
     held = actor.hold(test.name)
-    actor.keeps(held, MEDIUM_TTL)
+    actor.assert_keeps(held, MEDIUM_TTL)
     actor.unlock(held).result()
 
 
@@ -176,6 +181,7 @@ def missing_cluster_is_an_error_with_the_address(test):
 
 @scenario
 def connections_are_reused_and_replaced(test):
+    """Many calls share a few connections. After these are closed, `unlock` must still arrive, or the lock stays unavailable."""
     relay, context = test.use_relay()
     actor = test.actor(context)
     for _ in range(30):
@@ -189,7 +195,10 @@ def connections_are_reused_and_replaced(test):
 
 @scenario
 def delayed_lock_request_acquires_nothing_after_unlock(test):
-    """A node freezes with a `lock` call in its socket, and the caller unlocks elsewhere. All HTTP clients rely on this."""
+    """A `lock` call waits unread at a frozen node, while the caller sends `unlock` with the same session key to another node.
+
+    When the node continues, the `lock` call must fail. This tests the cluster, because all HTTP clients rely on it.
+    """
     cluster, key = test.cluster, secrets.token_hex(16)
     node = (cluster.leader() + 1) % len(NODES)
     late = test.enter_context(contextlib.closing(cluster.connect(node)))

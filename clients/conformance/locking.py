@@ -39,6 +39,7 @@ def timed_out_waiter_leaves_the_queue(test):
     a, b = test.actor(), test.actor()
     a.hold(test.name)
     began = time.monotonic()
+    # The timeout is long, because a client reports UNAVAILABLE instead if a slow cluster doesn't respond within it.
     b.lock(test.name, timeout_ms=8000).fails_with("timeout")
     assert time.monotonic() - began > 7.9
     test.wait_for_queue(0)
@@ -62,12 +63,12 @@ def holder_and_waiter_are_renewed_for_three_ttls(test):
     waiting = b.lock(test.name)
     test.wait_for_queue(1)
     queue = test.state()["queue"]
-    a.keeps(held, 3 * MEDIUM_TTL)
+    a.assert_keeps(held, 3 * MEDIUM_TTL)
     state = test.state()
     assert (state["token"], state["queue"]) == (held.token, queue), state
     a.unlock(held).result()
     waiting.result()
-    b.keeps(waiting, 1)
+    b.assert_keeps(waiting, 1)
 
 
 @scenario
@@ -101,6 +102,7 @@ def shared_holders_exclude_only_a_writer(test):
 @scenario
 def holder_is_found_with_its_metadata(test):
     actor = test.actor()
+    # These texts have characters that need escaping in JSON and in URLs.
     name, metadata = f'{test.name}/"ü&=+%25<שלום>', '{"address": "10.0.0.1", "text": "\\ é 🔒"}'
     assert actor.send("holder", name=name).result()["holder"] is None
     held = actor.hold(name, metadata=metadata)
@@ -130,6 +132,7 @@ def invalid_name_is_a_final_error(test):
 
 @scenario
 def many_waiters_do_not_delay_renewals(test):
+    """`b` holds one lock and has 40 calls waiting for another. The open calls must not keep `b` from renewing its lock."""
     a, b = test.actor(), test.actor(ttl=MEDIUM_TTL)
     a.hold(test.name)
     held = b.hold(f"{test.name}/other")
@@ -137,4 +140,4 @@ def many_waiters_do_not_delay_renewals(test):
         b.lock(test.name)
         if count % 5 == 0:
             test.wait_for_queue(count)
-    b.keeps(held, MEDIUM_TTL)
+    b.assert_keeps(held, MEDIUM_TTL)

@@ -6,7 +6,10 @@ import threading
 
 
 class Relay:
+    """Listens on one port for each target ("host:port"). `endpoints` has these addresses, in the order of the targets."""
+
     def __init__(self, targets):
+        # All connections that clients have ever opened, including closed ones.
         self.connections = []
         self._passes_responses = threading.Event()
         self._passes_responses.set()
@@ -45,6 +48,7 @@ class Relay:
 
 
 def _copy(source, destination, wait):
+    """Forwards data until one side closes. It calls `wait` before each write, which can hold the data back."""
     with contextlib.suppress(OSError):
         destination.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         while data := source.recv(65536):

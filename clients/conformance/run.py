@@ -14,12 +14,13 @@ from cluster import Cluster
 from scenario import SCENARIOS, Test
 
 
-def passes(play, cluster, command):
-    name, began = play.__name__, time.monotonic()
+def run_scenario(scenario, cluster, command):
+    """Runs one scenario, prints its result, and returns whether it has passed."""
+    name, began = scenario.__name__, time.monotonic()
     with Test(name, cluster, command) as test:
         try:
             cluster.wait_ready()
-            play(test)
+            scenario(test)
         except Exception:
             print(f"FAILED  {name}\n{traceback.format_exc()}{test.cluster.logs()}\n", flush=True)
             return False
@@ -32,12 +33,12 @@ def main():
     parser.add_argument("--only", action="append", metavar="TEXT", help="run only scenarios whose names contain this; repeatable")
     parser.add_argument("actor", nargs="+", help="the command that starts the actor")
     arguments = parser.parse_args()
-    chosen = [play for play in SCENARIOS if any(text in play.__name__ for text in arguments.only or [""])]
+    chosen = [scenario for scenario in SCENARIOS if any(text in scenario.__name__ for text in arguments.only or [""])]
     if not chosen:
         parser.error("no scenario has such a name")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with Cluster() as cluster:
-        passed = sum(passes(play, cluster, arguments.actor) for play in chosen)
+        passed = sum(run_scenario(scenario, cluster, arguments.actor) for scenario in chosen)
     print(f"{passed} passed, {len(chosen) - passed} failed")
     sys.exit(passed < len(chosen))
 

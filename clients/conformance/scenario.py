@@ -6,14 +6,16 @@ from actor import Actor
 from cluster import Cluster, wait_until
 from relay import Relay
 
-# TTLs in seconds. A scenario that waits for a loss uses the short one. A scenario that outlasts a lease uses the medium one.
-# A renewal may take 55% of the TTL. With the medium one, that covers a failed leader and a stall of the machine together.
+# TTLs in seconds. SHORT_TTL is for scenarios that wait until a lock is lost. MEDIUM_TTL is for scenarios in which a lock must
+# be kept through renewals. A renewal starts after 33% of the TTL and must succeed before the local lease ends at 89%. With
+# MEDIUM_TTL this leaves 5.5 s, which is enough even if the leader fails and the test machine stalls at the same time.
 SHORT_TTL, MEDIUM_TTL, LONG_TTL = 4, 10, 30
 
 SCENARIOS = []
 
 
 def scenario(function):
+    """Registers a function as a scenario. run.py calls it with a `Test`."""
     SCENARIOS.append(function)
 
 
@@ -25,6 +27,7 @@ class Test(contextlib.ExitStack):
         self.name, self.cluster, self._command = name, cluster, command
 
     def actor(self, context=None, ttl=LONG_TTL):
+        """Starts a process with a client. `context` is the path of a context file, and the default is that of root."""
         actor = Actor(self._command, self.cluster.environment, context or self.cluster.context, ttl)
         self.callback(actor.kill)
         return actor
@@ -43,14 +46,20 @@ class Test(contextlib.ExitStack):
         return relay, cluster.write_context(endpoints=relay.endpoints)
 
     def context_that_starts_at(self, node):
+        """Returns a context that lists this node first, so that a client tries it first."""
         endpoints = self.cluster.endpoints
         return self.cluster.write_context(endpoints=endpoints[node:] + endpoints[:node])
 
     def state(self):
+        """Returns the state of the scenario's lock, as the cluster reports it."""
         return self.cluster.lock(self.name)
 
     def wait_for_queue(self, length, seconds=15):
-        """Waits for at most half of the long TTL by default. So a waiter that only expires doesn't count as having left."""
+        """Waits until the scenario's lock has `length` waiters.
+
+        The default limit is half of LONG_TTL. So the wait fails if a client abandons its request instead of leaving the queue:
+        the cluster would remove that waiter only later, when its lease expires.
+        """
         wait_until(lambda: len(self.state()["queue"]) == length, f"the queue has {length} waiters", seconds)
 
     def wait_for_expiry(self):

@@ -11,7 +11,7 @@ def token_of(context):
     return json.loads(context.read_text())["token"]
 
 
-def replace(path, text):
+def replace_file(path, text):
     """Replaces a secret file in one step, so that no client reads half of it."""
     new = path.with_suffix(".new")
     new.touch(0o600)
@@ -25,7 +25,7 @@ def create_authority(folder):
     return folder / "ca.crt"
 
 
-def issue(folder, name, alternative_name):
+def issue_certificate(folder, name, alternative_name):
     extensions = ["-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName={alternative_name}"]
     create_certificate(folder, name, "-CA", "ca.crt", "-CAkey", "ca.key", *extensions)
 
@@ -97,20 +97,20 @@ def replaced_token_file_keeps_the_lock(test):
     cluster = test.cluster
     token_file = cluster.folder / "replaced.token"
     old_token = token_of(cluster.add_principal("replaced", "acquire *"))
-    replace(token_file, old_token + "\n")
+    replace_file(token_file, old_token + "\n")
     actor = test.actor(cluster.write_context(token=None, token_file=token_file.name), MEDIUM_TTL)
     held = actor.hold(test.name)
-    replace(token_file, json.loads(cluster.run("access", "renew", "replaced", "--overlap", "0s"))["token"])
+    replace_file(token_file, json.loads(cluster.run("access", "renew", "replaced", "--overlap", "0s"))["token"])
     wait_until(lambda: not any(cluster.accepted_by(old_token)), "all nodes reject the old access token")
-    actor.keeps(held, MEDIUM_TTL)
+    actor.assert_keeps(held, MEDIUM_TTL)
 
 
 @scenario
 def client_certificate_replaces_the_access_token(test):
     folder, principal = test.cluster.folder / test.name, "spiffe://example.org/worker"
     authority = create_authority(folder)
-    issue(folder, "tls", "IP:127.0.0.1")
-    issue(folder, "worker", f"URI:{principal}")
+    issue_certificate(folder, "tls", "IP:127.0.0.1")
+    issue_certificate(folder, "worker", f"URI:{principal}")
     test.use(Cluster("--tls", folder, authority=authority))
     test.cluster.run("access", "add", "--certificate", principal, "acquire *")
     files = {"certificate_file": str(folder / "worker.crt"), "key_file": str(folder / "worker.key")}

@@ -1,4 +1,7 @@
-"""Runs the client under the scenarios of ../conformance. The argument is `sync` or `async`."""
+"""Lets the conformance suite control the Python client. The argument, `sync` or `async`, selects the client.
+
+The program reads calls as JSON lines from stdin, and prints the answers. ../conformance/README.md describes them.
+"""
 
 import asyncio
 import contextlib
@@ -40,7 +43,10 @@ class ThreadedLock:
 
 
 class Actor:
+    """Has one method for each kind of call. Each call runs in its own task."""
+
     def __init__(self):
+        # The key of both dicts is the ID of a call. `tasks` also has (ID, "work") for the task that runs the `with` block.
         self.client, self.tasks, self.holds = None, {}, {}
 
     def start(self, call):
@@ -48,11 +54,12 @@ class Actor:
 
     async def answer(self, call):
         try:
-            say(id=call["id"], ok=True, **await getattr(self, call["do"])(call) or {})
+            print_line(id=call["id"], ok=True, **await getattr(self, call["do"])(call) or {})
         except asyncio.CancelledError:
-            say(id=call["id"], error="canceled", message="the wait was canceled")
+            print_line(id=call["id"], error="canceled", message="the wait was canceled")
         except PalisadeError as error:
-            say(id=call["id"], error={LockTimeout: "timeout", LockLost: "lost"}.get(type(error), error.name), message=str(error))
+            name = {LockTimeout: "timeout", LockLost: "lost"}.get(type(error), error.name)
+            print_line(id=call["id"], error=name, message=str(error))
 
     async def connect(self, call):
         connect = palisade_locks.connect_async if IS_ASYNC else palisade_locks.connect
@@ -67,7 +74,7 @@ class Actor:
         async def work():
             async with lock if IS_ASYNC else ThreadedLock(lock) as held:
                 granted.set_result(held)
-                # The work continues after a loss, until the scenario ends it.
+                # The async client cancels this block if the lock is lost. Ignore that, and continue until the call `unlock`.
                 while not finished.is_set():
                     with contextlib.suppress(asyncio.CancelledError):
                         await finished.wait()
@@ -76,7 +83,7 @@ class Actor:
         await asyncio.wait([granted, working], return_when=asyncio.FIRST_COMPLETED)
         held = (granted if granted.done() else working).result()
         self.holds[call["id"]] = held, finished, working
-        held.on_lost(lambda: loop.call_soon_threadsafe(lambda: say(event="lost", lock=call["id"])))
+        held.on_lost(lambda: loop.call_soon_threadsafe(lambda: print_line(event="lost", lock=call["id"])))
         return {"token": held.token, "slot": held.slot, "sequencer": held.sequencer}
 
     async def cancel(self, call):
@@ -95,7 +102,7 @@ class Actor:
         return {"holder": holder and dataclasses.asdict(holder)}
 
 
-def say(**answer):
+def print_line(**answer):
     print(json.dumps(answer), flush=True)
 
 

@@ -1,4 +1,5 @@
-//! Lets the conformance suite use the Rust client. `clients/conformance` describes the JSON lines that it reads and writes.
+//! Lets the conformance suite control the Rust client. This program reads calls as JSON lines from stdin, runs each in
+//! its own task, and prints the answers. `clients/conformance/README.md` describes them.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -12,10 +13,12 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+/// One line of the input. Each kind of call uses only some of the fields.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Call {
     id: u64,
+    /// The kind of call, such as `lock` or `unlock`.
     r#do: String,
     context: String,
     ttl_ms: u64,
@@ -25,7 +28,9 @@ struct Call {
     shared: bool,
     metadata: String,
     lock_delay_ms: Option<u64>,
+    /// For `check` and `unlock`: the ID of the `lock` call that acquired the lock.
     lock: u64,
+    /// For `cancel`: the ID of the `lock` call to cancel.
     of: u64,
 }
 
@@ -47,6 +52,7 @@ impl Actor {
             "check" => self.check(&call),
             "unlock" => self.unlock(&call).await,
             "holder" => self.holder(&call).await,
+            // `main` has already aborted the task of the canceled call.
             "cancel" => Ok(json!({ "ok": true })),
             other => Err(failure("UNKNOWN_CALL", other)),
         }

@@ -74,7 +74,7 @@ spec:
             # A node must own its data directory, but the volume itself belongs to root.
             - --data-dir=/var/lib/palisade/data
             - --key=/etc/palisade/cluster.key
-            # A browser expects these names behind `kubectl port-forward`.
+            # Adds these names to the certificate, so that a browser accepts it through `kubectl port-forward`.
             - --tls-names=localhost,127.0.0.1
           env:
             - name: POD
@@ -102,7 +102,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 150
-          # This probe ignores the quorum, because a restart doesn't bring it back.
+          # This probe also passes without a quorum, because restarting the pod wouldn't restore the quorum.
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
@@ -110,8 +110,9 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
-            # DNS caches can keep the old address of a pod for 30 s, so the next pod must not stop earlier. This pod already
-            # serves meanwhile. minReadySeconds isn't enough, because `kubectl drain` ignores it.
+            # A restarted pod has a new address, but DNS caches can keep the old one for 30 s. If a rolling restart stopped the
+            # next pod within that time, two nodes would be unreachable. So the pod reports ready late, although it already
+            # serves requests. minReadySeconds isn't enough, because `kubectl drain` ignores it.
             initialDelaySeconds: 40
             periodSeconds: 2
             timeoutSeconds: 2

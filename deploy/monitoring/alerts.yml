@@ -5,7 +5,7 @@
 groups:
   - name: palisade-locks
     rules:
-      # This counts holds, because an expired session without locks is harmless.
+      # This counts ended holds instead of expired sessions, because a session that expires without locks is harmless.
       - alert: PalisadeHolderExpired
         expr: sum by (job) (increase(palisade_holds_ended_total{reason=~"expired|overdue"}[10m])) > 0
         labels: {severity: warning}
@@ -13,7 +13,8 @@ groups:
           summary: A holder lost its lock without releasing it, and may still be working.
           description: Run `palisade incidents --since 1h`. Check the data of each resource that has no fence.
 
-      # Subtract first. `increase` extrapolates each series on its own, so two equal increases can have different results.
+      # Counts the pauses of clients above a quarter of their TTL: all pauses minus the shorter ones. The subtraction must come
+      # before `increase`, which extrapolates each series separately. Otherwise the difference could be above 0 without a pause.
       - record: instance:palisade_holder_long_pauses:total
         expr: palisade_holder_pause_ttl_ratio_count - ignoring (le) palisade_holder_pause_ttl_ratio_bucket{le="0.25"}
 
@@ -31,7 +32,8 @@ groups:
           summary: A resource rejected a write of a holder that had lost its lock.
           description: Run `palisade incidents --since 1h` to find the holder. Check what else it has written to.
 
-      # A new leader needs some seconds to detect the storm again. Without `max_over_time`, the alert would end meanwhile.
+      # A rejection storm is a stale holder that keeps repeating its rejected write. A new leader needs some seconds to detect
+      # the storm again. Without `max_over_time`, the alert would end meanwhile.
       - alert: PalisadeStaleHolderContinues
         expr: max by (job) (max_over_time(palisade_rejection_storms_active[30s])) > 0
         for: 1m
@@ -56,8 +58,8 @@ groups:
 
   - name: palisade-cluster
     rules:
-      # All nodes must agree, because one isolated node also reports that it has no quorum. The number of leaders is no
-      # evidence: a leader can keep its role without a majority.
+      # This fires only if all nodes report the problem, because one isolated node also reports that it has no quorum. Counting
+      # leaders wouldn't work, because a leader can keep its role without a majority.
       - alert: PalisadeNoQuorum
         expr: min by (job) (sum by (job, instance) (palisade_problems{code=~"starting|no_quorum|no_leader"})) > 0
         for: 1m

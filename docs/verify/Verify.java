@@ -26,7 +26,8 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 public final class Verify {
-    private static final byte[] ED25519 = HexFormat.of().parseHex("302a300506032b6570032100");
+    // Java reads public keys in DER format. For Ed25519, that is this prefix and the 32 bytes of the key.
+    private static final byte[] DER_PREFIX = HexFormat.of().parseHex("302a300506032b6570032100");
     // The hex digits of weak keys begin like this. Anybody can sign for such a key, because it is a point of small order.
     private static final Pattern WEAK = Pattern.compile("0[01]0{60}|e[cde]f{60}|26e8958fc2b227b0|c7176a703d4dd84f");
     private static final Pattern HEADER =
@@ -47,9 +48,9 @@ public final class Verify {
             if (WEAK.matcher(HexFormat.of().formatHex(x)).lookingAt()) {
                 continue;
             }
-            byte[] der = new byte[ED25519.length + x.length];
-            System.arraycopy(ED25519, 0, der, 0, ED25519.length);
-            System.arraycopy(x, 0, der, ED25519.length, x.length);
+            byte[] der = new byte[DER_PREFIX.length + x.length];
+            System.arraycopy(DER_PREFIX, 0, der, 0, DER_PREFIX.length);
+            System.arraycopy(x, 0, der, DER_PREFIX.length, x.length);
             PublicKey known = KeyFactory.getInstance("Ed25519").generatePublic(new X509EncodedKeySpec(der));
             keys.put(field(key, "kid"), known);
         }
@@ -60,7 +61,7 @@ public final class Verify {
         return field.find() ? field.group(1) : "";
     }
 
-    /** Rejects variants that most decoders accept, so that each sequencer has one text. */
+    /** Decodes base64url. Rejects non-canonical spellings, which most decoders accept, so that a sequencer has only one text. */
     private static byte[] decode(String part) {
         byte[] bytes = Base64.getUrlDecoder().decode(part);
         if (!Base64.getUrlEncoder().withoutPadding().encodeToString(bytes).equals(part)) {
@@ -89,6 +90,7 @@ public final class Verify {
         if (!signature.verify(decode(parts[2]))) {
             throw new IllegalArgumentException("the signature is invalid");
         }
+        // The claims begin with: iss (cluster), inc (its incarnation), sub (lock), slot, mode ("x" is exclusive), token.
         String expected = "{\"iss\":\"palisade:" + cluster + "\",\"inc\":\"";
         String claims = new String(decode(parts[1]), StandardCharsets.UTF_8);
         if (!claims.startsWith(expected)) {

@@ -16,7 +16,8 @@ function isUsable({ kty, crv, x }) {
   return kty === "OKP" && crv === "Ed25519" && /^[\w-]{43}$/.test(x) && !WEAK.test(Buffer.from(x, "base64url").toString("hex"));
 }
 
-// The errors of JSON.parse quote their input. With a line break in it, a caller could add a line to the output.
+// Hides the errors of JSON.parse, because they quote the input. With a line break in the input, an attacker could otherwise add
+// a line to the output that looks like an accepted token.
 function parse(bytes) {
   try {
     return JSON.parse(bytes);

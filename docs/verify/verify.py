@@ -63,7 +63,7 @@ def main():
         try:
             print(verifier.token(line.rstrip("\n"), lock))
         except (ValueError, KeyError, jwt.PyJWTError) as error:
-            # An error can quote its input, which must not add a line to the output.
+            # An error can quote the input. Remove line breaks, so that an attacker can't add a line that looks like a token.
             print("rejected:", *str(error).split())
 
 

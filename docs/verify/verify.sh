@@ -58,6 +58,7 @@ check() {
     openssl pkeyutl -verify -pubin -keyform DER -inkey "$work/key.der" -rawin -in "$work/input" \
         -sigfile "$work/signature" > /dev/null 2>&1 || { rejected "the signature is invalid"; return; }
 
+    # The claims begin with: iss (cluster), inc (its incarnation), sub (lock), slot, mode ("x" is exclusive), token.
     body=$(decode "$claims")
     rest=${body#"{\"iss\":\"palisade:$cluster\",\"inc\":\""}
     [ "$rest" != "$body" ] || { rejected "the sequencer is from another cluster"; return; }

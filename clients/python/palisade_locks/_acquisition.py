@@ -1,7 +1,10 @@
-"""Acquires, renews and releases one lock in the engine's loop.
+"""Acquires, renews and releases one lock, with the HTTP calls `lock`, `renew` and `unlock` (docs/http.md).
 
-The caller creates an `Acquisition` first, and calls `end` in every case. So an interrupt at the moment of the grant leaves no lock
-behind.
+A random session key identifies the acquisition in all three calls. The work runs in the client's background event loop
+(_engine.py). `start` and `end` can be called from any thread, and the futures `granted` and `ended` deliver their results.
+
+The caller (_lock.py) has the `Acquisition` before anything is sent, and calls `end` in every case. So the lock is released even
+if a KeyboardInterrupt or a cancellation arrives at the moment of the grant.
 """
 
 import asyncio
@@ -11,7 +14,7 @@ from concurrent.futures import Future
 
 from ._engine import engine, log
 from ._errors import LockLost, LockTimeout, PalisadeError
-from ._held import STOP, Held
+from ._held import STOP_ADVICE, Held
 from ._http import Document
 from ._nodes import REFUSED_SECONDS, RESPONSE_SECONDS, Call, Nodes, Response
 from ._rules import Lease, Moment, renewal_due
@@ -20,17 +23,19 @@ RETRY_SECONDS = 0.1
 
 
 class Acquisition:
+    """`request` has the fields of the `lock` call. `timeout` is in seconds: 0 doesn't wait, and `None` waits forever."""
+
     def __init__(self, nodes: Nodes, request: Document, timeout: float | None) -> None:
         self._nodes, self._request, self._timeout = nodes, request, timeout
         self._task: asyncio.Task[None] | None = None
         self._held: Held | None = None
         self._is_ending = False
-        self._draw_key()
+        self._choose_new_key()
         self.engine = engine()
         self.granted: Future[Held] = Future()
-        # The result is a loss that only the response to `unlock` has revealed.
+        # Completes after `end`. The result is `None`, unless the response to `unlock` says that the lock was already lost.
         self.ended: Future[LockLost | None] = Future()
-        # A running future can't be canceled by a task that waits for it.
+        # Mark both futures as running. Otherwise canceling a task that awaits one of them would cancel the future as well.
         self.granted.set_running_or_notify_cancel()
         self.ended.set_running_or_notify_cancel()
 
@@ -42,20 +47,21 @@ class Acquisition:
         self.engine.loop.call_soon_threadsafe(self._end)
 
     def _start(self) -> None:
-        self.engine.waits.add(self._end)
+        self.engine.wait_cancelers.add(self._end)
         self._task = asyncio.create_task(self._run())
 
     def _end(self) -> None:
-        self.engine.waits.discard(self._end)
+        self.engine.wait_cancelers.discard(self._end)
         if self._task:
             self._task.cancel()
         if not self._is_ending:
             self._is_ending = True
             self.engine.finish_before_exit(self._finish())
 
-    def _draw_key(self) -> None:
+    def _choose_new_key(self) -> None:
+        """Chooses a session key, and prepares the `lock` call with it."""
         self._key = secrets.token_hex(16)
-        # The client measures the timeout itself, so that it also holds while all nodes hang.
+        # The request has no timeout. The client measures the timeout itself, so that the wait also ends if all nodes hang.
         waits = self._timeout != 0
         self._call = Call(self._nodes, "lock", {**self._request, "key": self._key, "wait": waits, "poll": waits})
 
@@ -66,11 +72,12 @@ class Acquisition:
         except Exception as error:
             self.granted.set_exception(error)
             return
-        self.engine.waits.discard(self._end)
+        self.engine.wait_cancelers.discard(self._end)
         self.granted.set_result(self._held)
         renewing = asyncio.create_task(self._renew(self._held, grant))
         try:
-            # `remaining` reports the loss. The steps are short, because timers stop while the machine is suspended.
+            # Reading `remaining` marks the lock as lost and calls the listeners once the local lease has ended. Read it at least
+            # every second, because one long timer would fire too late after the machine was suspended.
             while remaining := self._held.remaining:
                 await asyncio.sleep(min(remaining, 1))
         finally:
@@ -81,7 +88,8 @@ class Acquisition:
             async with asyncio.timeout(RESPONSE_SECONDS if self._timeout == 0 else self._timeout):
                 response = await self._poll()
         except TimeoutError:
-            # A job that skips its work after `LockTimeout` must not mistake a broken connection for another holder.
+            # Callers take `LockTimeout` to mean that somebody else holds the lock, and may skip their work. So raise another
+            # error if the cluster was unreachable. With a timeout of 0, a working cluster would have answered by now.
             could_not_connect = not self._call.was_sent and (self._timeout or 0) >= REFUSED_SECONDS
             if self._timeout == 0 or could_not_connect or self._call.has_failed_everywhere():
                 raise self._call.failure() from None
@@ -92,21 +100,24 @@ class Acquisition:
         return response
 
     async def _poll(self) -> Response:
+        """Repeats the `lock` call until it returns a usable grant or an error."""
         while True:
             response = await self._call.send()
             if response.action == "lost":
-                # The session has ended in the queue, for example while this process was frozen.
+                # The session has ended during the wait, for example while this process was frozen. Queue again with a new key.
                 self.engine.finish_before_exit(self._discard(self._key))
-                self._draw_key()
+                self._choose_new_key()
                 await asyncio.sleep(RETRY_SECONDS)
             elif response.action == "done":
-                # If the grant is too old, the next call renews it or finds that it has expired.
+                # The grant may arrive after its local lease has ended. Then repeat the call, which renews the lease or finds
+                # that the session has expired.
                 if _lease_of(response).remaining(Moment.now()):
                     return response
             elif response.action != "same call again":
                 return response
 
     async def _renew(self, held: Held, last: Response) -> None:
+        """Renews the lease until the lock is lost or the task is canceled. `last` is the last successful response."""
         while True:
             due = Lease(last.sent, renewal_due(last.document))
             while pause := due.remaining(Moment.now()):
@@ -138,7 +149,8 @@ class Acquisition:
 
     async def _release(self, held: Held) -> LockLost | None:
         if held._loss:
-            # An aborted write may still be on its way. So a lost lock must expire, and its lock-delay must pass.
+            # Don't send `unlock` for a lost lock, because a release skips the lock-delay. A write that was interrupted by the
+            # loss may still be on its way to the resource, and the lock-delay gives it time to arrive.
             return None
         call = Call(self._nodes, "unlock", {"key": self._key})
         try:
@@ -156,13 +168,13 @@ class Acquisition:
         return None
 
     async def _discard(self, key: str) -> None:
-        """Makes a key unusable. Otherwise a delayed copy of its call could still get the lock."""
+        """Calls `unlock`, which makes the session key unusable. Otherwise a delayed `lock` request could still get the lock."""
         with contextlib.suppress(PalisadeError):
             await self._nodes.ask("unlock", {"key": key})
 
     def _loss_in(self, response: Response) -> LockLost:
         error = response.error()
-        return LockLost(error.name, f"lost {self._request['lock']}: {error.detail}", error.advice or STOP)
+        return LockLost(error.name, f"lost {self._request['lock']}: {error.detail}", error.advice or STOP_ADVICE)
 
 
 def _lease_of(response: Response) -> Lease:

@@ -1,4 +1,4 @@
-"""Offers the clients for threads and for asyncio."""
+"""Defines `Client` for threads, `AsyncClient` for asyncio, and the functions that create them."""
 
 import asyncio
 import os
@@ -111,8 +111,10 @@ def connect(
     """Returns a client. This reads the context, but sends nothing yet.
 
     Args:
-        endpoints: The nodes as "host:port". They replace those of a named context. Without one, the client doesn't use TLS.
-        context: The name or path of a context. The default is PALISADE_CONTEXT, and then the selected context.
+        endpoints: The nodes as "host:port". If `context` or PALISADE_CONTEXT names a context, they replace its endpoints.
+            Otherwise the client connects to them without TLS.
+        context: The name or path of a context. The default is PALISADE_CONTEXT, and then the one that you have selected with
+            `palisade context`.
         ttl: The seconds for which the cluster keeps a lock without a renewal. Choose at least twice the time of your longest
             call that blocks all Python threads, such as sorting a huge list.
         client_name: The name that others see. The default has the host, the program and the process ID.

@@ -35,23 +35,29 @@ class Context:
         return tls
 
     def read_again(self) -> "Context":
-        """Returns the current credential. Keeps the old one if the file is unusable, because it may be half written."""
+        """Reads the file again to pick up a new credential. Returns `self` if the file is unusable: it may be half written."""
         try:
             current = replace(read(self.path), endpoints=self.endpoints) if self.path else self
         except PalisadeError:
             return self
-        # Without TLS, anybody on the network could read session keys and confirm renewals.
+        # Never switch from TLS to plain text. Anybody on the network could then read session keys and forge responses.
         return self if self.authority and not current.authority else current
 
 
 def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) -> Context:
-    """Returns the first that exists: the named context, endpoints without TLS, the selected context, or the local node."""
+    """Returns the context from the first of these sources that is set.
+
+    1. `named` or PALISADE_CONTEXT, which is a name or a path. `endpoints` replaces the endpoints of that context.
+    2. `endpoints` or PALISADE_ENDPOINTS, without TLS.
+    3. The context that the user has selected, which is current.json in the configuration folder.
+    4. 127.0.0.1:7170, without TLS.
+    """
     named = named or os.environ.get("PALISADE_CONTEXT")
     base = os.environ.get("XDG_CONFIG_HOME", "")
     folder = Path(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "palisade")
     if named:
         if str(named).lstrip().startswith("{"):
-            # Any other error would print the text, including the access token.
+            # Treating the JSON as a path would cause an error that prints it, including the access token.
             raise PalisadeError("BAD_CONTEXT", "the context was given as JSON", "Give its name or path instead of its content.")
         is_name = isinstance(named, str) and not re.search(r"[/.\\]", named)
         context = read(folder / f"{named}.json" if is_name else Path(named))
@@ -59,20 +65,20 @@ def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) 
     if endpoints := endpoints or os.environ.get("PALISADE_ENDPOINTS"):
         return Context(_parse_endpoints(endpoints))
     if os.path.exists(selected := folder / "current.json"):
-        # A running client must stay with its cluster when the user selects another context.
+        # Remember the target of the link. Otherwise `read_again` would switch clusters when the user selects another context.
         return read(folder / selected.readlink() if selected.is_symlink() else selected)
     return Context(("127.0.0.1:7170",))
 
 
 def read(path: Path) -> Context:
-    # Links stay in the path, because Kubernetes updates a mounted secret by changing a link.
+    # Don't resolve symbolic links. Kubernetes updates a mounted secret by changing a link, and `read_again` must see that.
     path = path.absolute()
     try:
         context = _parse(path, json.loads(path.read_bytes()))
         context.tls()
         return context
     except (OSError, ValueError, TypeError) as error:
-        # Only the text is kept, because an error of the JSON parser contains the whole file.
+        # Raise outside this block, so that `error` isn't chained. A JSON error holds the whole file, including the access token.
         reason = str(error)
     raise PalisadeError("BAD_CONTEXT", f"could not use the context {path}: {reason}", "Correct it, or choose another context.")
 

@@ -1,4 +1,8 @@
-"""Runs one event loop per process in a daemon thread. It does all I/O, so a blocked caller doesn't delay renewals."""
+"""Runs the engine: one asyncio event loop per process, in a daemon thread, that all clients share.
+
+The engine does all network I/O, so a caller that blocks its own thread or event loop doesn't delay renewals. The thread doesn't
+survive a fork, so a child process starts its own engine.
+"""
 
 import asyncio
 import atexit
@@ -26,28 +30,29 @@ class Engine:
         # With epoll, a forked child would share the list of watched sockets with its parent.
         self.loop = asyncio.SelectorEventLoop(getattr(selectors, "PollSelector", selectors.SelectSelector)())
         self.pool = Pool()
-        # These functions end the waits for locks when the process exits.
-        self.waits: set[Callable[[], None]] = set()
+        # One function for each acquisition that is still waiting. `drain` calls them at exit, so that they leave their queues.
+        self.wait_cancelers: set[Callable[[], None]] = set()
         self._unfinished: set[asyncio.Task[None]] = set()
         threading.Thread(target=self.loop.run_forever, name="palisade", daemon=True).start()
 
     @property
     def is_inherited(self) -> bool:
-        """Returns whether this engine belongs to the process that has forked this one."""
+        """Returns whether this engine was inherited through a fork, so that it doesn't run in this process."""
         return self is not _current
 
     def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
     def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> None:
-        """Runs `work` in the background. Call this inside the loop."""
+        """Runs `work` in the background. An exiting process waits up to EXIT_SECONDS for it. Call this inside the loop."""
         task = self.loop.create_task(work)
         self._unfinished.add(task)
         task.add_done_callback(self._unfinished.discard)
 
     async def drain(self) -> None:
+        """Ends all waits for locks, and waits for the work of `finish_before_exit`. This runs when the process exits."""
         # Held locks stay held. A daemon thread may still be working, and a release would skip the lock-delay.
-        for end in list(self.waits):
+        for end in list(self.wait_cancelers):
             end()
         if self._unfinished:
             await asyncio.wait(self._unfinished)
@@ -55,7 +60,8 @@ class Engine:
 
 _mutex = threading.Lock()
 _current: Engine | None = None
-# A child keeps the engines of its parents. Otherwise the garbage collector would run the cleanup code of their tasks.
+# A forked child keeps a reference to each inherited engine. Otherwise the garbage collector would run the cleanup code of the
+# parent's tasks in the child.
 _inherited: list[Engine] = []
 
 

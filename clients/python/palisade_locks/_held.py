@@ -1,4 +1,4 @@
-"""Tracks the local lease of a held lock."""
+"""Defines `Held`, the value of a `with` block. It tracks the local lease, which _acquisition.py extends after each renewal."""
 
 import copy
 import threading
@@ -9,7 +9,7 @@ from ._errors import LockLost
 from ._http import Document, run_in_thread
 from ._rules import Lease, Moment
 
-STOP = "Stop the work, then acquire the lock again."
+STOP_ADVICE = "Stop the work, then acquire the lock again."
 
 
 class Held:
@@ -33,6 +33,7 @@ class Held:
         self._loss: LockLost | None = None
         self._is_released = False
         self._listeners: list[Callable[[], object]] = []
+        # Why the last renewal failed, as a suffix for the message of `LockLost`. It is empty after a successful renewal.
         self._renewal_error = ""
 
     def __repr__(self) -> str:
@@ -46,7 +47,7 @@ class Held:
         with self._mutex:
             remaining = self._lease.remaining(Moment.now())
             if not remaining:
-                self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{self._renewal_error}", STOP))
+                self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{self._renewal_error}", STOP_ADVICE))
             return 0.0 if self._loss or self._is_released else remaining
 
     def check(self) -> None:
@@ -69,6 +70,7 @@ class Held:
         run_in_thread(listener)
 
     def _extend(self, lease: Lease) -> None:
+        """Applies a renewal. A lock whose local lease has already ended stays lost."""
         with self._mutex:
             if self.remaining:
                 self._lease, self._renewal_error = self._lease.longer(lease, Moment.now()), ""
@@ -81,6 +83,6 @@ class Held:
                     run_in_thread(self._listeners.pop(0))
 
     def _release(self) -> None:
-        """Marks the end of the work. If the local lease has ended before, the lock counts as lost."""
+        """Records that the `with` block has ended. If the local lease ended first, the lock counts as lost, not as released."""
         with self._mutex:
             self._is_released = self._is_released or self.remaining > 0

@@ -16,13 +16,14 @@ from ._context import Context
 
 Document = dict[str, Any]
 
-# The state of a lock with many holders has a few MiB.
+# The limit is this high because `get_lock` can return a few MiB for a lock with many holders.
 RESPONSE_BYTES_MAX = 16 << 20
 IDLE_CONNECTIONS_MAX = 128
-# A process opens this many connections to a node at a time. Hundreds of handshakes at once would delay all renewals.
+# The most connections that a process opens at once, per node and operation. Hundreds of handshakes would delay all renewals.
 HANDSHAKES_MAX = 2
-# Firewalls drop idle connections without a notice.
+# A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
 IDLE_SECONDS_MAX = 30
+# The first byte of a TLS alert, with which a node that uses TLS answers a request in plain text.
 TLS_ALERT = b"\x15"
 
 
@@ -51,7 +52,7 @@ class Connection:
         return not (self.reader.at_eof() or self.writer.is_closing() or time.monotonic() - self.last_used > IDLE_SECONDS_MAX)
 
     def close(self) -> None:
-        # An orderly end of TLS would wait for a frozen node.
+        # Abort the connection. A regular TLS shutdown waits for the node's reply, which a frozen node never sends.
         if not self.writer.is_closing():
             self.writer.transport.abort()
 
@@ -93,7 +94,7 @@ class Connection:
 
 
 class Pool:
-    """The connections of all clients of a process. So a client needs no `close`."""
+    """Holds the connections of all clients of a process. A client owns no connections, so it needs no `close` method."""
 
     def __init__(self) -> None:
         self._idle: list[Connection] = []
@@ -102,10 +103,11 @@ class Pool:
         self._handshakes: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
 
     def handshake_permit(self, endpoint: str, operation: str) -> asyncio.Semaphore:
-        """Returns the limit for new connections. Each operation has its own, so that renewals don't queue behind waiters."""
+        """Returns the semaphore for opening a connection. Each operation has its own, so `renew` never waits behind `lock`."""
         return self._handshakes.setdefault((endpoint, operation), asyncio.Semaphore(HANDSHAKES_MAX))
 
     def take(self, endpoint: str, context: Context) -> Connection | None:
+        """Removes and returns the most recently used idle connection with this endpoint and context, if there is one."""
         for connection in self._idle[::-1]:
             if not connection.is_usable():
                 self._idle.remove(connection)
@@ -141,7 +143,7 @@ class Pool:
                     new = cleanup.enter_context(socket.socket(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
-                    # A name can stand for all nodes, and the first one may be down.
+                    # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
                     async with asyncio.timeout(1 if number < len(addresses) else None):
                         await asyncio.get_running_loop().sock_connect(new, address)
                     cleanup.pop_all()
@@ -151,7 +153,10 @@ class Pool:
         raise failure
 
     async def _resolve(self, host: str, port: str) -> Any:
-        """Looks up a name. The resolver of asyncio stops when the main thread ends, but other threads may still hold locks."""
+        """Resolves a host name in a new thread. Concurrent lookups of the same host and port share that thread.
+
+        `loop.getaddrinfo` would use a thread pool that stops when the main thread ends, while other threads may still hold locks.
+        """
         with contextlib.suppress(socket.gaierror):
             return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         loop = asyncio.get_running_loop()

@@ -22,9 +22,9 @@ except ImportError as missing:
     raise ImportError("palisade_locks.web needs the package `cryptography`; install it, or the extra `web`") from missing
 
 TEXT_BYTES_MAX = 4096
-# Invented key IDs can cause at most one fetch in this time.
+# The minimum time between fetches. Otherwise requests with made-up key IDs could flood the cluster with fetches.
 FETCH_PAUSE_SECONDS = 2
-# A key that the cluster has removed is trusted for at most this time, unless fetches fail.
+# Keys older than this are fetched again. So a key that the cluster has removed is trusted at most this long, unless fetches fail.
 AGE_SECONDS_MAX = 300
 # The hex digits of weak keys begin like this. Anybody can sign for such a key, because it is a point of small order.
 WEAK = re.compile("0[01]0{60}|e[cde]f{60}|26e8958fc2b227b0|c7176a703d4dd84f")
@@ -32,6 +32,8 @@ WEAK = re.compile("0[01]0{60}|e[cde]f{60}|26e8958fc2b227b0|c7176a703d4dd84f")
 
 @dataclass
 class Unverified:
+    """A sequencer (a JWT) that has been parsed, but whose signature hasn't been checked yet."""
+
     text: str
     header: dict[str, Any]
     signature: bytes
@@ -82,17 +84,17 @@ class Keys:
         return is_needed and now - self._tried_at > FETCH_PAUSE_SECONDS
 
     async def refresh(self, unverified: Unverified) -> None:
-        """Fetches the keys in the engine's loop. Concurrent requests share one fetch."""
+        """Fetches the keys if that is due. Run it in the background loop (_engine.py). Concurrent requests share one fetch."""
         if not self.is_refresh_due(unverified):
             return
         if not self._fetch or self._fetch.done() or self._fetch.get_loop() is not asyncio.get_running_loop():
-            self._fetch = asyncio.create_task(self._replace())
-        # While the cluster is down, requests use the known keys without a delay.
+            self._fetch = asyncio.create_task(self._fetch_keys())
+        # If the last fetch failed, the cluster may be down. Then a request uses the known keys and doesn't wait for this fetch.
         has_failed = self._tried_at > self._fetched_at
         if not (self.by_id and has_failed):
             await asyncio.wait([self._fetch], timeout=FETCH_PAUSE_SECONDS if self.by_id else None)
 
-    async def _replace(self) -> None:
+    async def _fetch_keys(self) -> None:
         try:
             self.by_id = usable_keys(json.loads((await self._nodes.ask("get_keys", {}))["jwks"]))
             self._fetched_at = self._tried_at = time.monotonic()

@@ -1,4 +1,8 @@
-"""Ties acquisitions to `with` and `async with` blocks."""
+"""Defines `Lock` and `AsyncLock`, the context managers that `client.lock` returns.
+
+Entering a block starts an `Acquisition` and waits for its grant, and leaving the block ends it. Several threads or tasks can use
+one lock object at once, for example as a decorator. So the object keeps a `Block` for each use, and `_leave` finds the right one.
+"""
 
 import asyncio
 import contextlib
@@ -22,9 +26,11 @@ from ._nodes import Nodes
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# After a failure, the caller waits this long for `unlock`, because workers of a process pool end without exit handlers.
+# If acquiring fails or is interrupted, the caller waits this long for the `unlock` that takes it out of the queue. It can't leave
+# that to the exit handler, because the workers of a process pool don't run exit handlers.
 CLEANUP_SECONDS = 0.5
-# After a rejected write, an async block has the error already. An immediate cancellation would interrupt its rollback.
+# If a fence rejects a write, the async block gets `StaleToken` and the lock is lost. The block is canceled only after this time,
+# because an immediate cancellation would interrupt its rollback.
 ROLLBACK_SECONDS = 1
 CLIENT_NAME_BYTES_MAX = 128
 
@@ -41,10 +47,11 @@ class Block:
     frame: FrameType | None
     is_running: bool = True
     is_canceled_by_loss: bool = False
-    # A task can acquire a lock while it cleans up after a cancellation.
+    # `task.cancelling()` when the block began. It is above 0 if a canceled task acquires the lock while it cleans up.
     earlier_cancellations: int = 0
 
 
+# The blocks that the current thread or task has entered. `_prepare` uses them to detect a caller that would wait for itself.
 _enclosing: ContextVar[tuple[Block, ...]] = ContextVar("palisade_locks.enclosing", default=())
 
 
@@ -71,10 +78,11 @@ class BaseLock:
         return block
 
     def _leave(self, owner: object, frame: FrameType) -> Block:
+        """Finds and removes the block that is ending. Python doesn't tell `__exit__` to which `__enter__` it belongs."""
         blocks = self._blocks.copy()
-        # Blocks in generators can end in any order and in any thread, for example in a dependency of FastAPI.
+        # Match by frame first. Blocks in generators, such as dependencies of FastAPI, can end in any order and in any thread.
         same_frame = [block for block in blocks if block.frame is frame]
-        # With an `ExitStack`, a block begins and ends in different frames.
+        # With an `ExitStack`, a block begins and ends in different frames. Then take the owner's newest block, or the only block.
         candidates = same_frame[-1:] or [block for block in blocks if block.owner is owner][-1:] or blocks
         if len(candidates) != 1:
             raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
@@ -163,6 +171,7 @@ class AsyncLock(BaseLock):
             return
         block.held._release()
         block.acquisition.end()
+        # Turn the `CancelledError` into `LockLost` only if nobody else has canceled the task as well.
         is_only_loss = block.is_canceled_by_loss and task.uncancel() <= block.earlier_cancellations
         loss = block.held._loss or await asyncio.wrap_future(block.acquisition.ended)
         if loss and (kind is None or (kind is asyncio.CancelledError and is_only_loss)):

@@ -1,7 +1,12 @@
 """Sends a call to the nodes of a cluster until one of them gives a final response.
 
-If a node is slow, the next one gets a copy of the call, and the first response wins. The earlier copy continues. So neither a
-frozen node nor a slow machine costs a lock. Everything here runs in the engine's loop.
+A response is final unless it says to try elsewhere or again (status 401, 429 or 5xx). Requests are hedged: if a node is slow, the
+next node gets a copy of the request while the earlier copy stays open, and the first final response wins. So a frozen node
+doesn't block a renewal, and a node that is only slow can still answer it.
+
+A poll is a `lock` call that waits in the queue. The node answers it with the grant, or with status 202 after a third of the TTL.
+
+Start reading at `Call.send`. Everything here runs in the client's background event loop (_engine.py).
 """
 
 import asyncio
@@ -15,18 +20,23 @@ from ._context import Context
 from ._engine import engine, log
 from ._errors import LockTimeout, PalisadeError
 from ._http import Connection, Document
-from ._rules import Action, Moment, classify, patience, poll_patience
+from ._rules import Action, Moment, classify, hedge_delay, poll_hedge_delay
 
-# A copy fails if it is overdue by this time. It is also the limit of a call that doesn't wait in a queue.
+# A copy fails if it has no response this long after its hedge delay. This is also the timeout of a handshake, and of a whole call
+# that doesn't wait in a queue.
 RESPONSE_SECONDS = 10
-# A call fails if no node accepts the client for this long. A new access token reaches the nodes one after the other.
+# A call gives up only after all nodes have been refusing it or unreachable for this long. One refusal isn't enough, because the
+# nodes don't all learn a new access token at the same moment.
 REFUSED_SECONDS = 3
-# The second copy replaces a dead connection, which matters if a load balancer is the only endpoint.
+# A second copy for the same node uses a new connection, in case the first one is dead. This matters if the only endpoint is a
+# load balancer.
 COPIES_PER_NODE_MAX = 2
 
 
 @dataclass
 class Response:
+    """`sent` is when the copy that was answered was sent. The local lease counts from that moment."""
+
     sent: Moment
     status: int
     document: Document
@@ -42,9 +52,11 @@ class Response:
 
 @dataclass
 class Nodes:
+    """The state that all calls of one client share. `ttl` is in seconds."""
+
     context: Context
     ttl: float
-    # The index of the endpoint that answered last.
+    # The index of the endpoint that answered last. The next call starts there.
     preferred: int = 0
 
     async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True) -> Document:
@@ -62,28 +74,33 @@ class Nodes:
 
 @dataclass
 class Copy:
+    """One attempt to send the request of a `Call` to one node."""
+
     endpoint: str
     began: float = field(default_factory=time.monotonic)
     is_sent: bool = False
+    # The call no longer needs this copy, because it got another response or was canceled.
     is_abandoned: bool = False
-    # A handshake or a short call ends with a usable connection. Replacing it would add load to a cluster that is already slow.
+    # If set, the copy keeps running when it is abandoned. A handshake or a call other than a poll soon leaves a connection for
+    # the pool. Canceling the copy would close that connection, and another handshake would add load to an already slow cluster.
     is_worth_finishing: bool = False
 
 
 class Call:
-    """One request. All its copies and repeats have the same body, because the cluster compares them."""
+    """One request. All its copies and repeats have the same body, because the cluster refuses a repeat with other options."""
 
     def __init__(self, nodes: Nodes, operation: str, fields: Document, *, is_idempotent: bool = True) -> None:
         self._nodes, self._operation, self._body = nodes, operation, json.dumps(fields).encode()
         self._is_poll = bool(fields.get("poll"))
-        self._patience = poll_patience(nodes.ttl) if self._is_poll else patience(nodes.ttl)
+        self._hedge_delay = poll_hedge_delay(nodes.ttl) if self._is_poll else hedge_delay(nodes.ttl)
         if not is_idempotent:
-            self._patience = RESPONSE_SECONDS
+            # Don't hedge, because each copy would take effect. The call times out before this delay has passed.
+            self._hedge_delay = RESPONSE_SECONDS
         # The last error of each endpoint since the last final response.
         self._errors: dict[str, PalisadeError] = {}
         self._copies: dict[asyncio.Task[Response | None], Copy] = {}
         self._has_warned = False
-        # This leaves out the copies that a node has refused to read.
+        # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
         self._sent_copies = 0
 
     @property
@@ -120,7 +137,8 @@ class Call:
 
     def failure(self) -> PalisadeError:
         """Returns the error that explains best why there is no final response."""
-        # An error of a node that has accepted the client comes first, because a single endpoint may be wrong.
+        # The lowest rank wins. An error from a node that has accepted the client (rank 0) says most about the cluster. The other
+        # errors may only mean that one endpoint is wrong or down.
         ranks = {"UNAUTHENTICATED": 1, "TLS_FAILED": 2, "UNAVAILABLE": 3}
         error = min(self._errors.values(), key=lambda error: ranks.get(error.name, 0), default=None)
         if error and error.name != "UNAVAILABLE":
@@ -132,8 +150,9 @@ class Call:
         )
 
     def _give_up_or_warn(self) -> None:
+        """Raises the error if the call should give up, now that all nodes fail. Otherwise the call keeps trying."""
         error = self.failure()
-        # A node that is down now may have put this request into the queue.
+        # A node that is down now may have put this request into the queue. Then keep trying, to keep the queue position.
         may_be_queued = self.was_sent and any(other.name == "UNAVAILABLE" for other in self._errors.values())
         if error.name == "UNAUTHENTICATED" or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):
             raise error
@@ -142,6 +161,7 @@ class Call:
             log.warning("still waiting for a lock, but the cluster is unavailable: %s", error)
 
     def _start(self, endpoint: str) -> Copy:
+        """Starts a copy. If the node already has the maximum number of copies, the returned copy is never sent."""
         copy = Copy(endpoint)
         running = sum(other.endpoint == endpoint for other in self._copies.values())
         if running < COPIES_PER_NODE_MAX:
@@ -151,11 +171,11 @@ class Call:
     async def _wait(self, newest: Copy) -> Response | None:
         """Returns a final response, or `None` if it is time to ask the next node."""
         while True:
-            limit = self._patience if newest.is_sent else patience(self._nodes.ttl)
+            limit = self._hedge_delay if newest.is_sent else hedge_delay(self._nodes.ttl)
             left = newest.began + limit - time.monotonic()
             if left <= 0 or not self._copies:
                 return None
-            # A poll is silent while it waits in the queue. After a second, earlier errors of its node no longer count.
+            # A poll gets no response while it waits in the queue. After 1 s without an error, assume that its node works again.
             if self._is_poll and newest.is_sent and time.monotonic() - newest.began >= 1:
                 self._errors.pop(newest.endpoint, None)
             done, _ = await asyncio.wait(self._copies, timeout=min(left, 1), return_when=asyncio.FIRST_COMPLETED)
@@ -208,7 +228,7 @@ class Call:
         copy.is_sent, copy.is_worth_finishing = True, not self._is_poll
         self._sent_copies += 1
         try:
-            async with asyncio.timeout(self._patience + RESPONSE_SECONDS):
+            async with asyncio.timeout(self._hedge_delay + RESPONSE_SECONDS):
                 response = Response(Moment.now(), *await connection.post(self._operation, self._body))
         except BaseException as error:
             if isinstance(error, ssl.SSLError) and not connection.context.authority:

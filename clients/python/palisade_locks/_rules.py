@@ -1,4 +1,7 @@
-"""Implements the rules that all Palisade clients share. Times are in seconds."""
+"""Computes local leases and delays, and classifies responses. Times are in seconds.
+
+The clients in all languages follow the same rules, and test them with clients/vectors.json.
+"""
 
 import time
 from typing import Literal, NamedTuple, Self
@@ -9,7 +12,7 @@ Action = Literal["done", "same call again", "another node", "timeout", "lost", "
 class Moment(NamedTuple):
     """A point in time on two clocks, because the monotonic clock can stop while the machine is suspended."""
 
-    steady: float
+    monotonic: float
     wall: float
 
     @classmethod
@@ -17,7 +20,8 @@ class Moment(NamedTuple):
         return cls(time.monotonic(), time.time())
 
     def since(self, earlier: Self) -> float:
-        return max(self.steady - earlier.steady, self.wall - earlier.wall)
+        """Returns the elapsed time on the clock that has advanced more, so that a lease ends early rather than late."""
+        return max(self.monotonic - earlier.monotonic, self.wall - earlier.wall)
 
 
 class Lease(NamedTuple):
@@ -34,17 +38,21 @@ class Lease(NamedTuple):
 
 
 def renewal_due(response: dict[str, int]) -> float:
-    """Returns the time from a call until the next renewal. The first lease of a long TTL can end before `renew_ms`."""
+    """Returns the time from sending a call until the next renewal.
+
+    This is normally `renew_ms`. But before the first renewal, `safe_ms` is computed from a TTL of at most 60 s. With a long TTL,
+    the local lease would then end before `renew_ms`, so the result is at most half of `safe_ms`.
+    """
     return min(response["renew_ms"], response["safe_ms"] / 2) / 1000
 
 
-def patience(ttl: float) -> float:
+def hedge_delay(ttl: float) -> float:
     """Returns how long the client waits for a node before it also asks the next one."""
     return min(2.0, max(0.25, ttl / 10))
 
 
-def poll_patience(ttl: float) -> float:
-    """Returns the same for a call that waits in the queue. A node answers it after a third of the TTL."""
+def poll_hedge_delay(ttl: float) -> float:
+    """Returns the hedge delay of a `lock` call that waits in the queue. A healthy node answers it within a third of the TTL."""
     return ttl / 3 + 1
 
 

@@ -1,4 +1,4 @@
-"""Has the helpers that several test files use."""
+"""Helpers that several test files use."""
 
 import contextlib
 import subprocess
@@ -11,7 +11,7 @@ from palisade_locks.fence import Sequencer
 
 ROOT = Path(__file__).resolve().parents[1]
 # This limit only ends a test that hangs.
-SECONDS = 120
+HANG_SECONDS = 120
 
 
 @contextlib.contextmanager
@@ -26,7 +26,7 @@ def python(*arguments, **options):
 
 
 def output_of(process, code=0):
-    output = process.communicate(timeout=SECONDS)[0]
+    output = process.communicate(timeout=HANG_SECONDS)[0]
     assert process.returncode == code, output
     return output
 
@@ -36,20 +36,20 @@ def run(*arguments, **options):
         return output_of(process)
 
 
-def past_grant(client, name, **options):
-    """Returns a holder that doesn't know that its hold has ended."""
+def ended_hold(client, name, **options):
+    """Acquires and releases a lock, and returns its `Sequencer`. Unlike a `Held`, that doesn't know that the hold has ended."""
     with client.lock(name, **options) as held:
         return Sequencer(held.name, held.token, held.slot, held.shared, held.client, held.sequencer)
 
 
 def break_lock(cluster, held):
-    # The call fails if it was repeated after a change of leader.
+    # `cluster.call` repeats the call after a change of leader. The repeat fails if the first attempt has already broken the lock.
     with contextlib.suppress(CallFailed):
         cluster.call("break_lock", lock=held.name, token=held.token, lock_delay_ms=0)
 
 
 def wait_for_queue(cluster, name, length):
-    # The limit is below the TTL, so that a waiter that only expires doesn't count as having left.
+    # The limit is below the tests' TTL of 60 s. So this fails if a waiter doesn't leave the queue itself, but only expires.
     wait_until(lambda: len(cluster.lock(name)["queue"]) == length, f"the queue has {length} waiters", 45)
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from cluster import wait_until
-from support import SECONDS, break_lock, wait_for_queue, wait_for_release
+from support import HANG_SECONDS, break_lock, wait_for_queue, wait_for_release
 
 from palisade_locks import LockLost, connect_async
 from palisade_locks.fence import Fence, StaleToken
@@ -13,7 +13,7 @@ from palisade_locks.fence import Fence, StaleToken
 def test_cancellation_ends_a_wait_and_a_hold(cluster, name):
     @connect_async(ttl=60).lock(name)
     async def work():
-        await asyncio.sleep(SECONDS)
+        await asyncio.sleep(HANG_SECONDS)
 
     async def main():
         tasks = [asyncio.create_task(work()) for _ in range(2)]
@@ -33,7 +33,7 @@ def test_timeout_at_any_moment_leaves_no_lock(cluster, name):
         for milliseconds in range(20):
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(milliseconds / 1000), connect_async(ttl=60).lock(name):
-                    await asyncio.sleep(SECONDS)
+                    await asyncio.sleep(HANG_SECONDS)
 
     asyncio.run(main())
     wait_for_queue(cluster, name, 0)
@@ -46,7 +46,7 @@ def test_loss_cancels_only_the_block_of_that_lock(cluster, name):
             with pytest.raises(LockLost):
                 async with connect_async(ttl=6).lock(name) as held:
                     break_lock(cluster, held)
-                    await asyncio.sleep(SECONDS)
+                    await asyncio.sleep(HANG_SECONDS)
                     pytest.fail("the block has continued")
             assert asyncio.current_task().cancelling() == 0
 
@@ -58,7 +58,7 @@ def test_loss_keeps_a_cancellation_from_outside(cluster, name):
         async with connect_async(ttl=6).lock(name) as held:
             break_lock(cluster, held)
             try:
-                await asyncio.sleep(SECONDS)
+                await asyncio.sleep(HANG_SECONDS)
             finally:
                 asyncio.current_task().cancel()
 
@@ -73,7 +73,7 @@ def test_block_that_ignores_a_rejection_is_canceled(client, name):
         async with connect_async(ttl=60).lock(name) as held:
             with pytest.raises(StaleToken), fence.step(held):
                 raise StaleToken(name, slot=0, presented=held.token, lowest_accepted=held.token + 1)
-            await asyncio.sleep(SECONDS)
+            await asyncio.sleep(HANG_SECONDS)
             pytest.fail("the block has continued")
 
     with pytest.raises(StaleToken):

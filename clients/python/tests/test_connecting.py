@@ -84,7 +84,7 @@ def test_errors_survive_pickling(error):
 
 
 async def receive(response):
-    """Returns what the client makes of the response of a proxy or of another kind of server."""
+    """Starts a fake server that sends `response`, as a proxy might. Returns the status and document that the client parses."""
 
     async def respond(reader, writer):
         await reader.readuntil(b"{}")

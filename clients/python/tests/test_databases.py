@@ -11,7 +11,7 @@ import psycopg
 import psycopg2
 import pytest
 from cluster import wait_until
-from support import ROOT, past_grant, run
+from support import ROOT, ended_hold, run
 
 from palisade_locks import LockLost
 from palisade_locks.fence import AsyncPostgresFence, Fence, FenceError, PostgresFence, Reporter, SqliteFence, StaleToken
@@ -19,7 +19,7 @@ from palisade_locks.fence import AsyncPostgresFence, Fence, FenceError, Postgres
 
 @pytest.fixture(params=[sqlite3, psycopg, psycopg2], ids=lambda driver: driver.__name__)
 def store(request, client, name, tmp_path):
-    """Returns a fence and two connections. The second one doesn't wait for the first."""
+    """Returns a fence and two connections, `db` and `other`. `other` fails instead of waiting for a database lock."""
     is_sqlite, cluster_id = request.param is sqlite3, client.cluster_id()
     address = tmp_path / "test.db" if is_sqlite else request.getfixturevalue("database_url")
     fence = (SqliteFence if is_sqlite else PostgresFence)(name, cluster=cluster_id)
@@ -43,7 +43,7 @@ def test_schemas_equal_those_of_the_rust_adapters():
 
 
 def test_claim_rejects_the_earlier_holder(store, client, name):
-    old, new = past_grant(client, name), past_grant(client, name)
+    old, new = ended_hold(client, name), ended_hold(client, name)
     store.fence.admit(store.db, old)
     store.fence.claim(store.db, new)
     store.db.commit()
@@ -67,23 +67,24 @@ def test_writer_with_plain_sql_makes_a_holder_lose_its_lock(store, cluster, clie
 
 
 def test_admit_excludes_others_until_the_transaction_ends(store, client, name):
-    old, new = past_grant(client, name), past_grant(client, name)
+    old, new = ended_hold(client, name), ended_hold(client, name)
     store.fence.admit(store.db, new)
     with pytest.raises(FenceError, match="CONTENDED"):
         store.fence.claim(store.other, new)
     store.other.rollback()
     store.db.rollback()
+    # The rollback has also undone the new high-water mark, so the old token is accepted.
     store.fence.admit(store.db, old)
 
 
 def test_admit_outside_a_transaction_fails(store, client, name):
     setattr(store.db, *(("isolation_level", None) if store.is_sqlite else ("autocommit", True)))
     with pytest.raises(FenceError, match="outside a transaction"):
-        store.fence.admit(store.db, past_grant(client, name))
+        store.fence.admit(store.db, ended_hold(client, name))
 
 
 def test_store_that_can_lose_marks_is_refused(store, client, name):
-    held = past_grant(client, name)
+    held = ended_hold(client, name)
     execute(store.other, "PRAGMA synchronous = NORMAL" if store.is_sqlite else "SET synchronous_commit = off")
     with pytest.raises(FenceError, match="a crash could lose"):
         store.fence.admit(store.other, held)
@@ -103,7 +104,7 @@ def test_each_slot_has_its_own_mark(store, client, name):
 @pytest.mark.parametrize("connect", [asyncpg.connect, lambda url: psycopg.AsyncConnection.connect(url, autocommit=True)])
 def test_async_drivers_reject_the_earlier_holder(client, name, database_url, connect):
     fence = AsyncPostgresFence(name, cluster=client.cluster_id())
-    old, new = past_grant(client, name), past_grant(client, name)
+    old, new = ended_hold(client, name), ended_hold(client, name)
 
     async def main():
         db = await connect(database_url)
@@ -143,32 +144,33 @@ def test_sqlite_fence_accepts_the_connection_of_django(cluster):
 
 
 def test_holder_outside_the_scope_is_rejected(client, name):
-    fence, held = Fence(name, cluster=client.cluster_id()), past_grant(client, name)
+    fence, held = Fence(name, cluster=client.cluster_id()), ended_hold(client, name)
     for error, change in {"WRONG_LOCK": {"name": "other"}, "WRONG_SLOT": {"slot": 1}, "WRONG_MODE": {"shared": True}}.items():
         with pytest.raises(FenceError, match=error), fence.step(dataclasses.replace(held, **change)):
             pass
     with pytest.raises(FenceError, match="WRONG_CLUSTER"), Fence(name, cluster="0" * 32).step(held):
         pass
-    shared = past_grant(client, name, shared=True)
+    shared = ended_hold(client, name, shared=True)
     with fence.step(shared, writes=False), Fence(name, cluster=client.cluster_id(), shared_writers=True).step(shared):
         pass
 
 
 def test_rejections_reach_the_cluster(cluster, client, name):
     fence = SqliteFence(name, cluster=client.cluster_id(), reporter=Reporter(client, "ledger"))
-    old, new = past_grant(client, name), past_grant(client, name)
+    old, new = ended_hold(client, name), ended_hold(client, name)
     db = sqlite3.connect(":memory:")
     fence.create(db)
     fence.claim(db, new)
 
-    # A change of leader can lose a report, so the stale holder continues to write.
-    def write_and_look():
+    # A change of leader can lose a report, so repeat the stale write until the cluster shows it. Each write uses a copy of `old`,
+    # because a `Sequencer` remembers its rejection. The write with slot 1 adds a rejection of another kind, WRONG_SLOT.
+    def write_and_get_rejections():
         for held in (dataclasses.replace(old), dataclasses.replace(old, slot=1)):
             with pytest.raises(FenceError):
                 fence.admit(db, held)
         return cluster.lock(name)["rejections"]
 
-    (rejection,) = wait_until(write_and_look, "the cluster shows the rejection")
+    (rejection,) = wait_until(write_and_get_rejections, "the cluster shows the rejection")
     assert rejection["resource"] == "ledger"
     assert rejection["stale"].items() >= {"token": old.token, "lowest_accepted": new.token, "client": old.client}.items()
     db.close()

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from cluster import PROGRAM, free_port, wait_until
-from support import ROOT, SECONDS, python, run
+from support import HANG_SECONDS, ROOT, python, run
 
 EXAMPLES = {
     "1_lock.py": "writing the report",
@@ -24,7 +24,7 @@ SERVERS = {
 }
 
 
-def blocks(page, language):
+def code_blocks(page, language):
     return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE)
 
 
@@ -40,7 +40,7 @@ def test_example_runs(cluster, example):
 
 
 def test_code_of_the_readme_runs(cluster, tmp_path):
-    output = run("-c", "\n".join(blocks("README.md", "python")), cwd=tmp_path)
+    output = run("-c", "\n".join(code_blocks("README.md", "python")), cwd=tmp_path)
     for line in ("wrote 1 under token", "sending to b@", "cleaning up", "leads at 10.0.0.7:8080", "done under token"):
         assert line in output
 
@@ -49,7 +49,8 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
 def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework):
     monkeypatch.setenv("DATABASE_URL", database_url)
     monkeypatch.chdir(tmp_path)
-    for block in blocks("FENCING.md", "python"):
+    # Each code block begins with a comment that has its file name.
+    for block in code_blocks("FENCING.md", "python"):
         (tmp_path / block.split()[1]).write_text(block)
     databases = {"default": {"ENGINE": "django.db.backends.postgresql", "HOST": postgres, "USER": "postgres", "NAME": "postgres"}}
     settings = f"SECRET_KEY = 'test'\nALLOWED_HOSTS = ['*']\nROOT_URLCONF = 'with_django'\nDATABASES = {databases}"
@@ -57,8 +58,10 @@ def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_pa
     run("-c", "import migrate, runpy; runpy.run_module('orders', run_name='__main__')")
 
     port = free_port()
-    _, *arguments = shlex.split(blocks("FENCING.md", "sh")[-1].replace("\\\n", "").replace("8080", str(port)))
+    _, *arguments = shlex.split(code_blocks("FENCING.md", "sh")[-1].replace("\\\n", "").replace("8080", str(port)))
     with python(*SERVERS[framework].split(), str(port), stdout=None, stderr=None) as server:
         wait_until(lambda: is_listening(server, port), "the service listens")
-        result = subprocess.run([PROGRAM, *arguments], env=cluster.environment, capture_output=True, text=True, timeout=SECONDS)
+        result = subprocess.run(
+            [PROGRAM, *arguments], env=cluster.environment, capture_output=True, text=True, timeout=HANG_SECONDS
+        )
     assert result.returncode == 0 and " 0 failed, 1 skipped" in result.stdout, result.stdout + result.stderr

@@ -18,7 +18,8 @@ client, name = palisade_locks.connect(ttl=60), sys.argv[1]
 
 @pytest.fixture
 def program(cluster, name):
-    """Starts a program that has `client` and `name`. Newer versions of Python warn about each fork with threads."""
+    """Returns a function that runs Python code in a new process. The code can use the variables `client` and `name`."""
+    # Newer versions of Python warn about each fork of a process with threads, which would change the output.
     return lambda text: python("-u", "-W", "ignore::DeprecationWarning", "-c", PRELUDE + textwrap.dedent(text), name)
 
 
@@ -40,6 +41,7 @@ def test_forked_child_has_only_its_own_locks(program):
 
 
 def test_forked_child_leaves_pooled_tls_connections_intact(program):
+    # The child must have closed its copies of the sockets (file descriptor -1). The parent's connection must still work (200).
     with program("""
         client.holder(name)
         engine = palisade_locks._engine.engine()
@@ -115,6 +117,7 @@ def test_thread_resolves_names_after_the_main_thread_ends(cluster, program):
 
 
 def test_blocking_the_interpreter_loses_the_lock(program):
+    # A C function that is called through `PyDLL` keeps the GIL, so the client's background thread can't renew the lease.
     with program("""
         with palisade_locks.connect(ttl=3).lock(name) as held:
             ctypes.PyDLL(None).sleep(3)

@@ -1,11 +1,11 @@
-"""Checks the rules that all clients share."""
+"""Checks _rules.py against clients/vectors.json, which has the test cases that the clients in all languages share."""
 
 import json
 
 import pytest
 from support import ROOT
 
-from palisade_locks._rules import Lease, Moment, classify, patience, poll_patience, renewal_due
+from palisade_locks._rules import Lease, Moment, classify, hedge_delay, poll_hedge_delay, renewal_due
 
 VECTORS = json.loads((ROOT.parent / "vectors.json").read_text())
 
@@ -36,9 +36,9 @@ def test_longest_renewal_counts(case):
 
 
 @cases("patience")
-def test_patience_depends_on_the_ttl(case):
+def test_hedge_delay_depends_on_the_ttl(case):
     ttl = case["ttl_ms"] / 1000
-    assert (int(patience(ttl) * 1000), int(poll_patience(ttl) * 1000)) == (case["renew"], case["lock"])
+    assert (int(hedge_delay(ttl) * 1000), int(poll_hedge_delay(ttl) * 1000)) == (case["renew"], case["lock"])
 
 
 @cases("answers")

@@ -8,7 +8,7 @@ import math
 import flask
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from support import past_grant
+from support import ended_hold
 
 from palisade_locks import _keys
 from palisade_locks.fence import Fence, FenceError
@@ -33,13 +33,14 @@ def signed_with_other_key(text, **changes):
 
 
 def test_each_invalid_text_has_its_error(verifier, client, name):
-    held, other = past_grant(client, name), past_grant(client, f"{name}/other").sequencer
+    held, other = ended_hold(client, name), ended_hold(client, f"{name}/other").sequencer
     text = held.sequencer
     assert asyncio.run(verifier.verify_async(text)) == held
     not_canonical = text[:-1] + chr(ord(text[-1]) + 1)
     cases = {
         "SEQUENCER_REQUIRED": [None],
         "MALFORMED": ["", "é.é.é", f"{text},{text}", f"{text}==", not_canonical, f"{encode(b'[' * 2000)}..", text * 20],
+        # The last 86 characters are the signature.
         "INVALID_SIGNATURE": [text[:-86] + other[-86:]],
         "UNKNOWN_KEY": [signed_with_other_key(text)],
         "WRONG_LOCK": [other],
@@ -52,7 +53,7 @@ def test_each_invalid_text_has_its_error(verifier, client, name):
 
 @pytest.mark.parametrize("header", [{"typ": "palisade-floor+jwt"}, {"alg": "none"}])
 def test_text_for_another_purpose_is_rejected(client, name, header):
-    text = signed_with_other_key(past_grant(client, name).sequencer, **header)
+    text = signed_with_other_key(ended_hold(client, name).sequencer, **header)
     with pytest.raises(FenceError, match="WRONG_PURPOSE"):
         _keys.Unverified.parse(text).verify({"other": OTHER_KEY.public_key()})
 
@@ -66,7 +67,7 @@ def test_weak_and_malformed_keys_are_skipped():
 @pytest.mark.parametrize("cause", ["unknown key", "age"])
 def test_keys_are_fetched_again_only_after_the_pause(verifier, client, name, monkeypatch, cause):
     monkeypatch.setattr(_keys, "FETCH_PAUSE_SECONDS", 1000)
-    current = past_grant(client, name).sequencer
+    current = ended_hold(client, name).sequencer
     retired = signed_with_other_key(current)
     verifier.verify(current)
     # This is the state of a service that fetched its keys before a rotation.
@@ -74,6 +75,7 @@ def test_keys_are_fetched_again_only_after_the_pause(verifier, client, name, mon
     verifier.verify(retired)
     with pytest.raises(FenceError, match="UNKNOWN_KEY"):
         verifier.verify(current)
+    # End the pause between fetches. An unknown key or the age of the keys then causes a fetch, which removes the retired key.
     verifier._keys._tried_at = -math.inf
     if cause == "age":
         verifier._keys._fetched_at -= _keys.AGE_SECONDS_MAX
@@ -84,7 +86,7 @@ def test_keys_are_fetched_again_only_after_the_pause(verifier, client, name, mon
 
 
 def test_async_view_responds_with_problem_documents(verifier, client, name):
-    app, text = flask.Flask(__name__), past_grant(client, name).sequencer
+    app, text = flask.Flask(__name__), ended_hold(client, name).sequencer
 
     @app.post("/")
     @verifier.flask

@@ -17,7 +17,7 @@ POSTGRES_IN_TRANSACTION = 2
 
 class DatabaseFence(Fence):
     def claim(self, db: Any, held: Held | Sequencer) -> None:
-        """Raises the high-water mark, so that earlier holders can no longer write. Claim, commit, and then read."""
+        """Moves the high-water mark up to the token, so that earlier holders can't write. Commit this before you read."""
         with self.step(held, writes=False):
             self._compare(_driver_connection(db), held, writes=False)
 
@@ -37,7 +37,7 @@ class SqliteFence(DatabaseFence):
 
     @classmethod
     def create(cls, db: Any) -> None:
-        """Creates the high-water marks and commits. Call it once for a new database. It fails if they exist."""
+        """Creates the table of high-water marks and commits. Call it once for a new database. It fails if the table exists."""
         with _driver_connection(db) as connection:
             connection.executescript(f"SAVEPOINT palisade; {cls.SCHEMA}; RELEASE palisade")
 
@@ -69,7 +69,7 @@ class PostgresFence(DatabaseFence):
 
     @classmethod
     def create(cls, db: Any) -> None:
-        """Creates the high-water marks in your transaction. Call it once for a new database. It fails if they exist."""
+        """Creates the table of high-water marks in your transaction. Call it once for a new database. A second call fails."""
         with db.cursor() as cursor:
             cursor.execute(cls.SCHEMA)
 
@@ -110,7 +110,7 @@ class AsyncPostgresFence(Fence):
 
 
 def _driver_connection(db: Any) -> Any:
-    """Removes a wrapper such as Django's, which has other placeholders and errors than its driver."""
+    """Returns the driver's own connection. A wrapper such as Django's has other placeholders and errors than its driver."""
     if hasattr(db, "__aenter__") or hasattr(db, "is_in_transaction"):
         raise TypeError("this fence cannot check tokens through an async connection; for PostgreSQL, use AsyncPostgresFence")
     with contextlib.closing(db.cursor()) as cursor:
@@ -125,6 +125,7 @@ def _postgres_errors(held: Held | Sequencer) -> Iterator[None]:
         fields: Any = getattr(error, "diag", error)
         match getattr(fields, "sqlstate", None):
             case "PF412":
+                # postgres.sql raises PF412 for a stale token, and PF500 for an unsafe setting.
                 detail = getattr(fields, "message_detail", None) or fields.detail
                 raise _stale(held, json.loads(detail)["mark"]) from None
             case "PF500":

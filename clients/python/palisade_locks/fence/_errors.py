@@ -3,9 +3,10 @@
 from typing import Any
 
 from .._errors import LockLost, PalisadeError
-from .._held import STOP
+from .._held import STOP_ADVICE
 
-# Each error has an HTTP status, and a reason under which the cluster counts it.
+# For each error name: the HTTP status, and the reason under which a `Reporter` reports it to the cluster. The reason of STALE is
+# unused, because stale holders are reported individually.
 RESPONSES = {
     "STALE": (412, "undecided"),
     "NOT_HOLDING": (412, "not_holding"),
@@ -45,7 +46,7 @@ class StaleToken(FenceError, LockLost):
 
     def __init__(self, lock: str, *, slot: int, presented: int, lowest_accepted: int) -> None:
         detail = f"token {presented} of {lock} (slot {slot}) is below {lowest_accepted}, the lowest that is still accepted"
-        super().__init__("STALE", detail, STOP)
+        super().__init__("STALE", detail, STOP_ADVICE)
         self.lock, self.slot, self.presented, self.lowest_accepted = lock, slot, presented, lowest_accepted
 
     def problem(self) -> dict[str, Any]:

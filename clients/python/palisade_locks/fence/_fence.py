@@ -1,4 +1,4 @@
-"""Checks everything about a holder except its token, which only the store can compare."""
+"""Defines `Fence`, which checks a holder's cluster, lock, slot and mode. The subclasses in _databases.py compare its token."""
 
 import contextlib
 import copy
@@ -32,7 +32,7 @@ class Fence:
         shared_writers: bool = False,
         reporter: Reporter | None = None,
     ) -> None:
-        # Another spelling of the ID would have high-water marks of its own.
+        # The ID is part of the key of each high-water mark. Writers that spell it differently wouldn't fence each other.
         if not re.fullmatch("[0-9a-f]{32}", cluster):
             raise ValueError(f"the cluster ID must be 32 hex digits in lower case, but is {cluster!r}")
         self._locks, self._cluster, self._capacity = {lock, *more_locks}, cluster, capacity
@@ -40,7 +40,11 @@ class Fence:
 
     @contextlib.contextmanager
     def step(self, held: Held | Sequencer, *, writes: bool = True) -> Iterator[None]:
-        """Checks cluster, lock, slot and mode. Compare the token inside the block, and raise `StaleToken` if it is too low."""
+        """Wraps one claim or write in a store of your own. Pass `writes=False` for a claim.
+
+        Before the block runs, this checks the holder's cluster, lock, slot and mode. Inside the block, compare the token with
+        your high-water mark, and raise `StaleToken` if it is too low. The fence then marks `held` as lost and tells the reporter.
+        """
         try:
             held.check()
         except (LockLost, FenceError):
@@ -62,7 +66,7 @@ class Fence:
 
     def _check_scope(self, held: Held | Sequencer) -> None:
         expected = f"palisade:{self._cluster}"
-        # A cluster without a key signs nothing, so its grants name no cluster.
+        # A cluster without a cluster key returns empty sequencers. They have no issuer to compare, so they pass this check.
         if (issuer := claims_of(held.sequencer).get("iss", expected)) != expected:
             detail = f"the lock was granted by {issuer}, but this resource belongs to {expected}"
             raise FenceError("WRONG_CLUSTER", detail, "Check to which cluster the holder connects.")

@@ -11,28 +11,32 @@ from .._held import Held
 from .._http import Document
 from ._sequencer import Sequencer, claims_of
 
-# The cluster accepts this many stale holders in a report. The others are only counted.
+# The cluster accepts at most this many stale holders in one report.
 STALE_HOLDERS_MAX = 256
 REPORT_SECONDS = 1
 
 
 @dataclass
 class Batch:
+    """The rejections that the next report will contain."""
+
     engine: Engine
     stale: dict[tuple[object, ...], Document] = field(default_factory=dict)
+    # The number of rejected writes of the stale holders that didn't fit into `stale`.
     unnamed: int = 0
+    # The rejections for reasons other than a stale token, by reason.
     others: Counter[str] = field(default_factory=Counter)
 
 
 class Reporter:
     """Reports the rejections of fences at most once a second, for `palisade who` and `palisade incidents`.
 
-    `resource` is the name that they show. The client needs the right `fence`. A report that fails is logged and dropped.
+    These commands show the name `resource`. The client needs the access right `fence`. A failed report is logged and dropped.
     """
 
     def __init__(self, client: Client | AsyncClient, resource: str) -> None:
         self._nodes, self._resource = client._nodes, resource
-        # Only the engine's loop uses the batch.
+        # Only the client's background event loop (_engine.py) uses the batch, so it needs no mutex.
         self._batch: Batch | None = None
 
     def _count_stale(self, held: Held | Sequencer, lowest_accepted: int) -> None:
@@ -54,6 +58,7 @@ class Reporter:
         engine().loop.call_soon_threadsafe(lambda: self._open_batch().others.update([reason]))
 
     def _open_batch(self) -> Batch:
+        """Returns the current batch. If this process has none, starts one and schedules its report."""
         if not self._batch or self._batch.engine.is_inherited:
             self._batch = Batch(engine())
             engine().finish_before_exit(self._report(self._batch))

@@ -1,4 +1,4 @@
-"""Represents the holder that has sent a request to a service."""
+"""Defines `Sequencer`, which a service passes to a fence in place of the `Held` of the client that sent the request."""
 
 import base64
 import json
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .._errors import LockLost
-from .._held import STOP
+from .._held import STOP_ADVICE
 from ._errors import FenceError
 
 
@@ -25,7 +25,7 @@ class Sequencer:
     def check(self) -> None:
         """Raises a `FenceError` if a fence has already rejected this token."""
         if self._is_rejected:
-            raise FenceError("NOT_HOLDING", f"token {self.token} of {self.name} was rejected before", STOP)
+            raise FenceError("NOT_HOLDING", f"token {self.token} of {self.name} was rejected before", STOP_ADVICE)
 
     def _lose(self, _loss: LockLost) -> None:
         self._is_rejected = True

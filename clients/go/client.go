@@ -23,9 +23,10 @@ import (
 
 const (
 	defaultTTL = 10 * time.Second
-	// callTimeout limits the calls that don't wait in a queue. It leaves time for several elections.
+	// callTimeout limits the calls that don't wait in a queue. It leaves time for several elections of a Raft leader.
 	callTimeout = 15 * time.Second
-	// cleanupWait is how long a failed call waits for its unlock request. The program may exit right after the error.
+	// cleanupWait is how long a failed lock call waits for the unlock request that takes it out of the queue. Without this
+	// wait, the program might exit on the error before that request is sent.
 	cleanupWait = 500 * time.Millisecond
 )
 
@@ -72,6 +73,7 @@ func Connect(config Config) (*Client, error) {
 // CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
 func (c *Client) CloseIdleConnections() { c.cluster.transport.http.CloseIdleConnections() }
 
+// A lockRequest is the body of /v1/lock. docs/http.md describes its fields.
 type lockRequest struct {
 	Key         string `json:"key"`
 	Lock        string `json:"lock"`
@@ -85,6 +87,8 @@ type lockRequest struct {
 	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
 }
 
+// A keyRequest is the body of /v1/renew and /v1/unlock. The session key identifies the hold, because each hold has its own
+// session.
 type keyRequest struct {
 	Key string `json:"key"`
 }
@@ -110,7 +114,7 @@ func LockDelay(delay time.Duration) Option {
 // Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
 //
 // ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
-// But if all nodes refuse the client when the deadline passes, the result is an [Error] that says why.
+// But if the deadline passes while every node is unreachable or denies access, the result is an [Error] that says why.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.acquire(ctx, lockRequest{Lock: name, Wait: true, Poll: true}, options)
 }
@@ -120,14 +124,15 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 	return c.acquire(ctx, lockRequest{Lock: name}, options)
 }
 
+// acquire requests the lock with a new session key. If that session ends before the grant, it starts again with another key.
 func (c *Client) acquire(ctx context.Context, request lockRequest, options []Option) (*Lock, error) {
 	request.Client, request.TTLMs = c.name, c.ttl.Milliseconds()
 	for _, option := range options {
 		option(&request)
 	}
-	limits := limits{patience: patienceMax, timeout: callTimeout}
+	limits := limits{hedgeDelay: hedgeDelayMax, timeout: callTimeout}
 	if request.Wait {
-		limits.patience, limits.timeout = lockPatience(c.ttl), 0
+		limits.hedgeDelay, limits.timeout = lockHedgeDelay(c.ttl), 0
 	}
 	for ctx.Err() == nil {
 		var key [16]byte
@@ -155,22 +160,25 @@ func (c *Client) awaitGrant(ctx context.Context, request lockRequest, limits *li
 		if err != nil {
 			return nil, err
 		}
-		// A grant can arrive late, for example after a freeze. It must leave enough time for the first renewal.
+		// A grant can arrive late, for example after this process was frozen. If at most a quarter of its lease is left, the
+		// first renewal might not finish in time. Repeating the request then gets a fresh lease.
 		if lease := reply.lease(); !reply.isQueued && lease.remaining(now()) > lease.safe/4 {
 			return reply, nil
 		}
+		// The cluster has accepted the request, so from now on an outage doesn't end the wait.
 		limits.outlastsOutages = true
 	}
 }
 
 // release ends the session of a key, and with it the hold or the wait.
 func (c *Client) release(key string) error {
-	limits := limits{patience: renewPatience(c.ttl), timeout: callTimeout}
+	limits := limits{hedgeDelay: renewHedgeDelay(c.ttl), timeout: callTimeout}
 	_, err := c.cluster.call(context.Background(), "unlock", keyRequest{key}, limits)
 	return err
 }
 
-// abandon is like release, but continues in the background if the cluster is slow.
+// abandon releases the session of a failed lock call, whose request may still be queued or even granted. It returns after at
+// most cleanupWait, and the release then continues in the background.
 func (c *Client) abandon(key string) {
 	ctx, done := context.WithTimeout(context.Background(), cleanupWait)
 	go func() {
@@ -190,7 +198,7 @@ type Holder struct {
 // Holder returns the holder of a lock, or nil if there is none. If there are several, it returns the first one.
 // The holder can change at any moment, so use the result to find a leader, and never to permit a write.
 func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
-	limits := limits{patience: renewPatience(c.ttl), timeout: callTimeout}
+	limits := limits{hedgeDelay: renewHedgeDelay(c.ttl), timeout: callTimeout}
 	reply, err := c.cluster.call(ctx, "get_lock", map[string]string{"lock": name}, limits)
 	if err != nil {
 		return nil, err

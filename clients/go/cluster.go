@@ -1,3 +1,12 @@
+// This file chooses the nodes for each call, and decides when a call gives up. Start with cluster.call.
+//
+// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the node that
+// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
+// response wins. This is safe, because a request takes effect only once, however often it is sent.
+//
+// A node "refuses" a call if it is unreachable, or if TLS or the authentication fails. Temporary errors of the cluster, such as
+// NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
+
 package palisade
 
 import (
@@ -9,37 +18,43 @@ import (
 )
 
 const (
-	patienceMax = 2 * time.Second
-	// copiesMax limits the open copies of a call at one node. A second copy helps if the first connection is silently dead.
+	hedgeDelayMax = 2 * time.Second
+	// copiesMax is the maximum number of copies of one call that are open at one node. A second copy uses another connection,
+	// which helps if the network has silently dropped the first one.
 	copiesMax = 2
-	// refusalMax is how long all nodes may refuse a call. A new access token reaches the nodes one after the other.
+	// refusalMax is how long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not
+	// know a new access token yet.
 	refusalMax = 3 * time.Second
-	// doubtMax replaces refusalMax after a connection broke during the call, because the request may be in a queue.
-	doubtMax = time.Minute
+	// maybeQueuedOutageMax replaces refusalMax during an outage if a failed copy may have reached a node. The caller may then
+	// be in the lock's queue, and giving up would lose its queue position.
+	maybeQueuedOutageMax = time.Minute
 )
 
-func renewPatience(ttl time.Duration) time.Duration {
-	return shorter(patienceMax, longer(250*time.Millisecond, ttl/10))
+// renewHedgeDelay returns the hedge delay of renewals and other calls that a healthy node answers immediately.
+func renewHedgeDelay(ttl time.Duration) time.Duration {
+	return shorter(hedgeDelayMax, longer(250*time.Millisecond, ttl/10))
 }
 
-// lockPatience allows for the third of the TTL after which a node responds to a waiter.
-func lockPatience(ttl time.Duration) time.Duration { return ttl/3 + time.Second }
+// lockHedgeDelay returns the hedge delay of a lock request that waits. A healthy node keeps such a request open for a third of
+// the TTL before it responds "still queued", so the delay must be longer than that.
+func lockHedgeDelay(ttl time.Duration) time.Duration { return ttl/3 + time.Second }
 
-// nextPause returns the pause after another failure. Waiters pause longer than renewals, so they don't overload a slow cluster.
-func nextPause(pause, patience time.Duration) time.Duration {
-	longest := shorter(time.Second, patience/4)
+// nextPause returns the pause between a failed copy and the next one. It grows with each failure, up to a quarter of the hedge
+// delay or 1 s. So waiters retry less often than renewals, and don't overload a slow cluster.
+func nextPause(pause, hedgeDelay time.Duration) time.Duration {
+	longest := shorter(time.Second, hedgeDelay/4)
 	return shorter(pause+longest/5, longest)
 }
 
 // limits say how long a call continues.
 type limits struct {
-	// patience is how long the call waits for one node before it also asks the next.
-	patience time.Duration
-	// timeout is 0 if only the context limits the call.
+	// hedgeDelay is how long the call waits for one node before it also asks the next.
+	hedgeDelay time.Duration
+	// timeout limits the whole call. 0 means no limit, except for the caller's context.
 	timeout time.Duration
 	// outlastsOutages lets the call continue while no node is reachable.
 	outlastsOutages bool
-	// onFailure gets the error of each copy. It can be nil.
+	// onFailure is called with the error of each failed copy. It can be nil.
 	onFailure func(*Error)
 }
 
@@ -55,14 +70,15 @@ func newCluster(initial *settings) *cluster {
 	return &cluster{endpoints: initial.endpoints, transport: newTransport(initial)}
 }
 
+// An outcome is the result of one copy: either reply or failure is set. node is an index into the endpoints.
 type outcome struct {
 	node    int
 	reply   *response
 	failure *Error
 }
 
-// call sends copies of a request to one node after the other, and returns the first answer. All requests are idempotent.
-// Slow copies stay open, because canceling them would prevent any progress on a slow network.
+// call sends copies of a request to one node after the other, and returns the first success or final error.
+// Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
 func (c *cluster) call(parent context.Context, operation string, request any, limits limits) (*response, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -82,10 +98,10 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 		case <-ctx.Done():
 			return nil, attempts.interrupted(parent.Err(), limits.timeout)
 		case <-timer.C:
-			timer.Reset(limits.patience)
+			timer.Reset(limits.hedgeDelay)
 			if node, ok := attempts.start(); ok {
 				go func() {
-					reply, failure := c.transport.post(ctx, c.endpoints[node], operation, body, limits.patience+callTimeout)
+					reply, failure := c.transport.post(ctx, c.endpoints[node], operation, body, limits.hedgeDelay+callTimeout)
 					if ctx.Err() == nil {
 						outcomes <- outcome{node, reply, failure}
 					}
@@ -100,7 +116,7 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 			}
 			// The first network error of a node adds no pause, so that even a short call tries all nodes.
 			if result.failure.status != 0 || attempts.nodes[result.node].failure != nil {
-				pause = nextPause(pause, limits.patience)
+				pause = nextPause(pause, limits.hedgeDelay)
 			}
 			if err := attempts.fail(result, limits); err != nil {
 				return nil, err
@@ -120,13 +136,16 @@ type nodeState struct {
 // attempts remembers what happened to the copies of one call.
 type attempts struct {
 	nodes []nodeState
-	next  int
-	// refusedSince is zero unless all nodes are unreachable or deny access.
+	// next is the index at which the search for the next node starts.
+	next int
+	// refusedSince is the time since which all nodes are unreachable or deny access. It is zero if they aren't.
 	refusedSince time.Time
-	mayBeQueued  bool
+	// mayBeQueued is set if a failed copy may have reached a node.
+	mayBeQueued bool
 }
 
-// start returns the next of the nodes with the fewest open copies.
+// start chooses the node for the next copy, and counts the copy as open. It takes a node with the fewest open copies, in
+// round-robin order. ok is false if every node already has copiesMax.
 func (a *attempts) start() (node int, ok bool) {
 	for copies := 0; copies < copiesMax; copies++ {
 		for offset := range a.nodes {
@@ -165,15 +184,17 @@ func (a *attempts) fail(result outcome, limits limits) error {
 		a.refusedSince = time.Now()
 	}
 	refused := time.Since(a.refusedSince)
-	// One wrong endpoint must not end a wait while the other nodes restart.
+	// Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
+	// while the right nodes restart.
 	isOutage := denials <= len(a.nodes)/2
-	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued && refused < doubtMax) {
+	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued && refused < maybeQueuedOutageMax) {
 		return nil
 	}
 	return a.clearestFailure()
 }
 
-// clearestFailure prefers the response of a node to a TLS error, and that to a network error. It can return nil.
+// clearestFailure returns the error that helps the user most, or nil if no copy has failed. It prefers an error response from a
+// node, then a TLS error, then a network error.
 func (a *attempts) clearestFailure() (clearest *Error) {
 	for _, node := range a.nodes {
 		if node.failure != nil && (clearest == nil || clearest.Name == unavailable || node.failure.status != 0) {
@@ -183,12 +204,14 @@ func (a *attempts) clearestFailure() (clearest *Error) {
 	return clearest
 }
 
-// interrupted returns the error of a call that ran out of time. reason is the error of the caller's context, or nil.
+// interrupted returns the error of a call that timed out or was canceled. reason is the error of the caller's context, or nil
+// if the call's own timeout has passed.
 func (a *attempts) interrupted(reason error, timeout time.Duration) error {
 	failure := a.clearestFailure()
 	switch {
 	case reason == context.DeadlineExceeded && !a.refusedSince.IsZero():
-		// Otherwise the caller would assume that somebody else holds the lock.
+		// All nodes refuse the call, so report that. From DeadlineExceeded, the caller would conclude that another client holds
+		// the lock.
 		return failure
 	case reason != nil && failure != nil:
 		return fmt.Errorf("palisade: %w, after %s", reason, failure.describe())

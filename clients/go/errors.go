@@ -24,7 +24,7 @@ const (
 
 // An Error says why a call failed, and what to do about it.
 type Error struct {
-	// Name is stable, for example PERMISSION_DENIED or TLS_FAILED.
+	// Name identifies the error and doesn't change between versions, for example PERMISSION_DENIED or TLS_FAILED.
 	Name string `json:"title"`
 	// Detail says what happened. Its text can change.
 	Detail string `json:"detail"`
@@ -54,10 +54,11 @@ func (e *Error) Is(target error) bool {
 	return target == ErrLost && (e.Name == lockLost || e.Name == "NOT_HELD" || e.status == http.StatusGone)
 }
 
-// isDenial reports whether the node and the client don't accept each other's credentials.
+// isDenial reports whether the TLS handshake failed, or the node rejected the client's credential.
 func (e *Error) isDenial() bool { return e.Name == tlsFailed || e.Name == unauthenticated }
 
-// isFinal reports whether every other node would give the same answer.
+// isFinal reports whether retrying is pointless, because every other node would return the same error. A denial isn't final:
+// another node may already know a new access token.
 func (e *Error) isFinal() bool {
 	return e.status/100 == 4 && e.status != http.StatusTooManyRequests && !e.isDenial()
 }

@@ -1,10 +1,14 @@
+// This file computes how long the client may rely on a lock, and when it must renew it.
+
 package palisade
 
 import "time"
 
+// started is the zero point of the steady clock.
 var started = time.Now()
 
-// An instant has the readings of two clocks. The steady clock can stop during a suspend, and the wall clock can be set back.
+// An instant is a point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the
+// wall clock can be set back. Leases use the clock on which more time has passed, so neither event makes a lease last too long.
 type instant struct{ steady, wall time.Duration }
 
 func now() instant {
@@ -16,15 +20,19 @@ func (i instant) since(earlier instant) time.Duration {
 	return longer(i.steady-earlier.steady, i.wall-earlier.wall)
 }
 
-// A lease is the local lease. Its times count from the sending of the request, because the response may have been delayed.
+// A lease is the local lease: the time for which this client may rely on its lock. It counts from when the request was sent,
+// because the response may have been delayed.
 type lease struct {
-	sent        instant
+	sent instant
+	// The lease ends at sent + safe, and the next renewal is due at sent + renew. The node's response has both values.
 	safe, renew time.Duration
 }
 
 func (l lease) remaining(at instant) time.Duration { return longer(0, l.safe-at.since(l.sent)) }
 
-// untilRenewal also looks at safe, because the first lease of a session can be much shorter than its TTL.
+// untilRenewal returns the time until the next renewal, which is negative if that is overdue. The first lease of a session
+// lasts at most a minute. With a long TTL, it would end before the usual time of the renewal. So a renewal is due after half of
+// the lease at the latest.
 func (l lease) untilRenewal(at instant) time.Duration {
 	return shorter(l.renew, l.safe/2) - at.since(l.sent)
 }

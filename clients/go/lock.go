@@ -1,3 +1,5 @@
+// This file has a lock after its grant. Each Lock runs two goroutines: renew extends the lease, and watchLease notices its end.
+
 package palisade
 
 import (
@@ -8,10 +10,11 @@ import (
 	"time"
 )
 
-// clockInterval is the longest time between two readings of the clocks. Timers don't notice that the machine was suspended.
+// clockInterval is the longest time between two checks of the local lease. Timers stop while the machine is suspended, so one
+// long timer would notice the end of the lease too late.
 const clockInterval = time.Second
 
-// A Lock is one hold of a lock. It is safe for concurrent use.
+// A Lock is a lock that you have acquired. It is renewed until you unlock or lose it, and is safe for concurrent use.
 type Lock struct {
 	client               *Client
 	key, name, sequencer string
@@ -22,14 +25,16 @@ type Lock struct {
 	cancelHeld context.CancelFunc
 	unlocking  sync.Once
 
+	// mutex guards the fields below.
 	mutex sync.Mutex
 	lease lease
-	// ended is nil while the lock is held. Invariant: it changes only once.
+	// ended says why the hold has ended, and is nil while the lock is held. Invariant: it changes only once.
 	ended error
-	// failure is the last error of a node since the last renewal, or nil. It explains a loss.
+	// failure is the last error of a node since the last renewal, or nil. If the lease ends, the error message quotes it.
 	failure *Error
 }
 
+// hold returns the Lock for a grant, and starts its goroutines.
 func hold(client *Client, request lockRequest, grant *response) *Lock {
 	l := &Lock{
 		client: client, key: request.Key, name: request.Lock,
@@ -53,14 +58,14 @@ func (l *Lock) Slot() int { return l.slot }
 // Sequencer returns a signed JWT that proves the grant to other services. It is empty if the cluster has no key.
 func (l *Lock) Sequencer() string { return l.sequencer }
 
-// String returns the name and the token. It keeps the session key out of logs.
+// String returns the name and the token. Without this method, printing a Lock would show its secret session key.
 func (l *Lock) String() string { return fmt.Sprintf("%s (token %d)", l.name, l.token) }
 
 // Done returns a channel that is closed when the lock is lost or unlocked. [Lock.Err] then has the reason.
 func (l *Lock) Done() <-chan struct{} { return l.held.Done() }
 
-// Context returns a child of parent that also ends when the lock is lost or unlocked. Its cause is then [Lock.Err].
-// Each child needs a goroutine until it ends, so call Context before a loop instead of inside it.
+// Context returns a child of parent that also ends when the lock is lost or unlocked. From Go 1.20 on, its cause is
+// then [Lock.Err]. Each child needs a goroutine until it ends, so call Context before a loop instead of inside it.
 func (l *Lock) Context(parent context.Context) context.Context {
 	ctx, cancel := withCancelCause(parent)
 	if err := l.Err(); err != nil {
@@ -98,7 +103,7 @@ func (l *Lock) Remaining() time.Duration {
 // Unlock releases the lock. The next holder starts without a lock-delay, so wait until all your work has stopped.
 //
 // The error matches [ErrLost] if the lock was lost before. After any other error, the lock expires by itself.
-// A lost lock isn't released, because the lock-delay must cover the writes that the loss interrupted.
+// A lost lock isn't released: your last writes may still be on their way, and a release would skip the lock-delay.
 // Further calls do nothing and return nil.
 func (l *Lock) Unlock() (err error) {
 	l.unlocking.Do(func() {
@@ -120,6 +125,7 @@ func (l *Lock) end(reason error) error {
 	return l.ended
 }
 
+// checkLocked ends the hold if the local lease has run out, and returns l.ended. The caller must hold l.mutex.
 func (l *Lock) checkLocked() error {
 	if l.ended == nil && l.lease.remaining(now()) == 0 {
 		reason := "it wasn't renewed in time, because this process was paused or no node responded"
@@ -132,20 +138,22 @@ func (l *Lock) checkLocked() error {
 	return l.ended
 }
 
+// lost adds the name and the token of the lock to an error.
 func (l *Lock) lost(reason Error) error {
 	reason.Detail = fmt.Sprintf("lost %v: %s", l, reason.Detail)
 	return &reason
 }
 
-// watchLease ends the contexts when the local lease ends, even if a renewal is stuck.
+// watchLease calls Err when the local lease ends. That closes Done and cancels the contexts, even if a renewal is stuck.
 func (l *Lock) watchLease() {
 	for l.Err() == nil {
 		l.sleep(l.Remaining())
 	}
 }
 
+// renew renews the lease until the lock is lost or unlocked.
 func (l *Lock) renew() {
-	limits := limits{patience: renewPatience(l.client.ttl), outlastsOutages: true, onFailure: l.noteFailure}
+	limits := limits{hedgeDelay: renewHedgeDelay(l.client.ttl), outlastsOutages: true, onFailure: l.noteFailure}
 	for l.Err() == nil {
 		// Only this goroutine changes the lease, so it can read it without the mutex.
 		if wait := l.lease.untilRenewal(now()); wait > 0 {
@@ -160,11 +168,12 @@ func (l *Lock) renew() {
 		case errors.As(err, &reason) && reason.Is(ErrLost):
 			_ = l.end(l.lost(*reason))
 		default:
-			l.sleep(limits.patience)
+			l.sleep(limits.hedgeDelay)
 		}
 	}
 }
 
+// extend applies a renewal. It ignores one that arrives after the local lease has ended, so a lost lock stays lost.
 func (l *Lock) extend(next lease) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -179,7 +188,7 @@ func (l *Lock) noteFailure(failure *Error) {
 	l.failure = failure
 }
 
-// sleep returns early after clockInterval, or when the hold ends.
+// sleep waits for the duration, but at most for clockInterval. It returns early when the hold ends.
 func (l *Lock) sleep(duration time.Duration) {
 	select {
 	case <-l.Done():

@@ -1,6 +1,7 @@
 //go:build cluster
 
-// These tests need a cluster, which ./check starts. They cover what the conformance suite can't see.
+// These tests need a cluster, which ./check starts. They cover what is specific to Go, such as goroutines and contexts.
+// clients/conformance tests the behavior that all clients share.
 
 package palisade
 
@@ -28,11 +29,12 @@ func breakLock(t *testing.T, client *Client, name string) {
 	holder, err := client.Holder(background, name)
 	must(t, err)
 	request := map[string]any{"lock": name, "token": holder.Token, "lock_delay_ms": 0}
-	// A repeated request fails if the first one took effect. The callers notice if the lock wasn't broken.
-	_, _ = client.cluster.call(background, "break_lock", request, limits{patience: callTimeout})
+	// The error is ignored: if the request is retried after it took effect, the retry fails. If the lock wasn't broken, the
+	// test fails later.
+	_, _ = client.cluster.call(background, "break_lock", request, limits{hedgeDelay: callTimeout})
 }
 
-func TestGoroutinesExcludeEachOtherAndLeaveNothing(t *testing.T) {
+func TestGoroutinesGetRisingTokensAndNoneLeaks(t *testing.T) {
 	const workers = 12
 	client, before, results := connect(t), runtime.NumGoroutine(), make(chan error)
 	var highest atomic.Int64
@@ -72,6 +74,7 @@ func TestHoldOutlastsTheContextOfTheWait(t *testing.T) {
 	expect(t, "the remaining time", lock.Remaining(), 0)
 }
 
+// With a TTL of 30 s, the first renewal is due after 10 s. So the client only learns of the break from the response to Unlock.
 func TestUnlockReportsALossThatOnlyTheClusterKnows(t *testing.T) {
 	client := connect(t)
 	lock, err := client.Lock(background, t.Name())

@@ -17,7 +17,8 @@ import (
 	"time"
 )
 
-// snippetProgram gets the functions of the page about controllers, and the statements of the README.
+// snippetProgram is a template. The first %s is for the functions from docs/kubernetes-controllers.md, and the second is for
+// the statements from the README.
 const snippetProgram = `package main
 import ("context"; "database/sql"; "errors"; "fmt"; "time"; "palisade.example/palisade")
 %s
@@ -30,6 +31,7 @@ func main() {
 	%s
 }`
 
+// blocks returns the Go code blocks of a Markdown file, except for those after a "not compiled" comment.
 func blocks(t *testing.T, page string) (found []string) {
 	for _, match := range regexp.MustCompile("(?s)(<!-- not compiled[^\n]*\n)?```go\n(.*?)```").FindAllStringSubmatch(readFile(t, page), -1) {
 		if match[1] == "" {
@@ -67,6 +69,7 @@ func start(t *testing.T, program string) process {
 	return process{command, input, bufio.NewScanner(output)}
 }
 
+// prints reads the output up to a line that contains want. It fails the test if the output ends first.
 func (p process) prints(t *testing.T, want string) {
 	t.Helper()
 	for p.output.Scan() {
@@ -94,6 +97,8 @@ func TestCodeOfThePagesRuns(t *testing.T) {
 	must(t, program.Wait())
 }
 
+// The first job reads the counter and then loses its lock. The second job stores its higher token, so the database rejects the
+// write of the first job. Closing a job's input makes it write.
 func TestDatabaseRejectsTheStaleJob(t *testing.T) {
 	program := build(t, "./examples/fenced")
 	first := start(t, program)

@@ -1,3 +1,5 @@
+// This file finds and reads the context: the JSON file with the endpoints and credentials of a cluster (docs/contexts.md).
+
 package palisade
 
 import (
@@ -18,7 +20,8 @@ var (
 	tokenPattern    = regexp.MustCompile(`^[!-~]+$`)
 )
 
-// settings are the content of a context, and of the files that it names. Invariant: there is only a token if there is TLS.
+// settings are the content of a context, and of the files that it names. tls is nil if the client uses plain HTTP.
+// Invariant: token, the access token, is only set if tls is.
 type settings struct {
 	// path is the absolute path of the context, or empty if there is none.
 	path      string
@@ -63,10 +66,12 @@ func findSettings(config Config) (*settings, error) {
 	return found, nil
 }
 
-// contextPath keeps links in the path, because Kubernetes updates a mounted secret by changing a link.
+// contextPath returns the absolute path of a context that is given by name or by path. It doesn't resolve symbolic links:
+// Kubernetes updates a mounted secret by changing a link, so a resolved path would keep pointing to the old file.
 func contextPath(named string) (string, error) {
 	if strings.HasPrefix(strings.TrimSpace(named), "{") {
-		// Any other error would print the text, including the access token.
+		// The caller passed the JSON itself. Treating it as a path would put it into an error message, including the access
+		// token.
 		return "", errors.New("give its name or path instead of its content")
 	}
 	if strings.ContainsAny(named, "/."+string(filepath.Separator)) {
@@ -83,15 +88,15 @@ func contextPath(named string) (string, error) {
 	return filepath.Join(folder, "palisade", named+".json"), nil
 }
 
-// selectedContext follows the link, so that a running client keeps its cluster when the user selects another one.
-// It returns an empty path if no context is selected.
+// selectedContext returns the path of the context that the user has selected, or "" if there is none. current.json is a link to
+// that file. The result is the link's target, so a running client keeps its cluster when the user selects another context.
 func selectedContext() string {
 	link, err := contextPath("current")
 	if err != nil {
 		return ""
 	}
 	if target, err := os.Readlink(link); err == nil {
-		return beside(link, target)
+		return resolveSibling(link, target)
 	}
 	if _, err := os.Stat(link); err != nil {
 		return ""
@@ -99,8 +104,8 @@ func selectedContext() string {
 	return link
 }
 
-// beside resolves a path that is relative to the folder of file.
-func beside(file, path string) string {
+// resolveSibling resolves a path that is relative to the folder of file.
+func resolveSibling(file, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
@@ -153,7 +158,7 @@ func (f *contextFile) tlsConfig(path string) (*tls.Config, error) {
 		return nil, errors.New("`authority` must have a certificate in PEM format")
 	}
 	if hasCertificate {
-		certificate, err := tls.LoadX509KeyPair(beside(path, f.CertificateFile), beside(path, f.KeyFile))
+		certificate, err := tls.LoadX509KeyPair(resolveSibling(path, f.CertificateFile), resolveSibling(path, f.KeyFile))
 		if err != nil {
 			return nil, err
 		}
@@ -172,7 +177,7 @@ func (f *contextFile) accessToken(path string) (string, error) {
 	case f.Authority == nil:
 		return "", errors.New("an access token is only sent over TLS; add the `authority` of the cluster")
 	case token == "":
-		content, err := os.ReadFile(beside(path, f.TokenFile))
+		content, err := os.ReadFile(resolveSibling(path, f.TokenFile))
 		if err != nil {
 			return "", err
 		}

@@ -1,3 +1,5 @@
+// This file sends one HTTP request to one node, and turns the result into a response or an Error. cluster.go does the retries.
+
 package palisade
 
 import (
@@ -18,7 +20,7 @@ import (
 const (
 	// connectTimeout includes the TLS handshake.
 	connectTimeout = 5 * time.Second
-	// responseBytesMax is above the size of the largest description of a lock.
+	// responseBytesMax limits the body of a response. The largest real response, that of get_lock, is smaller.
 	responseBytesMax = 16 << 20
 	// idleConnectionsMax and idleTimeout limit the unused connections to each node.
 	idleConnectionsMax = 32
@@ -35,7 +37,9 @@ type response struct {
 	Lock      struct {
 		Slots []struct{ Held struct{ Holders []Holder } }
 	}
-	sent     instant
+	// sent is when the client sent the request. The lease counts from then.
+	sent instant
+	// isQueued is set for status 202: the caller is still waiting, and must repeat the request to stay in the queue.
 	isQueued bool
 }
 
@@ -44,7 +48,7 @@ func (r *response) lease() lease {
 }
 
 // A transport sends one request to one node. It uses neither proxies nor redirects, so only the nodes see the access token.
-// It uses HTTP/1.1, where canceling a request closes its connection. So a dead connection is never used again.
+// It uses HTTP/1.1, where canceling a request closes its connection. So a stuck connection is never reused.
 type transport struct {
 	http     *http.Transport
 	settings atomic.Pointer[settings]
@@ -60,7 +64,8 @@ func newTransport(initial *settings) *transport {
 	return t
 }
 
-// reload reads the context again. It keeps the previous settings if the files are invalid, as they can be during a change.
+// reload reads the context file again, so that new credentials take effect without a restart. It keeps the previous settings if
+// the new ones have no TLS, or if the files are invalid, as they can be while somebody replaces them.
 func (t *transport) reload() *settings {
 	previous := t.settings.Load()
 	if previous.tls == nil {
@@ -135,7 +140,8 @@ func decode(endpoint string, status int, content []byte, sent instant) (*respons
 	return nil, unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)
 }
 
-// explain tells TLS errors from network errors. It reads their text, because most TLS errors have no exported type.
+// explain turns a connection error into TLS_FAILED or UNAVAILABLE. It looks at the error's text, because most TLS errors have
+// no exported type.
 func explain(endpoint string, err error) *Error {
 	switch text := err.Error(); {
 	case strings.Contains(text, "does not look like a TLS handshake"):

@@ -1,3 +1,5 @@
+// These tests check the client against clients/vectors.json, which has test cases for the rules that all clients share.
+
 package palisade
 
 import (
@@ -51,7 +53,7 @@ func TestRemainingTimeUsesBothClocks(t *testing.T) {
 	}
 }
 
-func TestLateAnswerKeepsTheLongerLease(t *testing.T) {
+func TestLateResponseKeepsTheLongerLease(t *testing.T) {
 	for _, v := range vectors(t, "renewals") {
 		var current lease
 		for _, answer := range v.Answers {
@@ -62,14 +64,15 @@ func TestLateAnswerKeepsTheLongerLease(t *testing.T) {
 	}
 }
 
-func TestPatienceFollowsTheTTL(t *testing.T) {
+func TestHedgeDelayDependsOnTheTTL(t *testing.T) {
+	// vectors.json calls the hedge delay "patience".
 	for _, v := range vectors(t, "patience") {
-		expect(t, "renew", renewPatience(v.TTL*ms)/ms, v.Renew)
-		expect(t, "lock", lockPatience(v.TTL*ms)/ms, v.Lock)
+		expect(t, "renew", renewHedgeDelay(v.TTL*ms)/ms, v.Renew)
+		expect(t, "lock", lockHedgeDelay(v.TTL*ms)/ms, v.Lock)
 	}
 }
 
-func TestAnswersAreClassified(t *testing.T) {
+func TestResponsesAreClassified(t *testing.T) {
 	for _, v := range vectors(t, "answers") {
 		reply, failure := decode("node", v.Status, []byte(fmt.Sprintf(`{"title": %q}`, v.Title)), instant{})
 		action := "error"

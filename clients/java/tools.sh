@@ -5,7 +5,7 @@
 jvm_options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData)
 
 compile() {
-    # Debian's jar files name optional ones that may be missing, so warnings about the class path are off.
+    # Debian's jar files refer to optional jars that may be missing, so warnings about the class path are off.
     javac "${jvm_options[@]/#/-J}" --release 17 -encoding UTF-8 -g -Xlint:all,-path -Werror "$@"
 }
 

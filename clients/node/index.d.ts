@@ -34,16 +34,22 @@ export interface LockOptions {
 
 /** Acquires locks in one cluster. It needs no closing, because idle connections don't keep the process alive. */
 export interface Client {
-  /** Waits for a lock, and renews it until you unlock it. Locks aren't reentrant. Rejects with {@link LockTimeout}. */
+  /**
+   * Waits for a lock, and renews it until you unlock it. Locks aren't reentrant.
+   * Rejects with {@link LockTimeout} if the lock isn't granted within `timeout`.
+   */
   lock(name: string, options?: LockOptions): Promise<Lock>;
   /** Holds a lock until `work` has settled, and returns its result. Rejects with {@link LockLost} if the lock was lost. */
   withLock<T>(name: string, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   withLock<T>(name: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
-  /** Returns the first holder of a lock, or `null`. Use the result to find a leader, and never to permit a write. */
+  /**
+   * Returns the holder of a lock (the first one if there are several), or `null` if there is none.
+   * The holder can change at any moment, so use the result to find a leader, and never to permit a write.
+   */
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
 }
 
-/** One hold of a lock. It keeps the process alive until it is lost or unlocked. */
+/** A lock that you have acquired. It keeps the process alive until it is lost or unlocked. */
 export interface Lock extends AsyncDisposable {
   readonly name: string;
   /** The fencing token, which is higher than that of every earlier holder. It is a safe integer. */

@@ -4,7 +4,7 @@ import java.sql.SQLException;
 import palisade.Lock;
 import palisade.Palisade;
 
-/** Adds 1 to a counter. The database rejects the write if a newer holder of the lock has been there. */
+/** Adds 1 to a counter. The database rejects the write if a newer holder of the lock has stored its token. */
 public class FencedJob {
     public static void main(String[] arguments) throws Exception {
         try (Palisade palisade = Palisade.connect();

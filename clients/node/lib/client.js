@@ -1,9 +1,10 @@
-// Checks the arguments of the caller, and waits for locks. index.d.ts describes the public members.
+// Implements `connect` and the client, which checks the caller's arguments and waits for locks.
+// index.d.ts describes the public members. cluster.js explains the limits of a call, such as `hedgeDelay`.
 
 import { hostname } from "node:os";
 import { basename } from "node:path";
 import process from "node:process";
-import { CALL_TIMEOUT_MS, Cluster, lockPatience, PATIENCE_MAX_MS, renewPatience } from "./cluster.js";
+import { CALL_TIMEOUT_MS, Cluster, HEDGE_DELAY_MAX_MS, lockHedgeDelay, renewHedgeDelay } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout } from "./errors.js";
 import { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
@@ -13,7 +14,7 @@ import { findSettings } from "./settings.js";
 const TTL_DEFAULT_MS = 10_000;
 const TTL_MIN_MS = 2_000;
 const TTL_MAX_MS = 86_400_000;
-/** A longer timer would fire immediately. */
+/** The longest delay that `setTimeout` supports. With a longer one, the timer would fire immediately. */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 
 export function connect(options = {}) {
@@ -41,7 +42,7 @@ class Client {
     signal?.throwIfAborted();
     const mode = shared ? "shared" : "exclusive";
     const request = { lock: name, client: this.#name, mode, capacity, metadata, lock_delay_ms: lockDelay };
-    if (timeout === 0) return await this.#acquire(request, { patience: PATIENCE_MAX_MS, timeout: CALL_TIMEOUT_MS, signal });
+    if (timeout === 0) return await this.#acquire(request, { hedgeDelay: HEDGE_DELAY_MAX_MS, timeout: CALL_TIMEOUT_MS, signal });
 
     const waiting = new AbortController();
     let lastFailure = "";
@@ -52,7 +53,7 @@ class Client {
     const timer = timeout === Infinity ? undefined : setTimeout(expire, timeout);
     signal?.addEventListener("abort", cancel);
     try {
-      const limits = { patience: lockPatience(this.#ttl), signal: waiting.signal, onFailure };
+      const limits = { hedgeDelay: lockHedgeDelay(this.#ttl), signal: waiting.signal, onFailure };
       return await this.#acquire({ ...request, wait: true, poll: true }, limits);
     } finally {
       clearTimeout(timer);
@@ -68,8 +69,9 @@ class Client {
     try {
       result = await work(lock);
     } catch (error) {
+      // The caller gets the error of the work, even if the release fails too.
       await lock.unlock().catch(() => {});
-      // Many functions of Node.js wrap the reason of a signal in an AbortError.
+      // If the work passed `lock.signal` to a function of Node.js, a loss arrives wrapped in an AbortError. Unwrap it.
       throw error?.name === "AbortError" && error.cause instanceof LockLost ? error.cause : error;
     }
     await lock[Symbol.asyncDispose]();
@@ -78,7 +80,7 @@ class Client {
 
   async holder(name, options = {}) {
     checkOptions(options, ["signal"]);
-    const limits = { patience: renewPatience(this.#ttl), timeout: CALL_TIMEOUT_MS, signal: options.signal };
+    const limits = { hedgeDelay: renewHedgeDelay(this.#ttl), timeout: CALL_TIMEOUT_MS, signal: options.signal };
     const { body } = await this.#cluster.call("get_lock", { lock: name }, limits);
     const [holder] = body.lock.slots.flatMap((slot) => slot.held?.holders ?? []);
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
@@ -87,16 +89,19 @@ class Client {
   /** Repeats the request until it is granted. Each repeat also renews the session. */
   async #acquire(request, limits) {
     let session = new Session(this.#cluster, this.#ttl);
+    // Only the first call gives up if no node is reachable. Once the cluster has responded, an outage doesn't end the wait.
     for (let outlastsOutages = false;; outlastsOutages = true) {
       try {
         const response = await session.lock(request, { ...limits, outlastsOutages });
-        // A grant can arrive late, for example after a freeze. It must leave enough time for the first renewal.
+        // A grant can arrive late, for example after this process was frozen. If at most a quarter of its lease is left, the
+        // first renewal might not finish in time. Repeating the request then gets a fresh lease.
         const lease = new Lease(response);
         if (!response.isQueued && lease.remaining() > lease.safe / 4) return new Lock(request.lock, session, response);
       } catch (error) {
         await session.abandon();
         if (!(error instanceof LockLost)) throw error;
-        // The caller's signal can belong to another lock, so its reason can also be a LockLost.
+        // The LockLost may not be about this session: the caller can pass the signal of another lock, which was then lost or
+        // unlocked. In that case the wait must end.
         limits.signal?.throwIfAborted();
         // The session ended before the caller got the lock, so it's safe to start again.
         session = new Session(this.#cluster, this.#ttl);

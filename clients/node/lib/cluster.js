@@ -1,32 +1,55 @@
-// Chooses the nodes for each call, and decides when a call gives up.
+// Chooses the nodes for each call, and decides when a call gives up. Start with `Cluster.call`. All times are milliseconds.
+//
+// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the node that
+// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
+// response wins. This is safe, because a request takes effect only once, however often it is sent.
+//
+// A node "refuses" a call if it is unreachable, or if TLS or the authentication fails. Temporary errors of the cluster, such as
+// NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
 
 import { setMaxListeners } from "node:events";
 import { isDenial, LockTimeout, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Transport } from "./transport.js";
 
-/** Limits the calls that don't wait in a queue. It leaves time for several elections. */
+/** Limits the calls that don't wait in a queue. It leaves time for several elections of a Raft leader. */
 export const CALL_TIMEOUT_MS = 15_000;
-export const PATIENCE_MAX_MS = 2_000;
-/** Limits the open copies of a call at one node. A second copy helps if the first connection is silently dead. */
+export const HEDGE_DELAY_MAX_MS = 2_000;
+/**
+ * The maximum number of copies of one call that are open at one node. A second copy uses another connection, which helps if the
+ * network has silently dropped the first one.
+ */
 const COPIES_MAX = 2;
-/** How long all nodes may refuse a call. A new access token reaches the nodes one after the other. */
+/**
+ * How long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not know a new access
+ * token yet.
+ */
 const REFUSAL_MAX_MS = 3_000;
-/** Replaces REFUSAL_MAX_MS after a connection broke during the call, because the request may be in a queue. */
-const DOUBT_MAX_MS = 60_000;
+/**
+ * Replaces REFUSAL_MAX_MS during an outage if a failed copy may have reached a node. The caller may then be in the lock's
+ * queue, and giving up would lose its queue position.
+ */
+const MAYBE_QUEUED_OUTAGE_MAX_MS = 60_000;
 
-export function renewPatience(ttl) {
-  return Math.min(PATIENCE_MAX_MS, Math.max(250, Math.floor(ttl / 10)));
+/** Returns the hedge delay of renewals and other calls that a healthy node answers immediately. */
+export function renewHedgeDelay(ttl) {
+  return Math.min(HEDGE_DELAY_MAX_MS, Math.max(250, Math.floor(ttl / 10)));
 }
 
-/** Allows for the third of the TTL after which a node responds to a waiter. */
-export function lockPatience(ttl) {
+/**
+ * Returns the hedge delay of a lock request that waits. A healthy node keeps such a request open for a third of the TTL before
+ * it responds "still queued", so the delay must be longer than that.
+ */
+export function lockHedgeDelay(ttl) {
   return Math.floor(ttl / 3) + 1_000;
 }
 
-/** Returns the pause after another failure. Waiters pause longer than renewals, so they don't overload a slow cluster. */
-function nextPause(pause, patience) {
-  const longest = Math.min(1_000, patience / 4);
+/**
+ * Returns the pause between a failed copy and the next one. It grows with each failure, up to a quarter of the hedge delay or
+ * 1 s. So waiters retry less often than renewals, and don't overload a slow cluster.
+ */
+function nextPause(pause, hedgeDelay) {
+  const longest = Math.min(1_000, hedgeDelay / 4);
   return Math.min(pause + longest / 5, longest);
 }
 
@@ -43,25 +66,25 @@ export class Cluster {
   }
 
   /**
-   * Sends copies of a request to one node after the other, and returns the first answer. All requests are idempotent.
-   * Slow copies stay open, because canceling them would prevent any progress on a slow network.
+   * Sends copies of a request to one node after the other, and returns the first success or throws the first final error.
+   * Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
    *
-   * `patience` is how long the call waits for one node before it also asks the next. The other limits are optional.
-   * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` gets the error of each copy.
+   * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other limits are optional.
+   * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` is called for each failed copy.
    */
-  async call(operation, request, { patience, timeout, signal, outlastsOutages, onFailure }) {
+  async call(operation, request, { hedgeDelay, timeout, signal, outlastsOutages, onFailure }) {
     signal?.throwIfAborted();
     const content = JSON.stringify(request);
     const attempts = new Attempts(this.#endpoints, this.#preferred, outlastsOutages);
     const done = new AbortController();
     setMaxListeners(COPIES_MAX * this.#endpoints.length, done.signal);
-    const copyLimits = { signal: done.signal, timeout: patience + CALL_TIMEOUT_MS };
+    const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS };
     let pause = 0;
     let nextCopy, deadline, abort;
     try {
       return await new Promise((resolve, reject) => {
         const sendCopy = async () => {
-          nextCopy = setTimeout(sendCopy, patience);
+          nextCopy = setTimeout(sendCopy, hedgeDelay);
           const node = attempts.start();
           if (!node) return;
           const outcome = await this.#transport.post(node.endpoint, operation, content, copyLimits);
@@ -70,7 +93,7 @@ export class Cluster {
           if (!outcome.error) return resolve(outcome);
           onFailure?.(outcome.error);
           // The first network error of a node adds no pause, so that even a short call tries all nodes.
-          if (outcome.status || node.error) pause = nextPause(pause, patience);
+          if (outcome.status || node.error) pause = nextPause(pause, hedgeDelay);
           const error = outcome.isFinal ? outcome.error : attempts.fail(node, outcome);
           if (error) return reject(error);
           clearTimeout(nextCopy);
@@ -78,7 +101,8 @@ export class Cluster {
         };
         const giveUp = () => reject(attempts.clearestError() ?? unreachable(`no node responded within ${timeout} ms`));
         if (timeout) deadline = setTimeout(giveUp, timeout);
-        // After a LockTimeout, the caller assumes that somebody else holds the lock.
+        // If the wait times out while all nodes refuse the call, report their error. From a LockTimeout, the caller would
+        // conclude that another client holds the lock.
         abort = () => (signal.reason instanceof LockTimeout && attempts.isRefused ? giveUp() : reject(signal.reason));
         signal?.addEventListener("abort", abort);
         sendCopy();
@@ -96,8 +120,9 @@ export class Cluster {
 class Attempts {
   /** The node whose turn is next comes first. */
   #nodes;
-  /** This is undefined unless all nodes are unreachable or deny access. */
+  /** The time since which all nodes are unreachable or deny access. It is undefined if they aren't. */
   #refusedSince;
+  /** How long the call continues in that state, unless most nodes deny access. */
   #outageMax;
 
   constructor(endpoints, preferred, outlastsOutages) {
@@ -109,7 +134,10 @@ class Attempts {
     return this.#refusedSince !== undefined;
   }
 
-  /** Returns the next of the nodes with the fewest open copies, or undefined if all have reached the limit. */
+  /**
+   * Chooses the node for the next copy, and counts the copy as open. It takes a node with the fewest open copies, in
+   * round-robin order. Returns undefined if every node already has COPIES_MAX.
+   */
   start() {
     const node = this.#nodes.reduce((best, other) => (other.openCopies < best.openCopies ? other : best));
     if (node.openCopies === COPIES_MAX) return undefined;
@@ -121,19 +149,20 @@ class Attempts {
   /** Records a failed copy. Returns an error if the call must end. */
   fail(node, { error, status, mayHaveArrived }) {
     Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
-    if (mayHaveArrived) this.#outageMax = Math.max(this.#outageMax, DOUBT_MAX_MS);
+    if (mayHaveArrived) this.#outageMax = Math.max(this.#outageMax, MAYBE_QUEUED_OUTAGE_MAX_MS);
     const errors = this.#nodes.map((each) => each.error);
     if (!errors.every((each) => isDenial(each) || each?.code === UNAVAILABLE)) {
       this.#refusedSince = undefined;
       return undefined;
     }
     this.#refusedSince ??= now().steady;
-    // One wrong endpoint must not end a wait while the other nodes restart.
+    // Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
+    // while the right nodes restart.
     const limit = errors.filter(isDenial).length > errors.length / 2 ? REFUSAL_MAX_MS : this.#outageMax;
     return now().steady - this.#refusedSince >= limit ? this.clearestError() : undefined;
   }
 
-  /** Prefers the response of a node to a TLS error, and that to a network error. */
+  /** Returns the error that helps the user most: an error response from a node, else a TLS error, else a network error. */
   clearestError() {
     const failed = this.#nodes.filter((node) => node.error);
     return (failed.find((node) => node.status) ?? failed.find((node) => isDenial(node.error)) ?? failed[0])?.error;

@@ -6,7 +6,7 @@ export class PalisadeError extends Error {
   constructor(code, detail, advice = "") {
     super(advice ? `${code}: ${detail}. ${advice}` : `${code}: ${detail}`);
     this.code = code;
-    // These aren't enumerable, because a log would otherwise show both texts twice.
+    // The message already contains `detail` and `advice`. They aren't enumerable, so that a log doesn't show them twice.
     Object.defineProperties(this, { detail: { value: detail }, advice: { value: advice } });
   }
 }
@@ -34,7 +34,7 @@ export function unreachable(detail) {
   return new PalisadeError(UNAVAILABLE, detail, advice);
 }
 
-/** Returns whether the node and the client don't accept each other's credentials. */
+/** Returns whether the TLS handshake failed, or the node rejected the client's credential. */
 export function isDenial(error) {
   return error?.code === "TLS_FAILED" || error?.code === "UNAUTHENTICATED";
 }

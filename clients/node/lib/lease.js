@@ -2,17 +2,24 @@
 
 import { performance } from "node:perf_hooks";
 
-/** Reads two clocks. The steady clock can stop during a suspend, and the wall clock can be set back. */
+/**
+ * Reads two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the wall clock can be set back.
+ * Leases use the clock on which more time has passed, so neither event makes a lease last too long.
+ */
 export function now() {
   return { steady: performance.now(), wall: Date.now() };
 }
 
-/** A lease counts from the sending of the request, because the response may have been delayed. */
+/**
+ * The local lease: the time for which this client may rely on its lock. It counts from when the request was sent, because the
+ * response may have been delayed. It ends at `sent + safe`, and the next renewal is due at `sent + renew`.
+ */
 export class Lease {
   constructor({ sent, body }) {
     this.sent = sent;
     this.safe = body.safe_ms ?? 0;
-    // The first lease of a session can be much shorter than its TTL.
+    // The first lease of a session lasts at most a minute. With a long TTL, it would end before the usual time of the renewal.
+    // So a renewal is due after half of the lease at the latest.
     this.renew = Math.min(body.renew_ms, this.safe / 2);
   }
 

@@ -4,7 +4,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { LockLost } from "./errors.js";
 import { Lease } from "./lease.js";
 
-/** The longest time between two readings of the clocks. Timers don't notice that the machine was suspended. */
+/**
+ * The longest time between two checks of the local lease. Timers stop while the machine is suspended, so one long timer would
+ * notice the end of the lease too late.
+ */
 const CLOCK_INTERVAL_MS = 1_000;
 /** The pause after the cluster refused a renewal. */
 const RETRY_MS = 250;
@@ -13,9 +16,9 @@ export class Lock {
   #session;
   #lease;
   #sequencer;
-  /** Aborts when the lock is lost or unlocked. Its first reason stays. */
+  /** Aborts when the lock is lost or unlocked. Its reason is a LockLost that says why the hold ended. */
   #held = new AbortController();
-  /** The last error of a node since the last renewal. It explains a loss. */
+  /** The last error of a node since the last renewal. If the lease ends, the error message quotes it. */
   #failure;
   /** The promise of the first call of `unlock`. */
   #unlocking;
@@ -31,12 +34,13 @@ export class Lock {
     this.#watchLease();
   }
 
-  /** This is a getter, so that logs of the lock don't have the sequencer. */
+  /** This is a getter, so that logging the lock doesn't print the sequencer. */
   get sequencer() {
     return this.#sequencer;
   }
 
   get signal() {
+    // This aborts the signal if the lease has ended and the timer hasn't fired yet.
     this.#isHeld();
     return this.#held.signal;
   }
@@ -52,15 +56,18 @@ export class Lock {
   async unlock() {
     if (this.#unlocking) return void (await this.#unlocking.catch(() => {}));
     const wasHeld = this.#isHeld();
-    // The listeners of the signal run before the request is sent. A lost lock isn't released, because the lock-delay must
-    // cover the writes that the loss interrupted.
+    // The promise delays the request until the abort below has run the signal's listeners, which tell the work to stop.
+    // A lost lock isn't released: its last writes may still be on their way, and a release would skip the lock-delay.
     this.#unlocking = Promise.resolve().then(() => wasHeld && this.#session.unlock());
     this.#held.abort(new LockLost("UNLOCKED", `${this.name} was already unlocked`));
     await this.#unlocking;
     if (!wasHeld) throw this.#held.signal.reason;
   }
 
-  /** Reports only a loss. If the release fails, the work was still done under the lock, and the lock expires by itself. */
+  /**
+   * Unlocks, but throws only if the lock was lost. If just the release fails, the work was still done under the lock, and the
+   * lock expires by itself.
+   */
   async [Symbol.asyncDispose]() {
     try {
       await this.unlock();
@@ -69,7 +76,7 @@ export class Lock {
     }
   }
 
-  /** Also aborts the signal if the local lease has just ended. */
+  /** Returns whether the lock is still held. If the local lease has run out, it aborts the signal first. */
   #isHeld() {
     if (this.#held.signal.aborted) return false;
     if (this.#lease.remaining() > 0) return true;
@@ -107,7 +114,7 @@ export class Lock {
     }
   }
 
-  /** Returns early after CLOCK_INTERVAL_MS, or when the hold ends. */
+  /** Waits for `time` milliseconds, but at most for CLOCK_INTERVAL_MS. Returns early when the hold ends. */
   #sleep(time) {
     return sleep(Math.min(time, CLOCK_INTERVAL_MS), undefined, { signal: this.#held.signal }).catch(() => {});
   }

@@ -1,10 +1,13 @@
-// Sends the three calls that belong to one session key: lock, renew and unlock.
+// Sends the three calls of docs/http.md: lock, renew and unlock. Each hold has its own session, identified by a random key.
 
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { CALL_TIMEOUT_MS, renewPatience } from "./cluster.js";
+import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
 
-/** How long a failed call waits for its unlock request. The program may exit right after the error. */
+/**
+ * How long a failed lock call waits for the unlock request that takes it out of the queue. Without this wait, the program might
+ * exit on the error before that request is sent.
+ */
 const CLEANUP_WAIT_MS = 500;
 
 export class Session {
@@ -30,12 +33,15 @@ export class Session {
     return this.#call("unlock", { timeout: CALL_TIMEOUT_MS });
   }
 
-  /** Is like `unlock`, but continues in the background if the cluster is slow. If it fails, the session expires. */
+  /**
+   * Unlocks after a failed lock call, whose request may still be queued or even granted. Returns after at most CLEANUP_WAIT_MS,
+   * and the release then continues in the background. If it fails, the session expires.
+   */
   abandon() {
     return Promise.race([this.unlock().catch(() => {}), sleep(CLEANUP_WAIT_MS, undefined, { ref: false })]);
   }
 
   #call(operation, limits) {
-    return this.#cluster.call(operation, { key: this.#key }, { patience: renewPatience(this.#ttl), ...limits });
+    return this.#cluster.call(operation, { key: this.#key }, { hedgeDelay: renewHedgeDelay(this.#ttl), ...limits });
   }
 }

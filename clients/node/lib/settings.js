@@ -13,7 +13,7 @@ const LOCAL_ENDPOINT = "127.0.0.1:7170";
 const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
 const TEXT_FIELDS = ["authority", "server_name", "token", "token_file", "certificate_file", "key_file"];
 
-/** Returns `{ endpoints, path, secureContext, serverName, token }`. Invariant: there is only a token if there is TLS. */
+/** Returns `{ endpoints, path, secureContext, serverName, token }`. Invariant: `token` is only set if TLS is used. */
 export function findSettings({ context, endpoints }, environment = process.env) {
   context ||= environment.PALISADE_CONTEXT;
   if (!context) endpoints ??= environment.PALISADE_ENDPOINTS?.match(/[^,\s]+/g);
@@ -29,9 +29,12 @@ export function findSettings({ context, endpoints }, environment = process.env) 
   return { ...settings, endpoints: [...endpoints] };
 }
 
-/** Keeps links in the path, because Kubernetes updates a mounted secret by changing a link. */
+/**
+ * Returns the absolute path of a context that is given by name or by path. It doesn't resolve symbolic links: Kubernetes
+ * updates a mounted secret by changing a link, so a resolved path would keep pointing to the old file.
+ */
 function contextPath(named, { XDG_CONFIG_HOME = "", HOME }) {
-  // Any other error would print the content, including the access token.
+  // Reject the JSON itself. Treating it as a path would put it into an error message, including the access token.
   if (typeof named !== "string" || /^\s*\{/.test(named)) {
     throw badContext("could not use the context: give its name or path instead of its content");
   }
@@ -40,7 +43,10 @@ function contextPath(named, { XDG_CONFIG_HOME = "", HOME }) {
   return resolve(folder, "palisade", `${named}.json`);
 }
 
-/** Follows the link, so that a running client keeps its cluster when the user selects another one. */
+/**
+ * Returns the path of the context that the user has selected, or undefined if there is none. current.json is a link to that
+ * file. The result is the link's target, so a running client keeps its cluster when the user selects another context.
+ */
 function selectedContext(environment) {
   const link = contextPath("current", environment);
   try {

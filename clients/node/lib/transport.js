@@ -1,4 +1,4 @@
-// Sends one request to one node. It doesn't use `fetch`, which can't trust the authority of a context.
+// Sends one request to one node. It doesn't use `fetch`, which has no option for the cluster's own certificate authority.
 // It uses neither proxies nor redirects, so only the nodes see the access token.
 
 import { Buffer } from "node:buffer";
@@ -9,9 +9,9 @@ import { isDenial, LockLost, LockTimeout, PalisadeError, unreachable } from "./e
 import { now } from "./lease.js";
 import { readSettings } from "./settings.js";
 
-/** Includes the TLS handshake. */
+/** The time limit for opening a connection, including the TLS handshake. */
 const CONNECT_TIMEOUT_MS = 5_000;
-/** This is above the size of the largest description of a lock. */
+/** Limits the body of a response. The largest real response, that of get_lock, is smaller. */
 const RESPONSE_BYTES_MAX = 16 << 20;
 /** These limit the unused connections to each node. */
 const IDLE_CONNECTIONS_MAX = 32;
@@ -23,15 +23,21 @@ const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_
 export class Transport {
   #settings;
   #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
+  /** The sockets that finished connecting. A request that failed on any other socket can't have reached a node. */
   #connected = new WeakSet();
 
   constructor(settings) {
     this.#settings = settings;
-    // The agent only keeps the connections. `#connect` adds TLS, with the current content of the context.
+    // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
     this.#agent.createConnection = (options) => this.#connect(options);
   }
 
-  /** Returns `{ body, sent, isQueued }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects. */
+  /**
+   * Returns `{ body, sent, isQueued }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects.
+   *
+   * `sent` is when the request was sent. `isQueued` means that the caller is still waiting, and must repeat the request.
+   * `isFinal` means that every node would return this error. `mayHaveArrived` means that the request may have taken effect.
+   */
   async post(endpoint, operation, content, { signal, timeout }) {
     const sent = now();
     let request, socket;
@@ -82,6 +88,7 @@ export class Transport {
     return socket.setNoDelay(true);
   }
 
+  /** Reads the context file again, so that new credentials take effect without a restart. It never turns TLS off. */
   #reload() {
     if (!this.#settings.secureContext) return;
     try {
@@ -121,7 +128,7 @@ export function decode(endpoint, status, text) {
   return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
 }
 
-/** Tells TLS errors from network errors. */
+/** Turns a connection error into TLS_FAILED or UNAVAILABLE. */
 function explain(endpoint, cause, socket) {
   const text = cause.reason || cause.message || cause.code;
   if (/wrong version number|packet length too long/.test(text)) {

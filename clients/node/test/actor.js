@@ -1,4 +1,5 @@
-// Runs the Node.js client in the scenarios of clients/conformance.
+// Lets the conformance suite control the Node.js client. It reads one JSON command per line from stdin, and prints each answer
+// as a line of JSON. clients/conformance/README.md describes the commands.
 
 import process from "node:process";
 import { createInterface } from "node:readline";
@@ -25,7 +26,7 @@ const commands = {
     });
     locks.set(id, lock);
     lock.signal.addEventListener("abort", () => {
-      if (lock.signal.reason.code !== "UNLOCKED") say({ event: "lost", lock: id });
+      if (lock.signal.reason.code !== "UNLOCKED") printJSON({ event: "lost", lock: id });
     });
     return { token: lock.token, slot: lock.slot, sequencer: lock.sequencer };
   },
@@ -35,7 +36,7 @@ const commands = {
   holder: async ({ name }) => ({ holder: await client.holder(name) }),
 };
 
-function say(message) {
+function printJSON(message) {
   console.log(JSON.stringify(message));
 }
 
@@ -48,9 +49,9 @@ function classify(error) {
 async function perform(line) {
   const command = JSON.parse(line, (_, value) => value ?? undefined);
   try {
-    say({ id: command.id, ok: true, ...(await commands[command.do](command)) });
+    printJSON({ id: command.id, ok: true, ...(await commands[command.do](command)) });
   } catch (error) {
-    say({ id: command.id, error: classify(error), message: error.message });
+    printJSON({ id: command.id, error: classify(error), message: error.message });
   }
 }
 

@@ -1,4 +1,4 @@
-// Has the setup that several tests share.
+// Helpers that several tests share.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -20,11 +20,15 @@ export function temporaryFolder(t) {
 
 export async function breakLock(lock) {
   const request = { lock, token: (await connect().holder(lock)).token, lock_delay_ms: 0 };
-  // A repeated request fails if the first one took effect. The callers notice if the lock wasn't broken.
-  await new Cluster(findSettings({})).call("break_lock", request, { patience: CALL_TIMEOUT_MS }).catch(() => {});
+  // The error is ignored: if the request is retried after it took effect, the retry fails. If the lock wasn't broken, the test
+  // fails later.
+  await new Cluster(findSettings({})).call("break_lock", request, { hedgeDelay: CALL_TIMEOUT_MS }).catch(() => {});
 }
 
-/** Starts Node.js. Its time limit is below the idle timeout, so a connection that keeps it alive fails the test. */
+/**
+ * Starts a Node.js process, and kills it after 55 s. The client closes idle connections only after 60 s. So if an idle
+ * connection keeps the process from exiting, the test fails.
+ */
 export function start(t, cwd, ...options) {
   const child = spawn(process.execPath, options, { cwd, timeout: 55_000, killSignal: "SIGKILL" });
   t.after(() => child.kill("SIGKILL"));

@@ -1,4 +1,5 @@
-// These tests need a cluster, which ../check starts. They cover what the conformance suite can't see.
+// These tests need a cluster, which ../check starts. They cover what is specific to Node.js, such as signals and the
+// event loop. clients/conformance tests the behavior that all clients share.
 
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
@@ -24,6 +25,7 @@ test("withLock reports a loss that the work didn't notice", async () => {
 test("a blocked event loop loses the lock", async () => {
   const work = (lock) => {
     const sleeping = sleep(60_000, undefined, { signal: lock.signal });
+    // This blocks the event loop for the whole TTL, so no renewal can run.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
     assert.throws(() => lock.check(), LockLost);
     return sleeping;

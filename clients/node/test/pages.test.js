@@ -24,6 +24,8 @@ test("the code of the README runs, and the process ends", async (t) => {
   assert.equal(await program.exitsWith(0), "");
 });
 
+// The first job reads the counter and then loses its lock. The second job stores its higher token, so the database rejects the
+// write of the first job.
 test("the database rejects the stale job", async (t) => {
   const folder = temporaryFolder(t);
   const first = start(t, folder, join(root, "examples/fenced.js"));

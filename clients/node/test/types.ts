@@ -13,7 +13,7 @@ const options = { timeout: 0, signal: lock.signal, capacity: 3, shared: false, m
 client.withLock("a", options, (held) => held.slot + held.remaining) satisfies Promise<number>;
 client.withLock("a", (held) => Promise.resolve(held.sequencer)) satisfies Promise<string>;
 
-// @ts-expect-error A lock can be without a holder.
+// @ts-expect-error The result is null if the lock has no holder.
 client.holder("a") satisfies Promise<Holder>;
 // @ts-expect-error Times are numbers.
 await client.lock("a", { timeout: "30s" });

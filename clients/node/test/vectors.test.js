@@ -1,9 +1,9 @@
-// Checks the rules in clients/vectors.json.
+// Checks the client against clients/vectors.json, which has test cases for the rules that all clients share.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { lockPatience, renewPatience } from "../lib/cluster.js";
+import { lockHedgeDelay, renewHedgeDelay } from "../lib/cluster.js";
 import { Lease } from "../lib/lease.js";
 import { decode } from "../lib/transport.js";
 
@@ -24,20 +24,21 @@ test("the remaining time uses both clocks", () => {
   }
 });
 
-test("a late answer keeps the longer lease", () => {
+test("a late response keeps the longer lease", () => {
   for (const { answers, safe_until } of vectors.renewals.cases) {
     const leases = answers.map(({ sent, safe_ms }) => lease(at(sent), safe_ms));
     assert.equal(leases.reduce((current, next) => current.extended(next, next.sent)).remaining(at(0)), safe_until);
   }
 });
 
-test("the patience follows the TTL", () => {
+test("the hedge delay depends on the TTL", () => {
+  // vectors.json calls the hedge delay "patience".
   for (const { ttl_ms, renew, lock } of vectors.patience.cases) {
-    assert.deepEqual([renewPatience(ttl_ms), lockPatience(ttl_ms)], [renew, lock]);
+    assert.deepEqual([renewHedgeDelay(ttl_ms), lockHedgeDelay(ttl_ms)], [renew, lock]);
   }
 });
 
-test("answers are classified", () => {
+test("responses are classified", () => {
   const actions = { LockTimeout: "timeout", LockLost: "lost", PalisadeError: "error" };
   for (const { status, title, do: expected } of vectors.answers.cases) {
     const { error, isQueued, isFinal } = decode("node", status, JSON.stringify({ title }));

@@ -1,4 +1,4 @@
-// This job increments a counter in SQLite. The database rejects the write if a newer holder has been there.
+// This job increments a counter in SQLite. The database rejects the write if a newer lock holder has stored its token.
 package main
 
 import (

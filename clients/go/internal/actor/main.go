@@ -1,4 +1,5 @@
-// The actor runs the Go client in the scenarios of clients/conformance.
+// The actor lets the conformance suite control the Go client. It reads one JSON command per line from stdin, and prints each
+// answer as a line of JSON. clients/conformance/README.md describes the commands.
 package main
 
 import (
@@ -13,6 +14,8 @@ import (
 	"palisade.example/palisade"
 )
 
+// A command is one line of input. Of and Lock are IDs of earlier lock commands. The durations hold milliseconds, despite their
+// type.
 type command struct {
 	ID, Of, Lock                int
 	Do, Context, Name, Metadata string
@@ -27,7 +30,8 @@ type message map[string]any
 
 var (
 	client *palisade.Client
-	locks  sync.Map
+	// locks maps the ID of a lock command to the *palisade.Lock that it acquired.
+	locks sync.Map
 )
 
 func main() {
@@ -99,7 +103,7 @@ func lock(ctx context.Context, c command) (message, error) {
 	go func() {
 		<-held.Context(context.Background()).Done()
 		if errors.Is(held.Err(), palisade.ErrLost) {
-			say(message{"event": "lost", "lock": c.ID})
+			printJSON(message{"event": "lost", "lock": c.ID})
 		}
 	}()
 	return message{"token": held.Token(), "slot": held.Slot(), "sequencer": held.Sequencer()}, nil
@@ -107,11 +111,11 @@ func lock(ctx context.Context, c command) (message, error) {
 
 func answer(c command, result message, err error) {
 	if err != nil {
-		say(message{"id": c.ID, "error": classify(err), "message": err.Error()})
+		printJSON(message{"id": c.ID, "error": classify(err), "message": err.Error()})
 		return
 	}
 	result["id"], result["ok"] = c.ID, true
-	say(result)
+	printJSON(result)
 }
 
 func classify(err error) string {
@@ -129,7 +133,7 @@ func classify(err error) string {
 	return "unknown"
 }
 
-func say(line message) {
+func printJSON(line message) {
 	if err := json.NewEncoder(os.Stdout).Encode(line); err != nil {
 		panic(err)
 	}

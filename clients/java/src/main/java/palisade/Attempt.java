@@ -12,11 +12,14 @@ import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import javax.net.ssl.SSLException;
 
-/** Sends one copy of a request to one node. Another thread can cancel it. */
+/**
+ * Sends a request once, to one node, on an idle or a new connection. A {@link Call} can run several attempts with the same
+ * request at once, each in its own thread. It cancels the remaining ones when it has a result.
+ */
 final class Attempt {
-    /** How much longer than expected a node may take before its connection counts as broken. */
+    /** An attempt fails if the node is silent for this time plus twice {@link Request#hedgeDelayMillis}. */
     private static final long DELAY_MILLIS_MAX = 20_000;
-    /** How often an attempt looks for an idle connection while it may not open a new one. */
+    /** While an attempt waits for a permit to open a connection, it checks this often whether an idle one has appeared. */
     private static final long RECHECK_MILLIS = 50;
 
     final Endpoint endpoint;
@@ -41,7 +44,8 @@ final class Attempt {
                 if (response.isPresent()) {
                     return response.get();
                 }
-                // A renewal must never wait for other calls.
+                // The permits limit concurrent TLS handshakes. A renewal bypasses the limit, because a delay could lose the
+                // lock.
                 Semaphore permits = request.isRenewal() ? new Semaphore(1) : nodes.handshakePermits(endpoint);
                 if (permits.tryAcquire(RECHECK_MILLIS, MILLISECONDS)) {
                     return exchange(connect(permits));
@@ -52,6 +56,7 @@ final class Attempt {
             throw Session.canceled();
         } catch (IOException error) {
             if (error instanceof ProtocolException || isTlsFailure(error)) {
+                // TLS failed, or the server isn't a Palisade node. So no node has processed the request.
                 mayHaveArrived = false;
             }
             throw explain(error);
@@ -79,7 +84,8 @@ final class Attempt {
         }
         try {
             use(idle);
-            // A waiter must know whether it reached a node, and writing to a stale connection seems to succeed.
+            // Writing to a connection that the node has closed seems to succeed, and sets mayHaveArrived. A lock request would
+            // then wait through an outage, although it never reached a queue. So it checks the connection first.
             if (!request.mayQueue() || !idle.isStale()) {
                 return Optional.of(exchange(idle));
             }
@@ -90,7 +96,7 @@ final class Attempt {
         return Optional.empty();
     }
 
-    /** Opens a connection, and gives back the caller's permit. */
+    /** Opens a connection, and then releases the permit that the caller has acquired. */
     private Connection connect(Semaphore permits) throws IOException {
         try {
             var fresh = new Connection(endpoint);
@@ -102,6 +108,7 @@ final class Attempt {
         }
     }
 
+    /** Makes this the connection that {@link #cancel} closes. Throws if the attempt is already canceled. */
     private synchronized void use(Connection next) throws SocketException {
         connection = next;
         if (isCanceled) {
@@ -109,6 +116,7 @@ final class Attempt {
         }
     }
 
+    /** Returns the connection to the pool of idle connections, so that {@link #cancel} no longer closes it. */
     private synchronized void keepConnection() {
         if (!isCanceled) {
             nodes.keepIdle(connection);
@@ -120,10 +128,10 @@ final class Attempt {
         String body = Json.write(request.fields());
         Moment sent = Moment.now();
         mayHaveArrived = true;
-        HttpMessage message = open.post(request.operation(), body, 2 * request.patienceMillis() + DELAY_MILLIS_MAX);
+        HttpMessage message = open.post(request.operation(), body, 2 * request.hedgeDelayMillis() + DELAY_MILLIS_MAX);
         var response = new Response(sent, message.status(), parseBody(message));
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
-            // The other connections have the same credential. New ones read the context again.
+            // The idle connections use the same rejected credential. New connections read the context file again.
             nodes.closeIdle();
         } else if (message.keepsConnection()) {
             keepConnection();
@@ -138,7 +146,7 @@ final class Attempt {
                 return body;
             }
         } catch (IllegalArgumentException notJson) {
-            // This has the same cause as an error without a name: another server has responded, such as a load balancer.
+            // Fall through. Invalid JSON, like an error without a title, comes from another server, such as a load balancer.
         }
         throw new ProtocolException("the response has status " + message.status() + ", and does not come from Palisade");
     }
@@ -157,7 +165,10 @@ final class Attempt {
                 "Get a context with the certificate authority of this cluster. If the node runs without TLS, use no context.");
     }
 
-    /** Java also throws an {@link SSLException} if the node stops during the handshake. That says nothing about certificates. */
+    /**
+     * Returns whether TLS itself failed. Java also throws an {@link SSLException} if the connection breaks during the
+     * handshake, but that is a network error and says nothing about certificates.
+     */
     private static boolean isTlsFailure(IOException error) {
         Throwable cause = error.getCause();
         return error instanceof SSLException

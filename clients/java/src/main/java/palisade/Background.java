@@ -3,11 +3,11 @@ package palisade;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 
-/** The threads and the log of all clients. */
+/** The thread pool and the logger that all clients in this JVM share. */
 final class Background {
     /**
-     * Has no queue, because a renewal must never wait behind a call to a frozen node. The limits of {@link Palisade} and
-     * {@link Call} bound the number of threads.
+     * Starts each task immediately, because a renewal must never wait behind a call to a frozen node. The number of threads is
+     * still limited: {@link Palisade} limits the sessions, and {@link Call} limits the attempts at each node.
      */
     static final Executor THREADS = Executors.newCachedThreadPool(work -> {
         var thread = new Thread(null, work, "palisade", 0, false);

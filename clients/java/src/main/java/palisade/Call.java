@@ -17,27 +17,36 @@ import java.util.function.BooleanSupplier;
 /**
  * Sends a request to one node after another, until one gives a final response.
  *
- * <p>If a node is slow, the next one gets a copy, and the first response wins. Waiting for one node would lose locks when that
- * node freezes. Short timeouts would lose them on a slow machine. A node has at most two open copies.
+ * <p>A response is final unless a retry could help, as it can after status 401, 429 or 5xx. If a node fails, or is silent for
+ * {@link Request#hedgeDelayMillis}, the next node gets a copy of the request. Each copy is an {@link Attempt}.
+ *
+ * <p>Earlier copies stay open, and the first final response wins. If the call waited for only one node, a frozen node would block
+ * a renewal until the lock is lost. If it canceled slow copies, no renewal would finish on a slow machine.
+ *
+ * <p>Each node has at most one open copy, or two for a renewal that seems stuck.
  */
 final class Call {
-    /** How long all nodes must fail before a call gives up. A follower may not know a new access token yet. */
+    /**
+     * The minimum time from the first failure until a call gives up early. It doesn't give up immediately, because a follower
+     * may not know a new access token yet.
+     */
     private static final long FAILING_MILLIS_MAX = 3_000;
     /** How often a call checks whether it should stop. */
     private static final long TICK_MILLIS = 50;
+    /** The longest pause between a failure and the next attempt. The pause grows by {@code TICK_MILLIS} with each failure. */
     private static final long PAUSE_MILLIS_MAX = 250;
 
-    /** Says which failures of all nodes end a call early. */
+    /** Says whether a call gives up before its caller stops it, once every node has failed. */
     enum Persistence {
-        /** The call ends if no node can be reached, or if the nodes refuse the client. */
+        /** The call ends if no node can be reached, or if TLS or the authentication fails. */
         WHILE_REACHABLE,
-        /** The call ends if the nodes refuse the client. It waits for the end of an outage. */
+        /** The call ends if TLS or the authentication fails, but continues while the nodes are only unreachable. */
         WHILE_ACCEPTED,
         /** The call continues until its caller stops it. */
         ALWAYS
     }
 
-    /** Has either a response or an error. */
+    /** The result of one attempt. Either the response or the error is null. */
     private record Outcome(Attempt attempt, Response response, RuntimeException error) {}
 
     private final Nodes nodes;
@@ -52,6 +61,7 @@ final class Call {
     private final Map<Endpoint, PalisadeException> failures = new LinkedHashMap<>();
     private Persistence persistence;
     private Moment firstFailure;
+    /** When the next attempt is due, counted from {@code started}. */
     private long nextAttemptMillis;
     private long pauseMillis;
     private boolean hasWarned;
@@ -63,7 +73,7 @@ final class Call {
         endpoints = new ArrayDeque<>(nodes.endpoints());
     }
 
-    /** Returns the first final response. Returns nothing if {@code shouldStop} becomes true before. */
+    /** Returns the first final response. Returns an empty result if {@code shouldStop} becomes true first. */
     Optional<Response> sendUntil(BooleanSupplier shouldStop) throws InterruptedException {
         try {
             while (!shouldStop.getAsBoolean()) {
@@ -109,6 +119,7 @@ final class Call {
                 "Check the endpoints, and whether most nodes are running. `palisade dev` starts a test cluster.");
     }
 
+    /** Starts an attempt at the next node that has no open one, or whose only open one seems stuck. */
     private void askNextNode() {
         for (int skipped = 0; skipped < endpoints.size(); skipped++) {
             Endpoint endpoint = endpoints.removeFirst();
@@ -122,15 +133,18 @@ final class Call {
             var attempt = new Attempt(nodes, endpoint, request);
             open.add(attempt);
             Background.THREADS.execute(() -> outcomes.add(run(attempt)));
-            nextAttemptMillis = started.ageMillis() + request.patienceMillis();
+            nextAttemptMillis = started.ageMillis() + request.hedgeDelayMillis();
             return;
         }
         nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
     }
 
-    /** Returns whether a renewal may be stuck in a connection that the network has dropped. Other calls wait for their timeout. */
+    /**
+     * Returns whether the attempt is a renewal that may be stuck, because the network has silently dropped its connection. Only
+     * renewals are urgent enough for a second connection to the same node. Other attempts wait until they time out.
+     */
     private boolean needsNewConnection(Attempt attempt) {
-        return request.isRenewal() && attempt.mayHaveArrived() && attempt.started.ageMillis() >= 2 * request.patienceMillis();
+        return request.isRenewal() && attempt.mayHaveArrived() && attempt.started.ageMillis() >= 2 * request.hedgeDelayMillis();
     }
 
     private static Outcome run(Attempt attempt) {
@@ -150,7 +164,8 @@ final class Call {
         nextAttemptMillis = Math.min(nextAttemptMillis, started.ageMillis() + pauseMillis);
         pauseMillis = Math.min(pauseMillis + TICK_MILLIS, PAUSE_MILLIS_MAX);
         if (request.mayQueue() && attempt.mayHaveArrived()) {
-            // The caller may have a place in the queue, although no node has said so yet.
+            // The request may be in the lock's queue, although no node has confirmed it. So wait through an outage, as a
+            // confirmed waiter does.
             persistence = Persistence.WHILE_ACCEPTED;
         }
         if (firstFailure == null) {

@@ -15,7 +15,7 @@ import java.net.SocketTimeoutException;
  * A connection to one node, for one request at a time. Other threads may only call {@link #close}.
  *
  * <p>The {@code HttpClient} of JDK 17 doesn't fit here. It can't be closed, and it has no setting for {@code server_name}. It also
- * completes asynchronous calls in the common pool, where the application's parallel streams could delay a renewal.
+ * completes asynchronous calls in the common ForkJoinPool, where the application's parallel streams could delay a renewal.
  */
 final class Connection {
     /** Applies to the TCP connection and to each step of the TLS handshake. */
@@ -25,6 +25,7 @@ final class Connection {
     private final Socket socket = new Socket(Proxy.NO_PROXY);
     private InputStream input;
     private OutputStream output;
+    /** The access token at the time when the connection was opened, or an empty string. */
     private String token;
     private Moment lastUsed;
 

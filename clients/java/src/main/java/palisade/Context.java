@@ -11,7 +11,7 @@ import java.util.Set;
 import java.util.stream.Stream;
 
 /**
- * The content of a context file and of the files that it names (docs/contexts.md). Missing texts are empty.
+ * The content of a context file and of the files that it names (docs/contexts.md). Missing fields are empty strings.
  *
  * @param file the absolute path, or null if the client has only endpoints
  */
@@ -20,11 +20,16 @@ record Context(
     private static final Set<String> FIELDS =
             Set.of("endpoints", "authority", "server_name", "token", "token_file", "certificate_file", "key_file");
 
-    /** Returns the first of: the named context, endpoints without TLS, the selected context, the local node without TLS. */
+    /**
+     * Finds the cluster. The first of these that is set wins: {@code argument} (a context's name or path),
+     * {@code PALISADE_CONTEXT}, {@code endpoints}, {@code PALISADE_ENDPOINTS}, the selected context, and 127.0.0.1:7170.
+     * Only a context file can turn on TLS.
+     */
     static Context find(String argument, List<String> endpoints, Map<String, String> environment) {
         String named = argument.isEmpty() ? environment.getOrDefault("PALISADE_CONTEXT", "") : argument;
         if (named.strip().startsWith("{")) {
-            // Any other error would print the text, including the access token.
+            // The caller passed the JSON itself. Treating it as a path would put it into an error message, including the access
+            // token.
             throw invalid("the context was given as JSON; give its name or path instead of its content");
         }
         if (named.contains("/") || named.contains(".")) {
@@ -89,7 +94,10 @@ record Context(
         return Stream.of(configured, usual).filter(Path::isAbsolute).findFirst();
     }
 
-    /** Returns the target of the link, so that a running client keeps its cluster when the user selects another one. */
+    /**
+     * Returns the context that the user has selected. current.json is a link to that file. The result is the link's target, so
+     * a running client keeps its cluster when the user selects another context.
+     */
     private static Optional<Path> findSelected(Path folder) {
         Path link = folder.resolve("current.json");
         try {
@@ -99,6 +107,7 @@ record Context(
         }
     }
 
+    /** Reads the file whose path is in this field, relative to the context. Returns an empty string if the field is missing. */
     private static String readNamed(Path context, Json json, String field) {
         return json.has(field) ? readText(context.resolveSibling(json.text(field))) : "";
     }

@@ -2,7 +2,7 @@ package palisade;
 
 import java.util.regex.Pattern;
 
-/** The client port of a node. An IPv6 host has no brackets here. */
+/** The address at which a node serves clients. {@code host} holds an IPv6 address without its brackets. */
 record Endpoint(String host, int port) {
     private static final Pattern FORM = Pattern.compile("(?:([\\w.-]+)|\\[([\\w:.%]+)]):(\\d{1,5})");
 

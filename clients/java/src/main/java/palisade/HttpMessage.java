@@ -13,12 +13,13 @@ import java.util.Map;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLException;
 
-/** A response in HTTP/1.1. All sizes have limits, because a wrong endpoint can send anything. */
+/** An HTTP/1.1 response and its parser. All sizes have limits, because a server at a wrong endpoint can send anything. */
 record HttpMessage(int status, String body, boolean keepsConnection) {
     /** The largest response describes a lock. It has up to 1 MiB each of holders, metadata and checkpoints, before escaping. */
     private static final int BODY_BYTES_MAX = 16 << 20;
     private static final int LINE_BYTES_MAX = 8 << 10;
     private static final int HEADERS_MAX = 100;
+    /** The first byte of a TLS alert, which a node with TLS sends in response to plain HTTP. */
     private static final int TLS_ALERT = 0x15;
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[01] (\\d{3}).*");
 

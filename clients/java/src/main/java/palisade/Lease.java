@@ -1,6 +1,12 @@
 package palisade;
 
-/** The local lease. It counts from when the request was sent, because the response can be delayed for any time. */
+/**
+ * The local lease: the time for which this client may rely on its lock. It counts from when the request was sent, because the
+ * response may have been delayed.
+ *
+ * @param safeMillis the time from {@code sent} until the lease ends
+ * @param renewMillis the time from {@code sent} until the next renewal is due
+ */
 record Lease(Moment sent, long safeMillis, long renewMillis) {
     long remainingMillis(Moment now) {
         return Math.max(0, safeMillis - sent.millisUntil(now));
@@ -11,7 +17,8 @@ record Lease(Moment sent, long safeMillis, long renewMillis) {
     }
 
     long millisUntilRenewal(Moment now) {
-        // The first lease lasts at most a minute, which can be less than a third of the TTL.
+        // The first lease of a session lasts at most a minute. With a long TTL, it would end before the usual time of the
+        // renewal, which is a third of the TTL. So a renewal is due after half of the lease at the latest.
         return Math.min(renewMillis, safeMillis / 2) - sent.millisUntil(now);
     }
 

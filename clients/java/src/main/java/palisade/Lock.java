@@ -12,7 +12,10 @@ import java.util.Objects;
  * report a loss.
  */
 public final class Lock implements AutoCloseable {
-    /** Timers stop while the machine is suspended, so the renewing thread also looks at the clocks this often. */
+    /**
+     * The renewing thread checks the lease at least this often. Timers stop while the machine is suspended, so one long sleep
+     * would notice the end of the lease too late.
+     */
     private static final long SLEEP_MILLIS_MAX = 1_000;
 
     private final Session session;
@@ -22,7 +25,7 @@ public final class Lock implements AutoCloseable {
 
     /** Guards the fields below. It is private, so that {@code synchronized (lock)} in an application can't block renewals. */
     private final Object monitor = new Object();
-    /** These run while the monitor is held, so they must not block. */
+    /** The actions to run when the lock is lost. They run while the monitor is held, so they must not block. */
     private final List<Runnable> listeners = new ArrayList<>();
     private Lease lease;
     /** Is null until the lock is lost, and never changes afterwards. */
@@ -87,7 +90,7 @@ public final class Lock implements AutoCloseable {
         }
     }
 
-    /** Runs the action once in a background thread when the lock is lost, also if it is lost already. Closing is not a loss. */
+    /** Runs the action once in a background thread when the lock is lost, or now if it is already lost. Closing isn't a loss. */
     public void onLost(Runnable action) {
         Objects.requireNonNull(action, "action");
         listen(() -> Background.THREADS.execute(action));
@@ -104,7 +107,7 @@ public final class Lock implements AutoCloseable {
      * <p>If the cluster doesn't confirm the release within 10 s, the client logs a warning, and the lock expires by itself.
      * A lost lock is never released, so that the lock-delay applies.
      *
-     * @throws LockLostException if the lock was lost before, so that a part of your work may have run without it
+     * @throws LockLostException if the lock was lost before this call; a part of your work may then have run without the lock
      */
     @Override
     public void close() {
@@ -171,6 +174,7 @@ public final class Lock implements AutoCloseable {
         }
     }
 
+    /** Logs why a renewal got no response, but only if the lock is lost and its lease has run out. */
     private void logFailure(Call renewal) {
         synchronized (monitor) {
             if (lostReason == null || !lease.hasEnded()) {

@@ -1,6 +1,6 @@
 package palisade;
 
-/** You can no longer rely on a lock, because another client may have it. Its name is {@code LOCK_LOST}. */
+/** You can no longer rely on a lock, because another client may have it. {@link #name} returns {@code LOCK_LOST}. */
 public final class LockLostException extends PalisadeException {
     private static final long serialVersionUID = 1;
 

@@ -1,12 +1,15 @@
 package palisade;
 
-/** A point in time on two clocks, because the monotonic clock can stop while the machine is suspended. */
+/**
+ * A point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the wall clock can
+ * be set back, so neither is enough to measure a lease.
+ */
 record Moment(long steadyMillis, long wallMillis) {
     static Moment now() {
         return new Moment(System.nanoTime() / 1_000_000, System.currentTimeMillis());
     }
 
-    /** Returns the larger result of both clocks. So a wrong wall clock can only end a lease too early. */
+    /** Returns the elapsed time on the clock that has advanced more. So a wrong wall clock can only end a lease too early. */
     long millisUntil(Moment later) {
         return Math.max(later.steadyMillis - steadyMillis, later.wallMillis - wallMillis);
     }

@@ -11,13 +11,16 @@ import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 
-/** The endpoints of a client, its idle connections, and the credentials for new ones. */
+/** The endpoints of a client, its pool of idle connections, and the credentials for new connections. */
 final class Nodes {
-    /** Limits how many of the nodes' connections a client keeps after a burst of calls. */
+    /** The maximum number of idle connections, for all nodes together. */
     private static final int IDLE_CONNECTIONS_MAX = 32;
-    /** Firewalls forget idle connections without telling either side. */
+    /** A connection that was idle for longer isn't reused, because a firewall may have silently dropped it. */
     private static final long IDLE_MILLIS_MAX = 60_000;
-    /** Applies to each node. Many TLS handshakes at once make all calls slow, and slow calls open more connections. */
+    /**
+     * The maximum number of connections that are being opened to one node at once. Many TLS handshakes at once make all calls
+     * slow, and slow calls open even more connections.
+     */
     private static final int HANDSHAKES_MAX = 4;
 
     private final List<Endpoint> endpoints;
@@ -61,7 +64,7 @@ final class Nodes {
         Context previous = tls.context();
         try {
             Context current = previous.file() == null ? previous : Context.read(previous.file());
-            // Without TLS, anybody on the network could read session keys and confirm renewals.
+            // Never turn TLS off. Anybody on the network could then read session keys and forge responses to renewals.
             boolean dropsTls = previous.usesTls() && !current.usesTls();
             if (!current.equals(previous) && !dropsTls) {
                 tls = Tls.of(current);

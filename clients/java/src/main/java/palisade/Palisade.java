@@ -27,20 +27,21 @@ import java.util.concurrent.ConcurrentHashMap;
  * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself.
  */
 public final class Palisade implements AutoCloseable {
-    /** Each lock that is held, requested or being released needs a thread, and usually a connection. */
+    /** Limits the locks that are held, requested or being released. Each needs a thread, and usually a connection. */
     private static final int SESSIONS_MAX = 1_000;
-    /** Limits the calls that don't wait for other clients. */
+    /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
+    /** How long closing the client, or shutting down the JVM, waits for canceled waiters to leave their queues. */
     private static final long CLOSE_MILLIS_MAX = 5_000;
-    /** Stands for a wait without a timeout, and leaves room to add to it. */
+    /** Stands for a wait without a timeout. It is half of the maximum, so that adding to it can't overflow. */
     private static final long FOREVER_MILLIS = Long.MAX_VALUE / 2;
 
     private final Nodes nodes;
     private final long ttlMillis;
     private final String clientName;
-    /** Its monitor makes sure that no session is added after the client was closed. */
+    /** Adding a session and setting {@code isClosed} both synchronize on this set, so a closed client gets no new session. */
     private final Set<Session> sessions = ConcurrentHashMap.newKeySet();
-    /** Leaves held locks alone, because the application's threads continue to work during the shutdown. */
+    /** Cancels all waits when the JVM exits. It releases no held lock, because the application's threads may still be working. */
     private final Thread shutdownHook = new Thread(this::leaveQueues, "palisade-shutdown");
     private volatile boolean isClosed;
 
@@ -72,7 +73,7 @@ public final class Palisade implements AutoCloseable {
     }
 
     /**
-     * Waits for a lock as long as it takes. Once it is in the queue, it also waits through an outage of the cluster.
+     * Waits for a lock as long as it takes. Once the request is in the queue, it also waits through an outage of the cluster.
      *
      * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
@@ -126,7 +127,7 @@ public final class Palisade implements AutoCloseable {
     /**
      * Ends all waits with the error {@code CANCELLED}, and closes the connections.
      *
-     * <p>Locks that are still open are lost. They expire instead of being released, because their work may still run.
+     * <p>Locks that you haven't closed are lost. They expire instead of being released, because your work may still be running.
      */
     @Override
     public void close() {
@@ -217,7 +218,7 @@ public final class Palisade implements AutoCloseable {
         }
 
         /**
-         * Reads the context and returns the client. The first call opens a connection, so the cluster may still be down.
+         * Reads the context and returns the client. It opens no connection yet, so it also succeeds while the cluster is down.
          *
          * <p>The client uses the first of these that exists: {@link #context}, {@code PALISADE_CONTEXT}, {@link #endpoints},
          * {@code PALISADE_ENDPOINTS}, the selected context, and {@code 127.0.0.1:7170}.

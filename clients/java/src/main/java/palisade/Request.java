@@ -6,9 +6,10 @@ import java.util.Map;
 /**
  * A request that takes effect only once, however often it is sent.
  *
- * @param patienceMillis how long to wait for one node before asking the next one as well
+ * @param operation the last part of the path, such as {@code renew} for {@code /v1/renew} (docs/http.md)
+ * @param hedgeDelayMillis how long to wait for one node before asking the next one as well
  */
-record Request(String operation, Map<String, Object> fields, long patienceMillis) {
+record Request(String operation, Map<String, Object> fields, long hedgeDelayMillis) {
     /** The cluster accepts a {@code wait_ms} of at most a day. */
     private static final long WAIT_MILLIS_MAX = 86_400_000;
 
@@ -17,7 +18,10 @@ record Request(String operation, Map<String, Object> fields, long patienceMillis
         return new Request(operation, fields, Math.min(2_000, Math.max(250, ttlMillis / 10)));
     }
 
-    /** Returns a request for a lock. While the lock is busy, a node responds after a third of the TTL. */
+    /**
+     * Returns a request for a lock. If it waits, it sets {@code poll}: a node then keeps the request open for a third of the
+     * TTL before it responds "still queued". The hedge delay is 1 s longer than that, except for short waits.
+     */
     static Request lock(Map<String, Object> fields, long ttlMillis, long waitMillis) {
         if (waitMillis <= 0) {
             return immediate("lock", fields, ttlMillis);
@@ -25,7 +29,7 @@ record Request(String operation, Map<String, Object> fields, long patienceMillis
         var waiting = new HashMap<>(fields);
         waiting.put("poll", true);
         waiting.putAll(waitMillis > WAIT_MILLIS_MAX ? Map.of("wait", true) : Map.of("wait_ms", waitMillis));
-        // A short wait must leave time for another node if the first one is frozen.
+        // For a short wait, ask the next node after about half of it. Otherwise a frozen node could use up the whole wait.
         return new Request("lock", waiting, Math.min(ttlMillis / 3, waitMillis / 2) + 1_000);
     }
 
@@ -33,6 +37,7 @@ record Request(String operation, Map<String, Object> fields, long patienceMillis
         return operation.equals("renew");
     }
 
+    /** Returns whether this is a lock request that waits in the queue if the lock is busy. */
     boolean mayQueue() {
         return fields.containsKey("poll");
     }

@@ -18,6 +18,7 @@ record Response(Moment sent, int status, Json body) {
         TRANSIENT,
         /** The node doesn't accept the credential. */
         UNAUTHENTICATED,
+        /** Any other error. Repeating the request wouldn't help. */
         FAILED
     }
 

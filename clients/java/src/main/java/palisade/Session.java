@@ -12,13 +12,22 @@ import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
 import palisade.Call.Persistence;
 
-/** The session of one lock, from the first request until the release. It makes the three calls of docs/http.md. */
+/**
+ * The session of one lock, from the first request until the release. It makes the calls lock, renew and unlock (docs/http.md),
+ * which identify the session by a random key. After the grant, {@link Lock} decides when to renew and to release.
+ */
 final class Session {
     /** How long the client tries to release a lock. Afterwards the lock expires by itself. */
     static final long UNLOCK_MILLIS_MAX = 10_000;
-    /** How long a caller waits for the release after a failure. The release then continues in the background. */
+    /**
+     * How long a failed acquire waits for the release that takes it out of the queue. The release then continues in the
+     * background.
+     */
     private static final long CLEANUP_MILLIS_MAX = 500;
-    /** The cluster ends the wait itself. Its first response may be this late, because a new JVM needs long for a TLS handshake. */
+    /**
+     * How long after the caller's timeout the client still waits for the first response. A new JVM can need seconds for its
+     * first TLS handshake, and a short timeout would otherwise fail even for a free lock.
+     */
     private static final long GRACE_MILLIS = 5_000;
 
     final String name;
@@ -55,7 +64,7 @@ final class Session {
         }
     }
 
-    /** Ends the wait. Returns the lock if the application already has it. */
+    /** Cancels the wait for the lock. If the lock was already granted, it stays held and is returned. */
     synchronized Optional<Lock> cancel() {
         isCanceled = true;
         return Optional.ofNullable(held);
@@ -67,7 +76,7 @@ final class Session {
 
     /** Starts the release. It skips the lock-delay, so the application's work must have ended. */
     void release() {
-        // After a failed wait, the caller already gets an error.
+        // If the lock was never granted, the caller already knows that it failed. A failed release then needs no warning.
         Level level = held == null ? Level.DEBUG : Level.WARNING;
         held = null;
         Background.THREADS.execute(() -> {
@@ -108,6 +117,7 @@ final class Session {
         boolean hasResponded = false;
         boolean isQueued = false;
         while (true) {
+            // Once a node has confirmed that the request is queued, the caller's timeout applies without the grace time.
             long limitMillis = isQueued ? timeoutMillis : firstResponseMillis;
             var call = new Call(nodes, request, hasResponded ? Persistence.WHILE_ACCEPTED : Persistence.WHILE_REACHABLE);
             Optional<Response> result = call.sendUntil(() -> isCanceled || started.ageMillis() >= limitMillis);
@@ -163,7 +173,9 @@ final class Session {
         if (response.kind() == Response.Kind.FAILED) {
             throw response.error();
         }
-        // Another copy of this request can close the session. It can only expire after the local lease, which Lock has checked.
+        // These two errors don't mean that the lock was lost during the work. SESSION_CLOSED can come from another copy of this
+        // unlock request. SESSION_EXPIRED can only happen after the local lease, and Lock.close has checked that the work ended
+        // within that lease.
         boolean isHarmless = Set.of("SESSION_CLOSED", "SESSION_EXPIRED").contains(response.body().text("title"));
         if (response.kind() == Response.Kind.ENDED && !isHarmless) {
             lossAtRelease = response.describeError();

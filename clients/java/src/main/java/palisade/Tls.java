@@ -103,13 +103,17 @@ record Tls(Context context, SSLSocketFactory factory) {
         }
         byte[] key = Base64.getMimeDecoder().decode(block.group(2));
         if (block.group(1) != null) {
-            // Many tools write PKCS #1 or SEC 1, but Java reads only PKCS #8. That is the same key after a version and an algorithm.
+            // Many tools write PKCS #1 or SEC 1, but Java reads only PKCS #8. To convert the key, wrap it in a sequence of
+            // version 0, the algorithm identifier and the key itself.
             key = encode(DER_SEQUENCE, encode(DER_INTEGER, new byte[1]), readAlgorithm(publicKey), encode(DER_OCTET_STRING, key));
         }
         return KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(key));
     }
 
-    /** Returns the first element of the key's DER sequence. For RSA and named curves, its length fits into one byte. */
+    /**
+     * Returns the algorithm identifier of a public key, which is the first element of its DER sequence. For RSA and named
+     * curves, the length of this element fits into one byte.
+     */
     private static byte[] readAlgorithm(PublicKey key) {
         byte[] sequence = key.getEncoded();
         int start = 2 + (sequence[1] < 0 ? sequence[1] & 0x7f : 0);

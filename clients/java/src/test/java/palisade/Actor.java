@@ -13,7 +13,10 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Runs the client under the scenarios of clients/conformance. */
+/**
+ * Lets the conformance suite control the Java client. It reads one JSON command per line from stdin, and prints each answer as
+ * a line of JSON. clients/conformance/README.md describes the commands.
+ */
 final class Actor {
     private final PrintStream output = new PrintStream(System.out, true, UTF_8);
     private final Map<Long, Thread> calls = new ConcurrentHashMap<>();

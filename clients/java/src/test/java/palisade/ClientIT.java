@@ -14,9 +14,9 @@ import org.junit.Rule;
 import org.junit.Test;
 import org.junit.rules.Timeout;
 
-/** Checks what is special in Java: interrupts, try-with-resources, and the end of a client or of the JVM. */
+/** Checks what is specific to Java: interrupts, try-with-resources, and the end of a client or of the JVM. */
 public class ClientIT {
-    /** No lock or waiter expires while a test runs. */
+    /** A long TTL, so that no lock or waiter expires while a test runs. */
     private static final Duration TTL = Duration.ofMinutes(10);
 
     @Rule
@@ -38,6 +38,7 @@ public class ClientIT {
         client.lock("interrupted").close();
     }
 
+    /** Closing the client loses the lock. The interrupt must arrive although the first listener is blocked. */
     @Test
     public void lossInterruptsDespiteABlockedListener() throws Exception {
         Lock lock = client.lock("listeners");

@@ -10,6 +10,7 @@ import org.junit.Rule;
 import org.junit.Test;
 import org.junit.rules.TemporaryFolder;
 
+/** Checks that a running client keeps using TLS if its context file is replaced by one without an authority. */
 public class ContextIT {
     @Rule
     public final TemporaryFolder folder = new TemporaryFolder();

@@ -15,12 +15,13 @@ import org.junit.Rule;
 import org.junit.Test;
 import org.junit.rules.TemporaryFolder;
 
+/** Checks how the client finds and reads contexts. */
 public class ContextTest {
     @Rule
     public final TemporaryFolder folder = new TemporaryFolder();
 
     @Test
-    public void eachSourceHidesTheLaterOnes() throws IOException {
+    public void clusterIsFoundInTheDocumentedOrder() throws IOException {
         var environment = new HashMap<>(Map.of("HOME", folder.getRoot().toString(), "XDG_CONFIG_HOME", "relative"));
         assertEquals(List.of("127.0.0.1:7170"), Context.find("", List.of(), environment).endpoints());
 

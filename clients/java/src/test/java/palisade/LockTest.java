@@ -7,7 +7,10 @@ import static org.junit.Assert.assertTrue;
 import java.util.Map;
 import org.junit.Test;
 
-/** Checks a lock right after a pause of the JVM, before its renewing thread has run again. */
+/**
+ * Simulates the moment after a long pause of the JVM: the lease has ended, but the renewing thread hasn't noticed yet. The
+ * tests use a lock with a lease of 0 ms and without that thread.
+ */
 public class LockTest {
     private final Lock expired = new Lock(new Session(null, "orders", 10_000, session -> {}), respond(0));
 

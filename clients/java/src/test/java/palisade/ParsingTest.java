@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Map;
 import org.junit.Test;
 
+/** Checks the parsers for JSON, HTTP responses and endpoints. */
 public class ParsingTest {
     private static final String OK = "HTTP/1.1 200 OK\r\n";
     private static final String SIZED = OK + "Content-Length: 3\r\n\r\naü";

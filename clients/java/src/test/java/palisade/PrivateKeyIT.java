@@ -8,7 +8,10 @@ import java.security.KeyPairGenerator;
 import java.security.Signature;
 import org.junit.Test;
 
-/** Reads the older formats of private keys as OpenSSL writes them. A scenario checks PKCS #8 against a cluster. */
+/**
+ * Checks that the client reads private keys in the older formats PKCS #1 and SEC 1, as OpenSSL writes them. The conformance
+ * suite covers PKCS #8.
+ */
 public class PrivateKeyIT {
     @Test
     public void rsaKeyInPkcs1CanSign() throws Exception {

@@ -21,7 +21,7 @@ final class TestCluster {
         return response.body().object("lock");
     }
 
-    /** Ignores the response, because it can come from a second copy of the request, which finds no holder. */
+    /** Breaks the lock and ignores the response. If the request is sent twice, the second copy finds no holder and fails. */
     static void breakLock(String name) throws InterruptedException {
         call("break_lock", Map.of("lock", name, "token", readLock(name).number("token"), "lock_delay_ms", 0));
     }
@@ -33,7 +33,7 @@ final class TestCluster {
     static void await(String what, Callable<Boolean> condition) throws Exception {
         Moment started = Moment.now();
         while (!condition.call()) {
-            assertTrue("waited in vain until " + what, started.ageMillis() < WAIT_MILLIS_MAX);
+            assertTrue("timed out waiting until " + what, started.ageMillis() < WAIT_MILLIS_MAX);
             Thread.sleep(50);
         }
     }

@@ -11,7 +11,7 @@ import java.util.List;
 import java.util.Map;
 import org.junit.Test;
 
-/** Checks the rules that all clients share. */
+/** Checks the client against clients/vectors.json, which has test cases for the rules that all clients share. */
 public class VectorsTest {
     @Test
     public void renewalIsDueBeforeTheLeaseEnds() throws IOException {
@@ -46,11 +46,12 @@ public class VectorsTest {
     }
 
     @Test
-    public void patienceDependsOnTheTtl() throws IOException {
+    public void hedgeDelayDependsOnTheTtl() throws IOException {
+        // vectors.json calls the hedge delay "patience".
         for (Json vector : read("patience")) {
             long ttl = vector.number("ttl_ms");
-            assertEquals(vector.number("renew"), Request.immediate("renew", Map.of(), ttl).patienceMillis());
-            assertEquals(vector.number("lock"), Request.lock(Map.of(), ttl, Long.MAX_VALUE).patienceMillis());
+            assertEquals(vector.number("renew"), Request.immediate("renew", Map.of(), ttl).hedgeDelayMillis());
+            assertEquals(vector.number("lock"), Request.lock(Map.of(), ttl, Long.MAX_VALUE).hedgeDelayMillis());
         }
     }
 

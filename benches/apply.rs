@@ -1,7 +1,7 @@
 //! Measures how many commands per second the lock table applies, with one thread and without disk and network.
 //!
 //! Run it with `cargo bench --bench apply`. Each line shows the median of several runs, and the slowest and the fastest
-//! one. The benchmark checks all results, but no speed.
+//! one. The benchmark fails if the table doesn't grant or release a lock as expected, but never because it is slow.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -30,9 +30,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const RUNS: usize = 7;
 /// Number of commands in each run.
 const COMMANDS: u64 = 100_000;
-/// Number of sessions. They acquire locks in turn.
+/// Number of sessions whose requests are measured. They acquire locks in turn.
 const SESSIONS: usize = 64;
-/// The locks that are held during the benchmark belong to sessions with this number of locks each.
+/// Before the measurement, additional sessions fill the table with held locks. Each of them acquires this many.
 const HELD_PER_SESSION: u64 = 10_000;
 
 type Failure = Box<dyn std::error::Error>;
@@ -42,12 +42,13 @@ fn main() -> Result<(), Failure> {
     for existing in [1, 10_000, 1_000_000] {
         let mut bench = Bench::new(existing)?;
         report(&format!("acquire and release, {existing} locks held"), || bench.own_locks())?;
-        report(&format!("decode, acquire and release, {existing} locks held"), || bench.read_and_apply())?;
+        report(&format!("decode, acquire and release, {existing} locks held"), || bench.decode_and_apply())?;
         report(&format!("release to a waiter, {existing} locks held"), || bench.release_to_waiter())?;
     }
     Ok(())
 }
 
+/// Calls `run` several times and prints its rates. Each call must apply `COMMANDS` commands and return the time for that.
 fn report(name: &str, mut run: impl FnMut() -> Result<Duration, Failure>) -> Result<(), Failure> {
     // The first run isn't counted, because the caches are still cold.
     run()?;
@@ -66,9 +67,9 @@ struct Bench {
     /// Log index of the last applied command.
     index: u64,
     sessions: Vec<SessionId>,
-    /// The last request number of each session.
-    numbers: Vec<u64>,
-    /// The number of sessions that were opened.
+    /// The last request number of each session in `sessions`.
+    request_numbers: Vec<u64>,
+    /// The number of sessions that were opened so far. Each session's key is made from it.
     opened: u64,
 }
 
@@ -79,7 +80,7 @@ impl Bench {
             table: LockTable::new(),
             index: 0,
             sessions: Vec::new(),
-            numbers: vec![0; SESSIONS],
+            request_numbers: vec![0; SESSIONS],
             opened: 0,
         };
         bench.apply(Command::Bootstrap(Bootstrap {
@@ -124,7 +125,7 @@ impl Bench {
         };
         match self.apply(Command::OpenSession(open)).reply {
             Reply::SessionOpened { session, .. } => Ok(session),
-            other => Err(format!("no session: {other:?}").into()),
+            other => Err(format!("could not open a session: {other:?}").into()),
         }
     }
 
@@ -143,7 +144,7 @@ impl Bench {
     }
 
     /// Measures the same requests as `own_locks`, and also decodes each command from its log entry, as a node does.
-    fn read_and_apply(&mut self) -> Result<Duration, Failure> {
+    fn decode_and_apply(&mut self) -> Result<Duration, Failure> {
         let mut log = Vec::with_capacity(COMMANDS as usize);
         for turn in 0..COMMANDS / 2 {
             let at = turn as usize % SESSIONS;
@@ -198,7 +199,7 @@ impl Bench {
             queue.push_back((at, number));
         }
         let took = began.elapsed();
-        // Release in the order of the queue, so that each session holds the lock when its turn comes.
+        // Leave the lock free for the next run. Each release grants it to the next session in `queue`.
         for (at, number) in queue {
             let applied = self.apply(release(self.sessions[at], number, token));
             token = next_token(&applied, token).unwrap_or(token);
@@ -206,9 +207,10 @@ impl Bench {
         Ok(took)
     }
 
+    /// Returns a new request number for the session at index `at`.
     fn next_number(&mut self, at: usize) -> u64 {
-        self.numbers[at] += 1;
-        self.numbers[at]
+        self.request_numbers[at] += 1;
+        self.request_numbers[at]
     }
 }
 
@@ -224,7 +226,7 @@ fn acquire(session: SessionId, number: u64, lock: LockName) -> Command {
     Command::Acquire(Acquire {
         session,
         number: Some(RequestNumber(number)),
-        // As with a real client, all earlier requests have a response. So the table can forget their results.
+        // Like a real client, say that no earlier request will be retried. So the table can forget their results.
         first_incomplete: RequestNumber(number),
         parts: vec![part],
         wait: Wait::Unlimited,
@@ -252,7 +254,7 @@ fn released(applied: &Applied) -> Result<(), Failure> {
     }
 }
 
-/// Returns the token of the waiter that got the released lock. It must be higher than the previous one.
+/// Returns the token of the waiter that got the released lock. Fails unless it is higher than `before`.
 fn next_token(applied: &Applied, before: Token) -> Result<Token, Failure> {
     let granted = applied.events.iter().find_map(|event| match event {
         Event::Lock(LockEvent::Granted { grant, waited: true }) => grant.parts.first().map(|part| part.token),

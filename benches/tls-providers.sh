@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints how long rustls takes to build with each of its two libraries for cryptography.
+# Prints how long rustls takes to build with each of its two cryptography providers, ring and aws-lc-rs.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

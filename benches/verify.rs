@@ -1,9 +1,10 @@
 //! Measures how long a resource needs to verify a sequencer, and to accept a write.
 //!
-//! The first request with a sequencer verifies its signature. Later requests find the sequencer in a cache.
+//! A sequencer is the signed proof of a grant, which a holder sends with each write. The resource verifies the signature
+//! at the first request. For later requests, it finds the sequencer in a cache.
 //!
 //! Run it with `cargo bench --bench verify`. Each line shows the median of several runs, and the fastest and the
-//! slowest one. The benchmark checks all results, but no speed.
+//! slowest one. The benchmark fails if a sequencer or a write is rejected, but never because it is slow.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -31,10 +32,10 @@ fn main() -> Result<(), Failure> {
     let cluster = SigningCluster::new(1);
     let keys = cluster.verifier().keys().to_jwks();
     let verifier = || Ok::<_, Failure>(Verifier::new(cluster.id(), KeySet::from_jwks(&keys)?));
-    let text = |token| cluster.sign(&cluster.header(), &cluster.statement(LOCK, 0, Mode::Exclusive, token));
+    let sign = |token| cluster.sign(&cluster.header(), &cluster.statement(LOCK, 0, Mode::Exclusive, token));
     println!("{:<52} {:>9} {:>21}", "one thread", "us each", "fastest – slowest run");
 
-    let texts: Vec<String> = (1..=NEW).map(text).collect();
+    let texts: Vec<String> = (1..=NEW).map(sign).collect();
     report("verify a new sequencer", NEW, || {
         let verifier = verifier()?;
         timed(|| {
@@ -45,14 +46,15 @@ fn main() -> Result<(), Failure> {
         })
     })?;
 
-    // The cache may drop a sequencer after `CACHE_MAX / 2` others. With this number, all of them stay cached.
-    for known in [1, CACHE_MAX as u64 / 2] {
+    // The cache may drop a sequencer once `CACHE_MAX / 2` others were added after it. So use at most that many, and
+    // every lookup is a hit.
+    for cached in [1, CACHE_MAX as u64 / 2] {
         let verifier = verifier()?;
-        let texts: Vec<String> = (1..=known).map(text).collect();
+        let texts: Vec<String> = (1..=cached).map(sign).collect();
         for text in &texts {
             verifier.verify(text)?;
         }
-        report(&format!("verify one of {known} cached sequencers"), u64::from(CACHED), || {
+        report(&format!("verify one of {cached} cached sequencers"), u64::from(CACHED), || {
             timed(|| {
                 for (text, _) in texts.iter().cycle().zip(0..CACHED) {
                     black_box(verifier.verify(black_box(text))?);
@@ -63,7 +65,7 @@ fn main() -> Result<(), Failure> {
     }
 
     let orders = Fence::new(MemoryResource::new(0_u64), Scope::new(cluster.id(), LockName::new(LOCK)?));
-    let (verifier, text) = (verifier()?, text(34));
+    let (verifier, text) = (verifier()?, sign(34));
     report("verify a cached sequencer and accept a write", u64::from(CACHED), || {
         timed(|| {
             for _ in 0..CACHED {
@@ -83,6 +85,8 @@ fn timed(work: impl FnOnce() -> Result<(), Failure>) -> Result<Duration, Failure
     Ok(began.elapsed())
 }
 
+/// Calls `run` several times and prints the time per operation. Each call must make `count` operations and return the
+/// time for them.
 fn report(name: &str, count: u64, mut run: impl FnMut() -> Result<Duration, Failure>) -> Result<(), Failure> {
     // The first run isn't counted, because the caches are still cold.
     run()?;

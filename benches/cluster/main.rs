@@ -1,7 +1,11 @@
-//! Measures three real nodes with their data on disk, and checks that they lose nothing meanwhile.
+//! Benchmarks a cluster of three `palisade` processes with their data on disk, and checks that it loses no lock or
+//! session meanwhile.
 //!
 //! `cargo bench --bench cluster -- --help` lists the workloads; `docs/performance.md` and `docs/scale.md` explain them.
 //! `TMPDIR` decides which disk the data is on.
+//!
+//! Three modules are shared by the workloads: `nodes` starts the cluster, `load` keeps it busy, and `probe` measures the
+//! latency that another client sees. `tests/suites/soak` includes this file, and runs short versions of most workloads.
 
 mod load;
 mod nodes;
@@ -26,7 +30,7 @@ pub(crate) enum Workload {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         arguments: Vec<String>,
     },
-    /// Request more than the cluster can do
+    /// Send more requests than the cluster can handle
     Overload,
     /// Keep the cluster saturated while followers are killed and paused
     Soak(soak::SoakArgs),
@@ -34,12 +38,13 @@ pub(crate) enum Workload {
     Scale(scale::ScaleArgs),
     /// Compare a secure cluster with one that runs with --insecure
     Tls(security::TlsArgs),
-    /// Kill leaders of a cluster with many sessions
+    /// Kill the leader of a cluster with many sessions, and measure the time until the next grant
     Failover(security::FailoverArgs),
-    /// Replace all nodes while sessions hold locks and a fenced writer works
+    /// Replace all nodes while sessions hold locks and a client writes to a resource that checks tokens
     Replace(replace::ReplaceArgs),
     /// Rotate the cluster key while the cluster is saturated
     Rotate {
+        /// Number of tasks that acquire and release locks
         #[arg(long, default_value_t = 256)]
         tasks: usize,
     },
@@ -47,7 +52,7 @@ pub(crate) enum Workload {
 
 #[tokio::main(worker_threads = 2)]
 pub(crate) async fn main() -> Result<()> {
-    // Cargo adds `--bench`.
+    // `cargo bench` adds the argument `--bench`, which clap would reject.
     match Workload::parse_from(std::env::args().filter(|argument| argument != "--bench")) {
         Workload::Speed { arguments } => speed(&arguments).await,
         Workload::Overload => overload::run().await,
@@ -69,10 +74,10 @@ async fn speed(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Cells of a table under the names of their columns. Rows don't need to have the same columns.
+/// One row of a table, as pairs of column name and text. Rows don't need to have the same columns.
 pub(crate) type Cells = Vec<(&'static str, String)>;
 
-/// Prints rows as a Markdown table.
+/// Prints rows as a Markdown table. Each row has a label, which goes into the first column.
 fn print_table(rows: &[(String, Cells)]) {
     let mut columns: Vec<&str> = Vec::new();
     for (name, _) in rows.iter().flat_map(|(_, cells)| cells) {

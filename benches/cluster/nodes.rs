@@ -23,10 +23,11 @@ const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Nodes {
     pub(crate) cluster: ProcessCluster,
-    /// The context of root.
+    /// The context file of `root`, the built-in admin.
     pub(crate) root: PathBuf,
     /// The configuration of the clients that a workload starts.
     config: ClientConfig,
+    /// The client that asks for the status of the cluster, as root.
     client: Client,
 }
 
@@ -53,26 +54,28 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Lets clients act as the principal `worker`. Unlike those of root, its rights and limits must be checked.
+    /// Lets clients act as the principal `worker`. The nodes must check its rights and limits for each request, which
+    /// they don't for root. So the measurement includes these checks.
     pub(crate) async fn with_worker(mut self) -> Result<Self> {
-        let rights = ["access", "add", "worker", "acquire failover", "acquire load/*"];
-        self.config = ClientConfig::from_context_file(self.issue(&rights).await?)?;
+        let add_worker = ["access", "add", "worker", "acquire failover", "acquire load/*"];
+        self.config = ClientConfig::from_context_file(self.issue_worker_context(&add_worker).await?)?;
         Ok(self)
     }
 
-    /// Runs a command that prints a context, and saves this as the worker's context.
-    pub(crate) async fn issue(&self, arguments: &[&str]) -> Result<PathBuf> {
+    /// Runs a `palisade` command that prints a context, and saves the output as the context file of `worker`. Returns the
+    /// path of the file.
+    pub(crate) async fn issue_worker_context(&self, arguments: &[&str]) -> Result<PathBuf> {
         let path = self.cluster.directory().join("worker.json");
         serde_json::from_slice::<Context>(&self.run(arguments).await?)?.write(&path)?;
         Ok(path)
     }
 
-    /// Creates root's context again from the current key.
+    /// Creates root's context file again from the current cluster key. This is needed during a key rotation.
     pub(crate) fn write_root_context(&self) -> Result<()> {
         Ok(root_context(&self.cluster).write(&self.root)?)
     }
 
-    /// Runs the program as root in the directory of the cluster, and returns its output.
+    /// Runs `palisade` with root's context in the directory of the cluster, and returns its output.
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<Vec<u8>> {
         let mut command = Command::new(BINARY);
         command.arg("--context").arg(&self.root).args(arguments).current_dir(self.cluster.directory());
@@ -113,7 +116,7 @@ impl Nodes {
             }
             sleep(POLL).await;
         }
-        bail!("{what}: not within {WAIT_TIMEOUT:?}")
+        bail!("timed out after {WAIT_TIMEOUT:?} while waiting for this condition: {what}")
     }
 
     /// Returns the token of the current holder, or `None` if the lock isn't held.
@@ -127,7 +130,7 @@ impl Nodes {
         (0..NODES).filter_map(|node| self.cluster.pid(node)).map(|pid| sample(&[pid])).collect()
     }
 
-    /// Returns the memory of the node that uses most, in bytes.
+    /// Returns the highest memory use of any node, in bytes. Pages of files, such as the program itself, don't count.
     pub(crate) fn memory(&self) -> u64 {
         self.usage().iter().map(|node| node.anon_kb << 10).max().unwrap_or(0)
     }
@@ -145,7 +148,7 @@ fn root_context(cluster: &ProcessCluster) -> Context {
 }
 
 pub(crate) fn lock(name: &str) -> Result<LockName> {
-    LockName::new(name).with_context(|| format!("the lock name {name}"))
+    LockName::new(name).with_context(|| format!("invalid lock name {name}"))
 }
 
 pub(crate) fn mib(bytes: u64) -> String {

@@ -1,4 +1,7 @@
-//! Requests more than the cluster can do, and checks that idle sessions survive it.
+//! Sends more requests than the cluster can handle, and checks that idle sessions survive it.
+//!
+//! The first runs find the *peak*: the highest number of cycles per second, where a cycle is an acquire and a release. The
+//! later runs demand up to three times the peak. The table shows how throughput and the latency of keepalives change.
 
 use std::time::Duration;
 
@@ -11,30 +14,32 @@ use super::print_table;
 use super::probe::{Probe, Request};
 
 /// Numbers of tasks in the first runs, where each task starts its next cycle immediately. The highest rate is the peak.
-const CLOSED: [usize; 3] = [256, 1_024, 4_096];
-/// Rates of the later runs, as fractions of the peak. Cycles are due at this rate, whether or not earlier ones have
+const CLOSED_LOOP_TASKS: [usize; 3] = [256, 1_024, 4_096];
+/// Rates of the later runs, as multiples of the peak. Cycles are due at this rate, whether or not earlier ones have
 /// ended.
-const OPEN: [f64; 5] = [0.5, 1.0, 1.5, 2.0, 3.0];
+const OPEN_LOOP_FACTORS: [f64; 5] = [0.5, 1.0, 1.5, 2.0, 3.0];
 /// Number of tasks in the later runs. Each free task starts the next cycle that is due.
-const OPEN_TASKS: usize = 12_000;
+const OPEN_LOOP_TASKS: usize = 12_000;
+/// Number of sessions that only send keepalives. The benchmark fails if one of them is lost.
 const IDLE_SESSIONS: usize = 300;
 const WARMUP: Duration = Duration::from_secs(1);
-const TIME: Duration = Duration::from_secs(3);
+const MEASURE_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run() -> Result<()> {
     let nodes = Nodes::start(&[]).await?;
     let idle = Probe::start(nodes.client_config(0), IDLE_SESSIONS, Request::KeepAlive);
     let (mut peak, mut rows) = (0.0_f64, Vec::new());
-    let closed = CLOSED.map(|tasks| (format!("{tasks} tasks"), tasks, None));
-    let open = OPEN.map(|part| (format!("{part} × the peak"), OPEN_TASKS, Some(part)));
-    for (label, tasks, part) in closed.into_iter().chain(open) {
-        let due = part.map(|part| part * peak);
+    let closed = CLOSED_LOOP_TASKS.map(|tasks| (format!("{tasks} tasks"), tasks, None));
+    let open =
+        OPEN_LOOP_FACTORS.map(|factor| (format!("{factor} × the peak"), OPEN_LOOP_TASKS, Some(factor)));
+    for (label, tasks, factor) in closed.into_iter().chain(open) {
+        let due = factor.map(|factor| factor * peak);
         let load = Load::start(&nodes, tasks, due, |task| task).await?;
         sleep(WARMUP).await;
         let began = Instant::now();
-        let rate = load.measure(TIME).await;
+        let rate = load.measure(MEASURE_TIME).await;
         let keepalives = idle.since(began);
-        if part.is_none() {
+        if factor.is_none() {
             peak = peak.max(rate);
         }
         eprintln!("{label}: {rate:.0} cycles/s, {} errors", load.errors());

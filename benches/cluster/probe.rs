@@ -1,7 +1,9 @@
-//! A client that a heavy load must not harm: it makes requests at a fixed rate and records how long each takes.
+//! Measures the latency that an ordinary client sees while a benchmark loads the cluster. The *probe* is such a client: it
+//! makes requests at a fixed rate and records how long each takes.
 //!
-//! It has its own thread and connection, and a request's latency counts from the time when it was due. So neither this
-//! process's own work nor a slow response hides what the cluster did.
+//! It has its own thread and connection, so its requests don't queue behind those of the load in this process. It sends
+//! each request without waiting for earlier ones, and the latency counts from the time when the request was due. So a stall
+//! of the cluster shows in all requests that were due meanwhile, not just in one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -20,7 +22,8 @@ use super::nodes::lock;
 
 /// The time between two requests.
 const PERIOD: Duration = Duration::from_millis(10);
-/// Locks that are used in turn, so that a slow cycle doesn't delay the next one.
+/// Number of locks that the probe uses in turn. With a single lock, a request would have to wait until a slow earlier
+/// request has released it.
 pub(crate) const LOCKS: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +66,7 @@ impl Probe {
         latencies
     }
 
-    /// Returns the highest latency of the requests that were under way between two times.
+    /// Returns the highest latency of the requests that were in flight at any time between `from` and `to`.
     pub(crate) fn worst(&self, from: Instant, to: Instant) -> Duration {
         let requests = self.shared.requests.lock();
         let during = requests.iter().filter(|(due, took)| *due < to && *due + *took > from);
@@ -90,7 +93,7 @@ async fn probe(config: ClientConfig, sessions: usize, request: Request, shared: 
         }
         let (session, shared) = (session.clone(), shared.clone());
         running.spawn(async move {
-            if let Err(error) = make(&session, request, number % LOCKS).await {
+            if let Err(error) = send_request(&session, request, number % LOCKS).await {
                 eprintln!("a request of the probe failed: {error:#}");
             }
             shared.requests.lock().push((due, due.elapsed()));
@@ -104,10 +107,10 @@ async fn probe(config: ClientConfig, sessions: usize, request: Request, shared: 
     Ok(())
 }
 
-async fn make(session: &Session, request: Request, number: usize) -> Result<()> {
+async fn send_request(session: &Session, request: Request, lock_number: usize) -> Result<()> {
     match request {
         Request::Cycle => {
-            let guard = session.lock(lock(&format!("probe/{number}"))?).acquire().await?;
+            let guard = session.lock(lock(&format!("probe/{lock_number}"))?).acquire().await?;
             guard.release().await?;
         }
         Request::KeepAlive => session.renew_now().await?,

@@ -1,7 +1,9 @@
-//! Replaces all three nodes one after another, while many sessions hold locks and a fenced writer works.
+//! Replaces all three nodes one after another, while many sessions hold locks. Meanwhile one more client, the *writer*,
+//! acquires a lock again and again, and writes to a resource that checks tokens.
 //!
-//! All clients know only the first three nodes. The workload fails if a session or a lock is lost, or if the resource accepts
-//! a stale write. It prints the longest time without a grant.
+//! The clients are configured only with the addresses of the original nodes, so they must discover the new ones. The workload
+//! fails if a session or a lock is lost, or if the resource accepts a stale write. It prints the longest time in which the writer
+//! got no grant.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -26,10 +28,10 @@ const TTL: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(crate) struct ReplaceArgs {
-    /// Sessions, each of which holds a lock to the end
+    /// Number of sessions; each holds a lock during the whole run
     #[arg(long, default_value_t = 1_000)]
     pub(crate) sessions: usize,
-    /// Clients that share these sessions
+    /// Number of clients that share these sessions
     #[arg(long, default_value_t = 100)]
     pub(crate) clients: usize,
     /// Kill each node before its successor starts [default: remove it while it runs]
@@ -52,14 +54,14 @@ pub(crate) async fn run(arguments: &ReplaceArgs) -> Result<()> {
         for old in 0..NODES {
             replace(&mut nodes, &admin, old, arguments).await?;
         }
-        // A session whose client hasn't found the new nodes expires in this time.
+        // If a client hasn't found the new nodes, its sessions expire during this wait, and `check_still_held` fails.
         sleep(TTL).await;
         is_done.set(true);
         Ok(())
     };
-    let ((), (grants, gap)) = tokio::try_join!(replacing, write(&writer, &is_done))?;
+    let ((), (grants, gap)) = tokio::try_join!(replacing, run_writer(&writer, &is_done))?;
 
-    let checks = holders.iter().map(|(session, guard)| check(&admin, session, guard));
+    let checks = holders.iter().map(|(session, guard)| check_still_held(&admin, session, guard));
     stream::iter(checks).buffered(AT_ONCE).try_collect::<()>().await?;
     let cells = vec![
         ("grants of the writer", grants.to_string()),
@@ -76,19 +78,19 @@ async fn hold(client: &Client, number: usize) -> Result<(Session, LockGuard)> {
     Ok((session, guard))
 }
 
-async fn check(admin: &Client, session: &Session, guard: &LockGuard) -> Result<()> {
+async fn check_still_held(admin: &Client, session: &Session, guard: &LockGuard) -> Result<()> {
     session.renew_now().await.context("a session was lost")?;
     let token = Nodes::token(admin, guard.lock()).await?;
     ensure!(guard.check().is_ok() && token == Some(guard.token().get()), "{} was lost", guard.lock());
     Ok(())
 }
 
-/// Replaces a node while it leads, because that interrupts the grants for the longest time.
+/// Makes the node `old` the leader, and then replaces it. Replacing a leader interrupts the grants for the longest time.
 async fn replace(nodes: &mut Nodes, admin: &Client, old: usize, arguments: &ReplaceArgs) -> Result<()> {
     let new = nodes.cluster.add_node()?;
     let [old_name, new_name] = [old, new].map(|node| nodes.cluster.nodes()[node].name.clone());
     admin.move_leader(&old_name).await?;
-    // The clients connect to this leader meanwhile.
+    // Give the clients time to move their connections to this leader.
     sleep(Duration::from_secs(1)).await;
     if arguments.kill {
         nodes.cluster.kill(old);
@@ -103,9 +105,9 @@ async fn replace(nodes: &mut Nodes, admin: &Client, old: usize, arguments: &Repl
     Ok(())
 }
 
-/// Acquires a lock again and again. Each time, it writes with the new sequencer, and then with the previous one. Returns the
-/// number of grants, and the longest time between two of them.
-async fn write(client: &Client, is_done: &Cell<bool>) -> Result<(u64, Duration)> {
+/// Acquires a lock again and again. After each grant, the resource must accept a write with the new sequencer, and then
+/// reject one with the previous sequencer. Returns the number of grants, and the longest time between two of them.
+async fn run_writer(client: &Client, is_done: &Cell<bool>) -> Result<(u64, Duration)> {
     let (session, name) = (client.open_session().await?, lock("fenced")?);
     let cluster = client.status(true).await?.cluster_id.parse().map_err(anyhow::Error::msg)?;
     let verifier = Verifier::new(cluster, KeySet::from_jwks(&client.keys().await?)?);

@@ -1,4 +1,10 @@
-//! Measures what TLS and access rules cost, and rotates the cluster key under load.
+//! Three workloads that show what security costs:
+//!
+//! - `compare` measures the throughput with TLS and access rules, and without them.
+//! - `failover` kills the leader, so that many clients must make new TLS connections at once.
+//! - `rotate` rotates the cluster key under load.
+//!
+//! A *cycle* is one acquire and one release.
 
 use std::time::Duration;
 
@@ -14,17 +20,20 @@ use super::print_table;
 use super::soak::lock_of;
 
 const WARMUP: Duration = Duration::from_millis(500);
-/// Each cluster is measured for this time in each round.
+/// `compare` measures each cluster for this time in each round. `failover` waits this long before each kill, and `rotate`
+/// measures twice as long after each step.
 const TIME: Duration = Duration::from_secs(2);
-/// Sessions that are opened or renewed at the same time.
+/// Maximum number of sessions that are opened or renewed at the same time.
 const AT_ONCE: usize = 256;
-/// `palisade key rotate` is repeated at most this often, once a second, until the cluster is ready for the next step.
+/// Maximum number of attempts for one step of a key rotation, with 1 s between them.
 const ATTEMPTS_MAX: usize = 60;
 
 #[derive(Args)]
 pub(crate) struct TlsArgs {
+    /// Number of times that each of the two clusters is measured
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
+    /// Number of tasks that acquire and release locks
     #[arg(long, default_value_t = 64)]
     pub(crate) tasks: usize,
 }
@@ -34,6 +43,7 @@ pub(crate) struct FailoverArgs {
     /// Number of leaders to kill
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
+    /// Number of open sessions
     #[arg(long, default_value_t = 10_000)]
     pub(crate) sessions: usize,
     /// Number of clients that share the sessions; each has its own TLS connection
@@ -45,8 +55,10 @@ pub(crate) struct FailoverArgs {
 pub(crate) async fn compare(arguments: &TlsArgs) -> Result<()> {
     let (mut rates, mut ratios) = ([Vec::new(), Vec::new()], Vec::new());
     for round in 0..arguments.rounds as usize {
-        // New clusters in each round, so that the place of the leader and of the files favors neither.
+        // Start new clusters in each round. The speed also depends on which node leads and where the files are on the disk,
+        // and such luck must not favor one cluster in all rounds.
         let clusters = [Nodes::start_insecure().await?, Nodes::start(&[]).await?.with_worker().await?];
+        // Alternate which cluster is measured first.
         for which in [round % 2, 1 - round % 2] {
             let load = Load::start(&clusters[which], arguments.tasks, None, |task| task).await?;
             sleep(WARMUP).await;
@@ -56,9 +68,12 @@ pub(crate) async fn compare(arguments: &TlsArgs) -> Result<()> {
         ratios.push(rates[1][round] / rates[0][round]);
         eprintln!("round {}: {:.2}", round + 1, ratios[round]);
     }
-    let [insecure, secure] = rates.map(|rates| spread(rates, 0));
-    let cells =
-        vec![("cycles/s with `--insecure`", insecure), ("secure", secure), ("ratio", spread(ratios, 2))];
+    let [insecure, secure] = rates.map(|rates| median_and_range(rates, 0));
+    let cells = vec![
+        ("cycles/s with `--insecure`", insecure),
+        ("secure", secure),
+        ("ratio", median_and_range(ratios, 2)),
+    ];
     print_table(&[(format!("{} tasks", arguments.tasks), cells)]);
     Ok(())
 }
@@ -88,24 +103,26 @@ pub(crate) async fn failover(arguments: &FailoverArgs) -> Result<()> {
     let renewals = stream::iter(sessions.iter().map(Session::renew_now)).buffered(AT_ONCE);
     renewals.try_collect::<()>().await.context("a session was lost")?;
     let label = format!("{} sessions of {} clients", sessions.len(), clients.len());
-    print_table(&[(label, vec![("seconds until the first grant", spread(times, 2))])]);
+    print_table(&[(label, vec![("seconds until the first grant", median_and_range(times, 2))])]);
     Ok(())
 }
 
-/// Rotates the key under the load of `soak`. Fails if a call fails, a session is lost or a node restarts.
+/// Rotates the key under the same load as in `soak`. Fails if a call fails, a session is lost or a node restarts.
 pub(crate) async fn rotate(tasks: usize) -> Result<()> {
     let mut nodes = Nodes::start(&[]).await?.with_worker().await?;
-    let (old, term) = (nodes.cluster.key().key_ids(), nodes.ready().await?.term);
+    let (old_key_ids, term) = (nodes.cluster.key().key_ids(), nodes.ready().await?.term);
     let load = Load::start(&nodes, tasks, None, lock_of).await?;
+    // A rotation has three steps: accept the new key as well, switch to it, and remove the old key.
     for step in 1..=3 {
-        take_step(&nodes).await?;
+        next_rotation_step(&nodes).await?;
         let ids = nodes.cluster.key().key_ids();
         nodes
             .until("all nodes have the key", |status| status.nodes.iter().all(|node| node.key_ids == ids))
             .await?;
         if step == 2 {
+            // Step 3 invalidates the contexts that were made with the old key, so both principals need new ones first.
             nodes.write_root_context()?;
-            nodes.issue(&["access", "renew", "worker", "--overlap=5s"]).await?;
+            nodes.issue_worker_context(&["access", "renew", "worker", "--overlap=5s"]).await?;
         }
         let rate = load.measure(2 * TIME).await;
         ensure!(rate > 0.0, "nothing was granted after step {step}");
@@ -114,7 +131,10 @@ pub(crate) async fn rotate(tasks: usize) -> Result<()> {
     ensure!(load.errors() == 0, "{} calls failed", load.errors());
     load.stop().await?;
     let status = nodes.ready().await?;
-    ensure!(status.nodes.iter().all(|node| !node.key_ids.contains(&old[0])), "the old key is still accepted");
+    ensure!(
+        status.nodes.iter().all(|node| !node.key_ids.contains(&old_key_ids[0])),
+        "the old key is still accepted"
+    );
     let has_restarted = status.nodes.iter().any(|node| node.log_restarts > 0);
     ensure!(
         !has_restarted && (0..NODES).all(|node| nodes.cluster.ended(node).is_none()),
@@ -124,8 +144,9 @@ pub(crate) async fn rotate(tasks: usize) -> Result<()> {
     Ok(())
 }
 
-/// Changes the key file, which all nodes share.
-async fn take_step(nodes: &Nodes) -> Result<()> {
+/// Runs `palisade key rotate`, which changes the key file that all nodes share. The command refuses a step that would lock
+/// out a node or a principal, so this retries until the cluster is ready.
+async fn next_rotation_step(nodes: &Nodes) -> Result<()> {
     let rotate = ["key", "rotate", "cluster.key"];
     for _ in 1..ATTEMPTS_MAX {
         if nodes.run(&rotate).await.is_ok() {
@@ -137,7 +158,7 @@ async fn take_step(nodes: &Nodes) -> Result<()> {
 }
 
 /// Returns the median, and in parentheses the lowest and the highest value.
-fn spread(mut values: Vec<f64>, digits: usize) -> String {
+fn median_and_range(mut values: Vec<f64>, digits: usize) -> String {
     values.sort_by(f64::total_cmp);
     let (median, lowest, highest) = (values[values.len() / 2], values[0], values[values.len() - 1]);
     format!("{median:.digits$} ({lowest:.digits$} to {highest:.digits$})")

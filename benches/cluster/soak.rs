@@ -1,5 +1,7 @@
-//! Keeps the cluster saturated for minutes, while one follower after the other is killed, or paused until it needs a
-//! snapshot. Checks that no confirmed grant or release is lost, and that memory and disk don't keep growing.
+//! Keeps the cluster saturated for minutes, and injects *faults* at a fixed interval. A fault either kills and restarts a
+//! follower, or pauses it until it has fallen so far behind that it needs a snapshot.
+//!
+//! Checks that no confirmed grant or release is lost, and that memory and disk usage don't keep growing.
 
 use std::fs;
 use std::path::Path;
@@ -19,35 +21,38 @@ use super::nodes::{NODES, Nodes, lock, mib};
 const KEPT_EACH: usize = 16;
 /// A node may keep up to this many more entries than `--snapshot-catchup-entries`, because it purges them in batches.
 const PURGE_BATCH: u64 = 4_096;
-/// Every second killed node stays away for this time.
-const AWAY: Duration = Duration::from_secs(5);
-/// The shortest pause of a follower. The leader must purge log entries that the follower needs, but it keeps those that
-/// it is sending. It stops sending after 1.5 s without a response, purges, and tries again.
+/// Every other killed node stays down for this time. The others restart immediately.
+const DOWNTIME: Duration = Duration::from_secs(5);
+/// The shortest pause of a follower. The follower needs a snapshot only if the leader has purged the log entries that the
+/// follower lacks. But the leader doesn't purge entries while it is sending them. It gives up sending after 1.5 s without a
+/// response, and only then purges them. So the pause must be clearly longer than that.
 const PAUSED_MIN: Duration = Duration::from_secs(6);
 /// Interval of the samples of memory and disk.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// After this time, caches and unused log files have reached their final size. In a short run, it is a third of the
-/// time.
+/// After this time, the nodes have *settled*: their caches and unused log files have reached their final size. A short run
+/// allows only a third of its duration for this.
 const SETTLED_MAX: Duration = Duration::from_secs(120);
-/// After `SETTLED_MAX`, the memory of a node may grow by a quarter plus this size. Copying the table for a snapshot
-/// takes some of it.
+/// After the nodes have settled, their memory may still grow by a quarter plus this size. They need some of it to copy the
+/// lock table for a snapshot.
 const GROWTH_BYTES: u64 = 64 << 20;
 /// Maximum size of a data directory. Unused log files, the stored entries and three snapshots need less.
 const DISK_MAX: u64 = 256 << 20;
 
 #[derive(Args)]
 pub(crate) struct SoakArgs {
+    /// Duration of the run in minutes
     #[arg(long, default_value_t = 10)]
     pub(crate) minutes: u64,
     /// Seconds from one fault to the next
     #[arg(long, default_value_t = 60)]
     pub(crate) every: u64,
+    /// Number of tasks that acquire and release locks
     #[arg(long, default_value_t = 256)]
     pub(crate) tasks: usize,
-    /// Entries between two snapshots of a node
+    /// Log entries between two snapshots of a node (its --snapshot-count)
     #[arg(long, default_value_t = 100_000)]
     pub(crate) snapshot_every: u64,
-    /// Entries that a node keeps behind a snapshot
+    /// Log entries that a node keeps although its snapshot contains them (its --snapshot-catchup-entries)
     #[arg(long, default_value_t = 20_000)]
     pub(crate) keep_log: u64,
 }
@@ -55,13 +60,16 @@ pub(crate) struct SoakArgs {
 struct Soak {
     nodes: Nodes,
     load: Load,
+    /// The locks that are held until the end of the run.
     kept: Vec<LockGuard>,
     /// One client for each node. It sends all its requests to that node.
     clients: Vec<Client>,
     keep_log: u64,
+    /// The time from which memory use should no longer grow.
     settled_at: Instant,
-    /// The highest memory use of a node before `settled_at`, and since then.
+    /// The highest memory use of a node before `settled_at`, and since then, in bytes.
     memory: [u64; 2],
+    /// The largest size of a data directory so far, in bytes.
     disk: u64,
 }
 
@@ -92,18 +100,18 @@ pub(crate) async fn run(arguments: &SoakArgs) -> Result<()> {
     };
     let mut faults = 0;
     while began.elapsed() + every / 2 < time {
-        let (turn, before) = (Instant::now(), soak.load.cycles());
-        soak.watch(turn + every / 3).await;
-        soak.keep().await?;
-        let fault = soak.fault(faults).await?;
+        let (round_began, before) = (Instant::now(), soak.load.cycles());
+        soak.sample_until(round_began + every / 3).await;
+        soak.acquire_kept().await?;
+        let fault = soak.inject_fault(faults).await?;
         faults += 1;
         soak.check_kept().await?;
-        soak.watch(turn + every).await;
+        soak.sample_until(round_began + every).await;
         let latencies = soak.load.latencies();
         println!(
             "{:>5} s  {:.0} cycles/s, p50 {:.1} ms, p99 {:.1} ms, {} errors; {fault}; memory {}, disk {}",
             began.elapsed().as_secs(),
-            (soak.load.cycles() - before) as f64 / turn.elapsed().as_secs_f64(),
+            (soak.load.cycles() - before) as f64 / round_began.elapsed().as_secs_f64(),
             latencies.millis(0.5),
             latencies.millis(0.99),
             soak.load.errors(),
@@ -111,13 +119,13 @@ pub(crate) async fn run(arguments: &SoakArgs) -> Result<()> {
             mib(soak.disk),
         );
     }
-    ensure!(faults > 0, "the time is too short for a fault");
+    ensure!(faults > 0, "the run was too short for a fault; raise --minutes or lower --every");
     soak.finish(term).await
 }
 
 impl Soak {
     /// Samples memory and disk until the given time.
-    async fn watch(&mut self, until: Instant) {
+    async fn sample_until(&mut self, until: Instant) {
         while Instant::now() < until {
             let settled = usize::from(Instant::now() >= self.settled_at);
             self.memory[settled] = self.memory[settled].max(self.nodes.memory());
@@ -127,7 +135,7 @@ impl Soak {
         }
     }
 
-    async fn keep(&mut self) -> Result<()> {
+    async fn acquire_kept(&mut self) -> Result<()> {
         for number in self.kept.len()..self.kept.len() + KEPT_EACH {
             let session = &self.load.sessions[number % self.load.sessions.len()].1;
             self.kept.push(session.lock(lock(&format!("kept/{number}"))?).acquire().await?);
@@ -135,19 +143,25 @@ impl Soak {
         Ok(())
     }
 
-    /// Checks that every node has all locks that are held to the end.
+    /// Checks that all locks in `kept` are still held with their original tokens. The queries go through every node,
+    /// but the leader answers them.
     async fn check_kept(&self) -> Result<()> {
         for client in &self.clients {
             for guard in &self.kept {
                 let token = Nodes::token(client, guard.lock()).await?;
-                ensure!(token == Some(guard.token().get()), "{} is held under {token:?}", guard.lock());
+                ensure!(
+                    token == Some(guard.token().get()),
+                    "{} was lost; its token is now {token:?}",
+                    guard.lock()
+                );
             }
         }
         Ok(())
     }
 
     /// Kills a follower, or pauses it if `number` is odd, and waits until it has caught up. Returns what happened.
-    async fn fault(&mut self, number: usize) -> Result<String> {
+    /// `number` counts the faults from 0.
+    async fn inject_fault(&mut self, number: usize) -> Result<String> {
         let status = self.nodes.ready().await?;
         let followers: Vec<&v1::Node> =
             status.nodes.iter().filter(|node| node.role() == Role::Follower).collect();
@@ -157,6 +171,7 @@ impl Soak {
         let pauses = number % 2 == 1;
         if pauses {
             self.nodes.cluster.pause(node);
+            // Once the leader has a snapshot beyond the index `purged`, it no longer keeps the follower's next entry.
             let (began, purged) = (Instant::now(), before.applied + self.keep_log + PURGE_BATCH);
             let is_behind = |status: &v1::GetStatusResponse| {
                 let leader = status.nodes.iter().find(|node| node.role() == Role::Leader);
@@ -167,21 +182,21 @@ impl Soak {
         } else {
             self.nodes.cluster.kill(node);
             if number % 4 == 2 {
-                sleep(AWAY).await;
+                sleep(DOWNTIME).await;
             }
             self.nodes.cluster.start_node(node)?;
         }
         let goal = self.nodes.until("the cluster responds", |_| true).await?;
         let goal = goal.nodes.iter().map(|node| node.committed).max().unwrap_or(0);
-        let this = |status: &v1::GetStatusResponse| {
+        let find_follower = |status: &v1::GetStatusResponse| {
             let mut nodes = status.nodes.iter();
             nodes.find(|node| node.name == before.name && node.role() == Role::Follower).cloned()
         };
         let caught_up =
-            |status: &v1::GetStatusResponse| this(status).is_some_and(|node| node.applied >= goal);
+            |status: &v1::GetStatusResponse| find_follower(status).is_some_and(|node| node.applied >= goal);
         let after = self.nodes.until("the node has caught up", caught_up).await?;
-        let snapshots = this(&after).map_or(0, |node| node.snapshots_installed);
-        // A pause that is too short tests nothing.
+        let snapshots = find_follower(&after).map_or(0, |node| node.snapshots_installed);
+        // The pause is meant to test the transfer of a snapshot. So fail if the follower caught up from the log.
         ensure!(!pauses || snapshots > before.snapshots_installed, "{} needed no snapshot", before.name);
         Ok(format!("{} was {}", before.name, if pauses { "paused" } else { "killed" }))
     }
@@ -191,12 +206,19 @@ impl Soak {
         let cycles = load.cycles();
         for guard in kept {
             let name = guard.lock().clone();
-            guard.release().await.with_context(|| format!("{name} was held to the end"))?;
+            guard
+                .release()
+                .await
+                .with_context(|| format!("could not release {name}, which was held to the end"))?;
         }
         load.stop().await?;
         let status = nodes.until("every released lock is free", |status| status.slots_held == 0).await?;
         let restarts: u64 = status.nodes.iter().map(|node| node.log_restarts).sum();
-        println!("{} commands, {} elections, {restarts} restarts of a log", 2 * cycles, status.term - term);
+        println!(
+            "{} commands, {} elections, {restarts} restarts of the Raft log after a panic",
+            2 * cycles,
+            status.term - term
+        );
         let limit = settled + settled / 4 + GROWTH_BYTES;
         ensure!(since <= limit, "memory grew from {} to {}", mib(settled), mib(since));
         ensure!(disk <= DISK_MAX, "a node used {} of disk", mib(disk));
@@ -204,7 +226,7 @@ impl Soak {
     }
 }
 
-/// Returns the number of a task's lock. One task in eight shares its lock with seven others.
+/// Returns the number of a task's lock. In each group of 64 tasks, 8 compete for one lock, and the others have their own.
 pub(super) fn lock_of(task: usize) -> usize {
     if task.is_multiple_of(8) { task - task % 64 } else { task }
 }
@@ -213,8 +235,8 @@ pub(super) fn lock_of(task: usize) -> usize {
 fn bytes_in(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.filter_map(|entry| {
-        let about = entry.metadata().ok()?;
-        Some(if about.is_dir() { bytes_in(&entry.path()) } else { about.len() })
+        let metadata = entry.metadata().ok()?;
+        Some(if metadata.is_dir() { bytes_in(&entry.path()) } else { metadata.len() })
     });
     sizes.sum()
 }

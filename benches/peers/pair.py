@@ -5,9 +5,10 @@
 
 Each BUILD is a folder with the programs `palisade` and `bench-peers` of one commit. The first build is the baseline.
 
-All builds run W1 at the same time, each in its own network. But only one of them runs at any moment: the others are stopped,
-and after 45 ms it is the next one's turn. So whatever slows the machine down hits all of them alike. Every rate is lower than
-that of a build that runs alone; only the ratios count. Needs root, for the networks and for its own priority.
+All builds start the workload W1 (each task acquires and releases its own lock) at the same time. Each build has its own network
+namespace, because all use the same ports. Only one build runs at any moment: the others are stopped with SIGSTOP, and after 45 ms
+it is the next build's turn. So whatever slows the machine down affects all builds alike. Every rate is lower than that of a build
+that runs alone; only the ratios count. Needs root, to create the namespaces and to raise priorities.
 """
 import argparse
 import json
@@ -18,8 +19,8 @@ import statistics
 import subprocess
 import time
 
-TURN = 0.045  # seconds; well below the time after which a follower misses its leader
-START = 2.5  # seconds until the clusters have elected their leaders; nobody is stopped before that
+TURN = 0.045  # seconds; short enough that a stopped cluster doesn't start an election when it continues
+START = 2.5  # seconds until the clusters have elected their leaders; no build is stopped before that
 
 
 def tree(root):
@@ -43,12 +44,15 @@ def send(pids, number):
 
 
 def take_turns(running):
-    """Lets one process tree run at a time, until all have ended. The turn of an ended one passes unused."""
+    """Lets one process tree run at a time, until all have ended.
+
+    A tree that has ended keeps its turn, so the remaining trees don't get more time than before.
+    """
     time.sleep(START)
     trees, scanned = [], 0
     while any(process.poll() is None for process in running):
         if time.monotonic() - scanned > 1:
-            # Nobody runs meanwhile, or it would have a longer turn than the others.
+            # Look for new processes once a second. Stop all builds first, or the running one would get a longer turn.
             send([pid for pids in trees for pid in pids], signal.SIGSTOP)
             trees = [tree(process.pid) for process in running]
             scanned = time.monotonic()
@@ -70,10 +74,10 @@ def measure(builds, options, number):
         results.append(out)
         command = [build / "bench-peers", "suite", "--backend=palisade", "--workloads=w1", f"--concs={options.tasks}",
                    f"--secs={options.secs}", f"--round={number}", f"--palisade={build / 'palisade'}", f"--data={data}", f"--out={out}"]
-        # Other programs on the machine wait.
-        network = ["nice", "-n", "-15", "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+        # The high priority keeps other programs on the machine from disturbing the measurement.
+        wrapper = ["nice", "-n", "-15", "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
         with open(data / "log", "w") as log:
-            running.append(subprocess.Popen(network + command, stdout=log, stderr=log, start_new_session=True))
+            running.append(subprocess.Popen(wrapper + command, stdout=log, stderr=log, start_new_session=True))
     try:
         take_turns(running)
     finally:
@@ -96,14 +100,14 @@ def main():
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--data", default="data", help="folder on a real disk")
     options = parser.parse_args()
-    # A busy machine must not delay the turns. The builds don't inherit this.
+    # Give this script real-time priority, so that it switches builds on time on a busy machine. The builds don't inherit it.
     os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(5))
     rounds = []
     for number in range(1, options.rounds + 1):
         rounds.append(measure(options.builds, options, number))
         print(f"round {number}:", *(f"{tasks} tasks {[round(build[tasks]['rate']) for build in rounds[-1]]}/s"
                                     for tasks in rounds[-1][0]), flush=True)
-    print("\n| build | tasks | cycles/s | server CPU a cycle |\n|---|---|---|---|")
+    print("\n| build | tasks | cycles/s | server CPU per cycle |\n|---|---|---|---|")
     for at, build in enumerate(options.builds[1:], 1):
         for tasks in rounds[0][0]:
             cells = []

@@ -4,7 +4,8 @@
     ./report.py data/*.jsonl [--into PAGE] [--plot FILE]
 
 The speed of a machine changes over time, so services are only compared within a round. The tables show the median of these
-ratios, the lowest and the highest. A measurement that failed doesn't count, but it is listed.
+ratios, the lowest and the highest. A *peer* is another service. README.md explains the workloads W1 to W5. A measurement is
+*void* if it failed, if a lock had two holders, or if over 1 % of its requests failed. Then it doesn't count, but it is listed.
 """
 import argparse
 import json
@@ -14,17 +15,16 @@ import re
 import statistics
 from collections import defaultdict
 
-OURS = ["palisade", "palisade-stay", "palisade-unary"]
-# A measurement in which a larger part of the requests failed doesn't count.
+PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
+# A measurement is void if more than this fraction of its requests failed.
 ERRORS_MAX = 0.01
-# With fewer rounds the table of targets says that it is preliminary.
+# With fewer rounds, the table of targets says that it is preliminary.
 ROUNDS_MIN = 5
+FLUSHES = ["sys_fsync", "sys_fdatasync", "sys_msync", "sys_sync_file_range", "sys_pwritev2"]  # all count as fsyncs
 
-FLUSHES = ["sys_fsync", "sys_fdatasync", "sys_msync", "sys_sync_file_range", "sys_pwritev2"]
 
-
-def at(path, scale=1.0):
-    """Returns a function that reads a number of a result, and multiplies it. It returns `None` if there is no number."""
+def field(path, scale=1.0):
+    """Returns a function that reads a number from a result line, times `scale`, or `None`. "m/rate" is `line["m"]["rate"]`."""
     def read(line):
         for name in path.split("/"):
             line = line.get(name) if isinstance(line, dict) else None
@@ -37,39 +37,42 @@ def flushes(line):
     return sum(measured["per_unit"].get(call, 0) for call in FLUSHES) if measured.get("flushes_counted") else None
 
 
-# Name: workload, title, unit, whether more or less is better, and how to read it.
+# For each measure: workload, title, unit, whether more or less is better, and the function that reads it from a line of the
+# results. src/measure/window.rs explains the fields below "m", "steady" and "flat".
 MEASURES = {
-    "cycles": ("w1", "W1 cycles", "/s", "more", at("m/rate")),
-    "cycle_p50": ("w1", "W1 cycle p50", "ms", "less", at("cycle_us/p50", 1e-3)),
-    "cycle_p99": ("w1", "W1 cycle p99", "ms", "less", at("cycle_us/p99", 1e-3)),
-    "cycle_cpu": ("w1", "W1 server CPU per cycle", "ms", "less", at("m/srv_cpu_per_1k")),
-    "client_cpu": ("w1", "W1 client CPU per cycle", "ms", "less", at("m/cli_cpu_per_1k")),
+    "cycles": ("w1", "W1 cycles", "/s", "more", field("m/rate")),
+    "cycle_p50": ("w1", "W1 cycle p50", "ms", "less", field("cycle_us/p50", 1e-3)),
+    "cycle_p99": ("w1", "W1 cycle p99", "ms", "less", field("cycle_us/p99", 1e-3)),
+    "cycle_cpu": ("w1", "W1 server CPU per cycle", "ms", "less", field("m/srv_cpu_per_1k")),
+    "client_cpu": ("w1", "W1 client CPU per cycle", "ms", "less", field("m/cli_cpu_per_1k")),
     "cycle_flushes": ("w1", "W1 fsyncs per cycle, all nodes", "", "less", flushes),
-    "cycle_bytes": ("w1", "W1 disk writes per cycle", "KB", "less", at("m/dev_write_b_per", 1e-3)),
-    "cycle_memory": ("w1", "W1 memory of all nodes", "MB", "less", at("m/srv_pss_mb")),
-    "leader_cycles": ("w1-leader", "W1 cycles, all connections at the leader", "/s", "more", at("m/rate")),
-    "handoffs": ("w2", "W2 handovers", "/s", "more", at("m/rate")),
-    "handoff_p50": ("w2", "W2 handover p50", "ms", "less", at("handoff_us/p50", 1e-3)),
-    "handoff_p99": ("w2", "W2 handover p99", "ms", "less", at("handoff_us/p99", 1e-3)),
+    "cycle_bytes": ("w1", "W1 disk writes per cycle", "KB", "less", field("m/dev_write_b_per", 1e-3)),
+    "cycle_memory": ("w1", "W1 memory of all nodes", "MB", "less", field("m/srv_pss_mb")),
+    "leader_cycles": ("w1-leader", "W1 cycles, all connections at the leader", "/s", "more", field("m/rate")),
+    "handoffs": ("w2", "W2 handovers", "/s", "more", field("m/rate")),
+    "handoff_p50": ("w2", "W2 handover p50", "ms", "less", field("handoff_us/p50", 1e-3)),
+    "handoff_p99": ("w2", "W2 handover p99", "ms", "less", field("handoff_us/p99", 1e-3)),
     "handoff_flushes": ("w2", "W2 fsyncs per handover, all nodes", "", "less", flushes),
-    "keepalive_cpu": ("w3", "W3 server CPU for 1,000 keepalives", "ms", "less", at("steady/srv_cpu_per_1k", 1e3)),
-    "keepalives": ("w3", "W3 keepalives at full speed", "/s", "more", at("flat/rate")),
-    "opened": ("w3", "W3 leases opened", "/s", "more", at("opens_per_s")),
-    "lease_memory": ("w3", "W3 memory of all nodes per lease", "KB", "less", at("kb_per_lease")),
-    "killed": ("w4-kill", "W4 SIGKILL of the leader, time to the next grant", "s", "less", at("first_grant_s")),
-    "killed_gap": ("w4-kill", "W4 SIGKILL, longest time without a grant", "s", "less", at("gap_s")),
-    "stopped": ("w4-stop", "W4 SIGSTOP of the leader, time to the next grant", "s", "less", at("first_grant_s")),
-    "stopped_gap": ("w4-stop", "W4 SIGSTOP, longest time without a grant", "s", "less", at("gap_s")),
-    "ended": ("w4-end", "W4 SIGTERM of the leader, time to the next grant", "s", "less", at("first_grant_s")),
-    "checks": ("w5", "W5 checks", "/s", "more", at("m/rate")),
-    "check_p50": ("w5", "W5 check p50", "ms", "less", at("check_us/p50", 1e-3)),
-    "check_p99": ("w5", "W5 check p99", "ms", "less", at("check_us/p99", 1e-3)),
-    "check_cpu": ("w5", "W5 server CPU per check", "ms", "less", at("m/srv_cpu_per_1k")),
-    "memory": ("memory", "Memory of all nodes after the run", "MB", "less", at("pss_mb")),
-    "memory_anon": ("memory", "Of this, anonymous memory", "MB", "less", at("anon_mb")),
+    "keepalive_cpu": ("w3", "W3 server CPU for 1,000 keepalives", "ms", "less", field("steady/srv_cpu_per_1k", 1e3)),
+    "keepalives": ("w3", "W3 keepalives at full speed", "/s", "more", field("flat/rate")),
+    "opened": ("w3", "W3 leases opened", "/s", "more", field("opens_per_s")),
+    "lease_memory": ("w3", "W3 memory of all nodes per lease", "KB", "less", field("kb_per_lease")),
+    "killed": ("w4-kill", "W4 SIGKILL of the leader, time to the next grant", "s", "less", field("first_grant_s")),
+    "killed_gap": ("w4-kill", "W4 SIGKILL, longest time without a grant", "s", "less", field("gap_s")),
+    "stopped": ("w4-stop", "W4 SIGSTOP of the leader, time to the next grant", "s", "less", field("first_grant_s")),
+    "stopped_gap": ("w4-stop", "W4 SIGSTOP, longest time without a grant", "s", "less", field("gap_s")),
+    "ended": ("w4-end", "W4 SIGTERM of the leader, time to the next grant", "s", "less", field("first_grant_s")),
+    "checks": ("w5", "W5 checks", "/s", "more", field("m/rate")),
+    "check_p50": ("w5", "W5 check p50", "ms", "less", field("check_us/p50", 1e-3)),
+    "check_p99": ("w5", "W5 check p99", "ms", "less", field("check_us/p99", 1e-3)),
+    "check_cpu": ("w5", "W5 server CPU per check", "ms", "less", field("m/srv_cpu_per_1k")),
+    "memory": ("memory", "Memory of all nodes after the run", "MB", "less", field("pss_mb")),
+    "memory_anon": ("memory", "Of this, anonymous memory", "MB", "less", field("anon_mb")),
 }
 
-# What Palisade should reach: backend, measure, tasks, peer (`None`: the value itself), limit.
+# What Palisade should reach: backend, measure, tasks, peer, comparison, limit. The limit applies to Palisade's value divided by
+# the peer's, or to Palisade's value itself if the peer is `None`. "At least" and "at most" apply to the median of the rounds,
+# "never above" to every round.
 TARGETS = [
     ("palisade", "cycles", 1, "floor", "at least", 0.8),
     ("palisade", "cycles", 64, "etcd-lock", "at least", 10),
@@ -93,7 +96,7 @@ TARGETS = [
     ("palisade", "keepalive_cpu", 10000, None, "at most", 10),
     ("palisade", "opened", 10000, "etcd-lock", "at least", 3),
     ("palisade", "checks", 256, "etcd-lock", "at least", 5),
-    # These connections are spread over the nodes, as etcd's are. Those above have moved to the leader.
+    # The connections of "palisade-stay" are spread over the nodes, as etcd's are. Those of "palisade" move to the leader.
     ("palisade-stay", "checks", 256, "etcd-lock", "at least", 5),
     ("palisade", "killed", 24, None, "at most", 0.7),
     ("palisade-stay", "killed", 24, None, "at most", 0.7),
@@ -102,7 +105,7 @@ TARGETS = [
     ("palisade", "memory", 0, "etcd-lock", "at most", 0.2),
 ]
 
-# The rows of the summary, and the names that it gives to the peers.
+# The rows of the summary: backend, measure, tasks, label.
 HEADLINES = [
     ("palisade", "cycles", 1, "acquire and release, 1 task"),
     ("palisade", "cycles", 64, "acquire and release, 64 tasks"),
@@ -124,7 +127,7 @@ PEERS = {"etcd-lock": "etcd", "zk": "ZooKeeper", "redis-always": "one Redis", "f
 
 
 def number(value):
-    """Writes about three digits."""
+    """Formats a number with about three significant digits."""
     size = abs(value)
     if 0 < size < 0.1:
         return "0" if size < 1e-6 else f"{value:.4f}"
@@ -132,7 +135,7 @@ def number(value):
 
 
 class Rounds:
-    """One value for each round, and the number of rounds that have none because they failed."""
+    """The values of one measure, one for each round. `void` is the number of rounds that have no value because they are void."""
 
     def __init__(self, values, void):
         self.values, self.void = values, void
@@ -143,7 +146,7 @@ class Rounds:
     def median(self):
         return statistics.median(self.values) if self.values else math.nan
 
-    def middle(self):
+    def median_text(self):
         if not self.values:
             return "void" if self.void else "–"
         return number(self.median()) + (f" ({self.void} void)" if self.void else "")
@@ -151,7 +154,7 @@ class Rounds:
     def range(self, count=True):
         """Returns `median (lowest–highest; rounds)`."""
         if not self.values:
-            return self.middle()
+            return self.median_text()
         text = f"{number(self.median())} ({number(min(self.values))}–{number(max(self.values))}"
         text += f"; {len(self.values)}" if count else ""
         return text + (f", {self.void} void)" if self.void else ")")
@@ -159,8 +162,9 @@ class Rounds:
 
 class Results:
     def __init__(self, lines):
-        # By workload, tasks and backend: the values of each round.
+        # The valid lines, first by (workload, tasks, backend) and then by round.
         self.lines = defaultdict(lambda: defaultdict(list))
+        # `tried` has the keys of all lines, valid or void. `void` and `errors` are messages for the lists below the tables.
         self.tried, self.rounds, self.machine, self.void, self.errors = set(), set(), None, [], []
         for line in lines:
             if line["workload"] == "machine":
@@ -170,13 +174,13 @@ class Results:
             self.tried.add(key)
             self.rounds.add(line["round"])
             failed = line.get("errors", 0) + line.get("lost_steady", 0)
-            units = at("m/units")(line) or at("steady/units")(line) or 1
+            units = field("m/units")(line) or field("steady/units")(line) or 1
             errors = f"{failed} of {units:.0f}; {line.get('error', '')}"
             named = f"{line['backend']} {line['workload']} at {line['tasks']}, round {line['round']}"
             if "failed" in line:
                 self.void.append(f"{named}: {line['failed']}")
             elif line.get("overlaps"):
-                self.void.append(f"{named}: held by two at a time, {line['overlaps']} times")
+                self.void.append(f"{named}: a lock had two holders {line['overlaps']} times")
             elif failed > ERRORS_MAX * units:
                 self.void.append(f"{named}: errors, {errors}")
             else:
@@ -201,7 +205,7 @@ class Results:
         return Rounds(list(self.by_round(measure, tasks, backend).values()), len(self.void_rounds(measure, tasks, backend)))
 
     def ratio(self, measure, tasks, own, peer):
-        """Divides one service by another, within each round."""
+        """Divides the value of the backend `own` by that of `peer`, within each round."""
         ours, theirs = self.by_round(measure, tasks, own), self.by_round(measure, tasks, peer)
         values = [value / theirs[at_] for at_, value in ours.items() if theirs.get(at_)]
         if not all((MEASURES[measure][0], tasks, backend) in self.tried for backend in (own, peer)):
@@ -209,7 +213,7 @@ class Results:
         return Rounds(values, len(self.void_rounds(measure, tasks, own) | self.void_rounds(measure, tasks, peer)))
 
     def better(self, measure, tasks, own, peer):
-        """Returns how many times better it is than the peer."""
+        """Returns how many times better `own` is than `peer`. Above 1 is always better, also for latencies."""
         ratio = self.ratio(measure, tasks, own, peer)
         return ratio if MEASURES[measure][3] == "more" else Rounds([1 / value for value in ratio.values], ratio.void)
 
@@ -224,7 +228,7 @@ def markdown(head, rows):
     return "\n".join([lines[0].replace("|  |", "| |"), "|" + "---|" * len(head), *lines[1:], ""])
 
 
-def about(results):
+def describe_machine(results):
     machine = results.machine
     return machine and (
         f"{machine['cores']} cores ({machine['processor']}), {machine['memory']} of memory, Linux {machine['kernel']}, "
@@ -251,10 +255,10 @@ def targets(results):
 
 def tables(results):
     backends = sorted({backend for *_, backend in results.tried})
-    ours, peers = [b for b in backends if b in OURS], [b for b in backends if b not in OURS]
-    rows = [(measure, tasks) for measure, about_ in MEASURES.items()
-            for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == about_[0]})]
-    sections = [about(results), targets(results)]
+    ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
+    rows = [(measure, tasks) for measure, definition in MEASURES.items()
+            for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
+    sections = [describe_machine(results), targets(results)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
         ratios = [[title(*row), MEASURES[row[0]][3], *(cell.range() for cell in cells)] for row, cells in ratios if any(cells)]
@@ -262,7 +266,7 @@ def tables(results):
             sections.append(f"**{own}** divided by each peer, within a round: median (lowest–highest; rounds).\n\n"
                             + markdown([own, "better is", *(f"÷ {peer}" for peer in peers)], ratios))
     medians = [(row, [results.of(*row, backend) for backend in ours + peers]) for row in rows]
-    medians = [[", ".join(filter(None, [title(*row), MEASURES[row[0]][2]])), *(cell.middle() for cell in cells)]
+    medians = [[", ".join(filter(None, [title(*row), MEASURES[row[0]][2]])), *(cell.median_text() for cell in cells)]
                for row, cells in medians if any(cells)]
     sections.append("Medians of the rounds. They depend on the machine, so use the ratios above to compare.\n\n"
                     + markdown(["", *ours, *peers], medians))
@@ -275,15 +279,15 @@ def tables(results):
 def summary(results, picture):
     """Returns a short table that compares Palisade with its peers, and lists where they are better."""
     rows, behind = [], defaultdict(list)
-    for own, measure, tasks, says in HEADLINES:
+    for own, measure, tasks, label in HEADLINES:
         if not results.of(measure, tasks, own):
             continue
         better = {name: results.better(measure, tasks, own, peer) for peer, name in PEERS.items()}
-        value = f"{results.of(measure, tasks, own).middle()} {MEASURES[measure][2]}"
-        rows.append([says, value, *(rounds.range(count=False) for rounds in better.values())])
+        value = f"{results.of(measure, tasks, own).median_text()} {MEASURES[measure][2]}"
+        rows.append([label, value, *(rounds.range(count=False) for rounds in better.values())])
         ahead = " and ".join(name for name, rounds in better.items() if rounds.median() < 1)
         if ahead:
-            behind[ahead].append(says)
+            behind[ahead].append(label)
     sections = [
         f"How many times better Palisade is than each peer: the median of {len(results.rounds)} rounds, with the lowest and the "
         "highest. Below 1, the peer is better.\n\n"
@@ -291,8 +295,8 @@ def summary(results, picture):
         picture and f"![How many times better Palisade is than its peers]({picture})\n"]
     if behind:
         sections.append("Where others are better than Palisade:\n\n"
-                        + "".join(f"- {ahead}: {'; '.join(says)}\n" for ahead, says in sorted(behind.items())))
-    return "\n".join(filter(None, [*sections, about(results)]))
+                        + "".join(f"- {ahead}: {'; '.join(labels)}\n" for ahead, labels in sorted(behind.items())))
+    return "\n".join(filter(None, [*sections, describe_machine(results)]))
 
 
 STYLE = """
@@ -310,10 +314,12 @@ text { fill: #e6edf3 } .small { fill: #9198a1 } .panel { fill: #0d1117; stroke: 
 
 def plot(results):
     """Draws how many times better Palisade is than each peer, on a logarithmic scale."""
+    # In pixels: the scale goes from `left` to `right`. `bar` is the height of a bar, `step` the distance from one bar to the
+    # next, and `gap` the additional space between two rows.
     width, left, right, top, bar, step, gap = 880, 284, 816, 84, 10, 12, 10
-    rows = [(says, [(peer, results.better(measure, tasks, own, peer)) for peer in PEERS])
-            for own, measure, tasks, says in HEADLINES]
-    rows = [(says, [bar_ for bar_ in bars if bar_[1]]) for says, bars in rows if any(bar_[1] for bar_ in bars)]
+    rows = [(label, [(peer, results.better(measure, tasks, own, peer)) for peer in PEERS])
+            for own, measure, tasks, label in HEADLINES]
+    rows = [(label, [bar_ for bar_ in bars if bar_[1]]) for label, bars in rows if any(bar_[1] for bar_ in bars)]
     logs = [math.log10(value) for _, bars in rows for _, rounds in bars for value in rounds.values]
     least, most = min([-1, *logs]) - 0.1, max([1, *logs]) + 0.1
     bottom = top + sum(len(bars) * step + gap for _, bars in rows)
@@ -322,25 +328,25 @@ def plot(results):
     def x(value):
         return left + (math.log10(value) - least) / (most - least) * (right - left)
 
-    def say(kind, anchor, x_, y_, text):
+    def add_text(kind, anchor, x_, y_, text):
         svg.append(f'<text class="{kind}" x="{x_:.1f}" y="{y_:.1f}" text-anchor="{anchor}">{text}</text>')
 
     svg.append(f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" viewBox="0 0 {width} {bottom + 16}" '
                f'role="img" aria-labelledby="title desc">\n<title id="title">{name}</title>\n<desc id="desc">Ratios within '
                f"{len(results.rounds)} rounds; docs/performance.md has the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
                f'<rect class="panel" x="0.5" y="0.5" width="{width - 1}" height="{bottom + 15}" rx="8"/>')
-    say("title", "start", 16, 26, name)
+    add_text("title", "start", 16, 26, name)
     for at_, (peer, called) in enumerate(PEERS.items()):
         svg.append(f'<rect class="{peer}" x="{16 + 112 * at_}" y="38" width="10" height="10"/>')
-        say("small", "start", 31 + 112 * at_, 47, f"than {called}")
-    say("small", "end", width - 16, 47, f"median of {len(results.rounds)} rounds, with the lowest and highest")
+        add_text("small", "start", 31 + 112 * at_, 47, f"than {called}")
+    add_text("small", "end", width - 16, 47, f"median of {len(results.rounds)} rounds, with the lowest and highest")
     for power in range(math.ceil(least), math.floor(most) + 1):
         at_ = x(10**power)
         svg.append(f'<path class="{"rail" if power else "one"}" d="M{at_:.1f} {top - 8}V{bottom - gap / 2}"/>')
-        say("small", "middle", at_, top - 14, f"{10**power:g}" if power else "1: equal")
+        add_text("small", "middle", at_, top - 14, f"{10**power:g}" if power else "1: equal")
     y = top
-    for says, bars in rows:
-        say("", "end", left - 52, y + (len(bars) * step - step + bar) / 2 + 4, says)
+    for label, bars in rows:
+        add_text("", "end", left - 52, y + (len(bars) * step - step + bar) / 2 + 4, label)
         for peer, rounds in bars:
             one, low = x(1), y + bar - 1.5
             if rounds.values:
@@ -348,22 +354,22 @@ def plot(results):
                 svg.append(f'<rect class="{peer}" x="{min(one, value):.1f}" y="{y}" width="{max(abs(one - value), 0.5):.1f}" '
                            f'height="{bar}"/>\n<path class="spread" d="M{low_:.1f} {y + bar / 2}H{high:.1f}"/>')
                 ahead = value >= one
-                say("value", "start" if ahead else "end", max(high, one) + 4 if ahead else min(low_, one) - 4, low,
+                add_text("value", "start" if ahead else "end", max(high, one) + 4 if ahead else min(low_, one) - 4, low,
                     number(rounds.median()))
             else:
-                say("value", "start", one + 4, low, f"{PEERS[peer]}: void")
+                add_text("value", "start", one + 4, low, f"{PEERS[peer]}: void")
             y += step
         y += gap
     return "\n".join([*svg, "</svg>\n"])
 
 
 def fill(page, blocks):
-    """Replaces the named blocks of a page. Each block is between two comments."""
+    """Replaces blocks of a page. The block NAME is between `<!-- compare NAME: begin -->` and `<!-- compare NAME: end -->`."""
     with open(page, encoding="utf8") as file:
         text = file.read()
     for name, block in blocks.items():
-        marks = re.compile(rf"(<!-- compare {name}: begin -->\n).*?(<!-- compare {name}: end -->)", re.DOTALL)
-        text, count = marks.subn(lambda found: f"{found[1]}\n{block}\n{found[2]}", text)
+        pattern = re.compile(rf"(<!-- compare {name}: begin -->\n).*?(<!-- compare {name}: end -->)", re.DOTALL)
+        text, count = pattern.subn(lambda found: f"{found[1]}\n{block}\n{found[2]}", text)
         if count != 1:
             raise SystemExit(f"{page} must have one block 'compare {name}', but has {count}")
     with open(page, "w", encoding="utf8") as file:

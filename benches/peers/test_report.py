@@ -1,4 +1,4 @@
-"""Run by `just peers`: python3 -m unittest"""
+"""Tests report.py. Run them with `python3 -m unittest` in this folder, or with `just peers`."""
 import pathlib
 import tempfile
 import unittest
@@ -7,12 +7,14 @@ import report
 
 
 def line(backend, rate, round_=1, **more):
+    """Returns a line of the results for W1 with 64 tasks and 1,000 operations."""
     return {"workload": "w1", "tasks": 64, "backend": backend, "round": round_, "m": {"rate": rate, "units": 1000}, **more}
 
 
 class Report(unittest.TestCase):
     def test_ratios_are_taken_within_a_round(self):
-        # The machine is half as fast in the second round.
+        # Each pair has the rates of Palisade and the peer in one round. The machine is half as fast in the second round, which
+        # doesn't change the ratio. A fourth round has no result of the peer, so it is void.
         pairs = [(100, 10), (50, 5), (60, 5)]
         lines = [line(name, rate, at) for at, pair in enumerate(pairs) for name, rate in zip(["palisade", "peer"], pair)]
         results = report.Results([*lines, line("palisade", 1000, 3)])
@@ -20,6 +22,7 @@ class Report(unittest.TestCase):
         self.assertFalse(results.ratio("cycles", 64, "palisade", "other"))
 
     def test_failed_measurements_are_void_and_listed(self):
+        # Rounds 2, 3 and 5 are void. 11 errors in 1,000 operations exceed the limit of 1 %, but the 10 of round 4 don't.
         results = report.Results([
             line("palisade", 10), line("palisade", 99, 2, errors=11), line("palisade", 99, 3, overlaps=1),
             line("palisade", 10, 4, errors=10),
@@ -41,7 +44,7 @@ class Report(unittest.TestCase):
         text = report.summary(results, "peers.svg")
         self.assertIn("- one Redis and the bare log: acquire and release, 64 tasks\n", text)
         self.assertIn("| 100 /s | 10.0 (10.0–10.0) | – | 0.99 (0.99–0.99) | 0.50 (0.50–0.50) |", text)
-        # The scale goes from 0.1 to 10, so 1 is in the middle.
+        # The scale goes from about 0.1 to about 10, so etcd's bar starts in the middle (at 1) and ends at 10.
         self.assertIn('<rect class="etcd-lock" x="550.0" y="84" width="241.8" height="10"/>', report.plot(results))
 
     def test_blocks_of_a_page_are_replaced(self):

@@ -8,8 +8,8 @@ use anyhow::Result;
 use async_trait::async_trait;
 use palisade_client::LockGuard;
 
-/// What an acquire request does if the lock is held. Some services can only wait. The workloads use `Fail` only for
-/// locks without other users, so this makes no difference.
+/// What an acquire request does if the lock is held. Some backends ignore `Fail` and always wait. That doesn't affect the
+/// comparison, because the workloads use `Fail` only for locks that no other task uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfHeld {
     Fail,
@@ -22,8 +22,8 @@ pub(crate) struct Grant {
     pub(crate) lock: String,
     /// Identifies the holder in the release request. Empty if the service doesn't need it.
     pub(crate) key: Vec<u8>,
-    /// A number that increases with each holder: etcd's revision, ZooKeeper's czxid or a log index. 0 if the service
-    /// has none.
+    /// A number that increases with each holder: Palisade's token, etcd's revision, ZooKeeper's czxid or the bare log's
+    /// index. 0 if the service has none.
     pub(crate) token: u64,
     /// Only set by the Rust client of Palisade.
     pub(crate) guard: Option<LockGuard>,
@@ -36,7 +36,8 @@ pub(crate) trait Session: Send + Sync {
 
     async fn release(&self, grant: Grant) -> Result<()>;
 
-    /// Verifies the signature of a new token. A resource does this once, and then calls `check` for each request.
+    /// Verifies the signed proof of a grant (Palisade's sequencer). A resource does this once, and then calls `check` for each
+    /// request. The other services have no such proof, so the default does nothing.
     async fn verify(&self, _grant: &Grant) -> Result<()> {
         Ok(())
     }
@@ -50,7 +51,7 @@ pub(crate) trait Session: Send + Sync {
 pub(crate) trait LeaseGroup: Send + Sync {
     fn len(&self) -> usize;
 
-    /// Returns whether the client library sends keepalives by itself. Then the workload sends none.
+    /// Returns whether the client library sends keepalives by itself. Then the workload doesn't send the periodic ones.
     fn renews_automatically(&self) -> bool {
         false
     }
@@ -72,7 +73,7 @@ pub(crate) trait LeaseGroup: Send + Sync {
 /// One way to use a service. Palisade has several: its Rust client, and plain unary calls.
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// Opens a session at the node `node % N` of N nodes.
+    /// Opens a session at a node. `node` is taken modulo the number of nodes, so callers can simply count up.
     async fn open(&self, node: usize) -> Result<Arc<dyn Session>>;
 
     /// Creates what the service needs before these locks can be acquired: the parent nodes in ZooKeeper.
@@ -90,7 +91,7 @@ pub(crate) trait Backend: Send + Sync {
 }
 
 /// Adds a value to the counter with this name.
-pub(crate) fn add(counters: &mut Vec<(String, f64)>, name: &str, value: f64) {
+pub(crate) fn add_to_counter(counters: &mut Vec<(String, f64)>, name: &str, value: f64) {
     match counters.iter_mut().find(|(known, _)| known == name) {
         Some((_, sum)) => *sum += value,
         None => counters.push((name.to_owned(), value)),

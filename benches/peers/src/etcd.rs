@@ -1,4 +1,4 @@
-//! etcd with the `Lock` and `Unlock` calls of its v3lock API.
+//! The backend `etcd-lock`: etcd with the `Lock` and `Unlock` calls of its v3lock API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use etcd_client::{Client, ConnectOptions, LeaseKeepAliveStream, LeaseKeeper, LockOptions};
 use futures::future::join_all;
 
-use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add};
+use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
 use crate::http;
 
 /// Number of leases that are opened at the same time.
@@ -33,8 +33,8 @@ fn seconds(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The metrics of each node, and their names in the results. The space at the end excludes longer names. The last
-/// metric has labels, so no space follows its name.
+/// The metrics to read from each node, and their names in the results. Lines are matched by prefix, so a trailing space
+/// excludes metrics with longer names. The last metric has no such space, because labels follow its name.
 const METRICS: [(&str, &str); 6] = [
     ("etcd_disk_wal_fsync_duration_seconds_count ", "wal_fsyncs"),
     ("etcd_disk_wal_fsync_duration_seconds_sum ", "wal_fsync_s"),
@@ -84,7 +84,7 @@ impl Backend for Etcd {
             for (metric, name) in METRICS {
                 let values = body.lines().filter(|line| line.starts_with(metric));
                 for value in values.filter_map(|line| line.rsplit(' ').next()?.parse().ok()) {
-                    add(&mut counters, name, value);
+                    add_to_counter(&mut counters, name, value);
                 }
             }
         }
@@ -92,7 +92,7 @@ impl Backend for Etcd {
     }
 }
 
-/// Returns the number of the leader.
+/// Returns the index of the leader in `endpoints`.
 pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
     for (node, endpoint) in endpoints.iter().enumerate() {
         let status = async {
@@ -134,8 +134,8 @@ impl Session for EtcdSession {
     }
 
     async fn check(&self, grant: &Grant) -> Result<bool> {
-        // The key exists as long as the lock is held, and etcd never reads outdated state by default. The token is the
-        // revision of the lock response, which can be higher than that of the key.
+        // The key exists as long as the lock is held, and etcd's reads are linearizable by default. The comparison
+        // is `<=` because the token is the revision of the lock response, which can be later than the creation of the key.
         let found = self.client.kv_client().get(grant.key.clone(), None).await?;
         Ok(found.kvs().first().is_some_and(|pair| pair.create_revision().unsigned_abs() <= grant.token))
     }

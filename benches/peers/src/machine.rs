@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Programs;
 
-/// Returns the value of a line such as `MemTotal: 8 kB` in a file below `/proc`.
+/// Returns the value of the field `name` in a file below `/proc`, for example `8 kB` for the line `MemTotal: 8 kB`.
 fn field(path: &str, name: &str) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_once(':'));

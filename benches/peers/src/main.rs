@@ -1,5 +1,8 @@
 //! Runs the same workloads on Palisade and on other lock services. The README of this folder explains the workloads.
 //! Each run measures one service, and the script `compare` runs this program for all of them.
+//!
+//! Read `suite` first, which runs the measurements. The workloads are in `work`, and reach the services through the traits in
+//! `backend`. `cluster` starts the processes of a service, and `measure` records their resource usage.
 
 mod backend;
 mod bare_log;
@@ -42,7 +45,7 @@ enum Command {
         paths: Paths,
         #[command(flatten)]
         programs: ProgramArgs,
-        /// The command line of the comparison
+        /// The command line of the comparison, to be shown in the report
         #[arg(long)]
         command: String,
     },

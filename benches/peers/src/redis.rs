@@ -1,4 +1,5 @@
-//! A single Redis with `SET NX PX`, and a delete that checks the owner. It has no fencing tokens and no failover.
+//! The backend `redis-always`: a single Redis with `appendfsync always`. A client acquires a lock with `SET NX PX`, and
+//! releases it with a script that deletes the key only if the client still owns it. There are no fencing tokens and no failover.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,8 @@ const DELETE: &str =
     "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
 const RENEW: &str = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('pexpire',KEYS[1],ARGV[2]) else return 0 end";
 
-static OWNERS: AtomicU64 = AtomicU64::new(1);
+/// The next unique number for the owner of a lock or the key of a lease.
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 pub(crate) struct Redis {
     pub(crate) endpoint: String,
@@ -49,7 +51,7 @@ impl Backend for Redis {
         let ttl_ms = millis(ttl);
         let mut keys = Vec::with_capacity(count);
         for _ in 0..count {
-            let key = format!("lease/{node}/{}", OWNERS.fetch_add(1, Ordering::Relaxed));
+            let key = format!("lease/{node}/{}", NEXT_ID.fetch_add(1, Ordering::Relaxed));
             let () =
                 cmd("SET").arg(&key).arg("me").arg("PX").arg(ttl_ms).query_async(&mut connection).await?;
             keys.push(key);
@@ -67,7 +69,7 @@ struct RedisSession {
 #[async_trait]
 impl Session for RedisSession {
     async fn acquire(&self, lock: &str, if_held: IfHeld) -> Result<Grant> {
-        let owner = OWNERS.fetch_add(1, Ordering::Relaxed).to_string();
+        let owner = NEXT_ID.fetch_add(1, Ordering::Relaxed).to_string();
         let mut connection = self.connection.clone();
         loop {
             let mut set = cmd("SET");
@@ -87,7 +89,7 @@ impl Session for RedisSession {
         let mut connection = self.connection.clone();
         let mut delete = self.delete.key(&grant.lock);
         let deleted: i64 = delete.arg(&grant.key[..]).invoke_async(&mut connection).await?;
-        if deleted == 1 { Ok(()) } else { Err(anyhow!("not the owner")) }
+        if deleted == 1 { Ok(()) } else { Err(anyhow!("the lock has expired or has another owner")) }
     }
 
     async fn check(&self, grant: &Grant) -> Result<bool> {

@@ -1,4 +1,7 @@
 //! `bench-peers suite`: starts one service and measures the requested workloads.
+//!
+//! `SuiteArgs::plan` turns the arguments into a list of measurements. Each measurement adds one line of JSON to the results,
+//! even if it fails. `report.py` makes tables from these lines.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,18 +23,18 @@ use crate::{ProgramArgs, bare_log, etcd, palisade, redis, zookeeper};
 const TTL: Duration = Duration::from_secs(10);
 /// Threads of the load generator.
 const THREADS: usize = 2;
-/// Sessions that wait for the same lock.
-const QUEUE: usize = 32;
-/// Tasks that run while the leader fails. This is only for the results: `work::failover` computes the same number
-/// itself.
+/// Number of sessions that wait for the same lock in W2.
+const HANDOFF_SESSIONS: usize = 32;
+/// Number of tasks that run while the leader fails in W4. This only labels the results, and must equal the number that
+/// `work::failover` computes.
 const FAILOVER_TASKS: usize = 24;
 /// Maximum duration of the measurement of checks.
 const CHECK_MAX: Duration = Duration::from_secs(2);
 /// Tasks during the warm-up.
 const WARMUP_TASKS: usize = 256;
-/// ZooKeeper needs a long warm-up in seconds, because the JVM compiles while it runs. At first, it is two to three
-/// times slower.
+/// Warm-up of ZooKeeper in seconds. It is long because the JVM is two to three times slower until it has compiled the code.
 const WARMUP_ZOOKEEPER: f64 = 25.0;
+/// Warm-up of the other services in seconds.
 const WARMUP: f64 = 1.0;
 /// A measurement that takes longer than this has failed.
 const MEASUREMENT_MAX: Duration = Duration::from_secs(180);
@@ -44,11 +47,14 @@ enum BackendName {
     PalisadeStay,
     /// A unary gRPC call for each request
     PalisadeUnary,
+    /// etcd with its v3lock API
     EtcdLock,
+    /// ZooKeeper with its standard lock recipe
     Zk,
+    /// A single Redis with `appendfsync always`
     RedisAlways,
-    /// A log without a lock service
-    // The results of earlier runs have this name.
+    /// A bare replicated log, which shows how fast a lock service could be
+    // The name stays `floor`, because the results of earlier runs use it.
     #[value(name = "floor")]
     BareLog,
 }
@@ -90,7 +96,7 @@ enum Workload {
     W2,
     /// Keepalives of many leases
     W3,
-    /// The leader is killed, and then another one is paused. With Palisade, another one is also stopped regularly
+    /// Failover: a leader gets SIGKILL, and a later leader SIGSTOP. With Palisade, a third leader gets SIGTERM
     W4,
     /// Check whether a token is still current
     W5,
@@ -112,11 +118,14 @@ enum Kind {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Measurement {
     kind: Kind,
+    /// The value of `workload` in the results.
     name: &'static str,
+    /// The number of tasks. For W2 it is the number of sessions, for W3 that of leases, and for the memory 0.
     tasks: usize,
 }
 
-fn each(kind: Kind, name: &'static str, tasks: &[usize]) -> Vec<Measurement> {
+/// Returns one measurement for each number of tasks.
+fn per_task_count(kind: Kind, name: &'static str, tasks: &[usize]) -> Vec<Measurement> {
     tasks.iter().map(|&tasks| Measurement { kind, name, tasks }).collect()
 }
 
@@ -129,16 +138,16 @@ pub(crate) struct SuiteArgs {
     label: Option<String>,
     #[arg(long, value_delimiter = ',', default_value = "w1,w2,w5,w3,w4")]
     workloads: Vec<Workload>,
-    /// Tasks of W1
+    /// Numbers of concurrent tasks for W1, one measurement for each
     #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024")]
     concs: Vec<usize>,
-    /// Tasks of W5
+    /// Numbers of concurrent tasks for W5, one measurement for each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     checks: Vec<usize>,
-    /// Leases of W3
+    /// Number of leases for W3
     #[arg(long, default_value_t = 10_000)]
     leases: usize,
-    /// Number of the round of a comparison
+    /// Round number for the results; the report compares only results of the same round
     #[arg(long, default_value_t = 1)]
     round: u64,
     /// Duration of each measurement in seconds
@@ -158,7 +167,7 @@ impl SuiteArgs {
         let mut plan: Vec<Measurement> =
             self.workloads.iter().flat_map(|&workload| self.measurements(workload)).collect();
         if plan.iter().any(|measurement| matches!(measurement.kind, Kind::Cycles(_))) {
-            plan.extend(each(Kind::Memory, "memory", &[0]));
+            plan.extend(per_task_count(Kind::Memory, "memory", &[0]));
         }
         plan
     }
@@ -166,21 +175,23 @@ impl SuiteArgs {
     /// Returns the measurements of a workload. Returns none if the service doesn't support it.
     fn measurements(&self, workload: Workload) -> Vec<Measurement> {
         match workload {
-            Workload::W1 => each(Kind::Cycles(ConnectTo::AllNodes), "w1", &self.concs),
-            Workload::W1Leader => each(Kind::Cycles(ConnectTo::Leader), "w1-leader", &self.concs),
-            Workload::W2 => each(Kind::Handoffs, "w2", &[QUEUE]),
-            Workload::W3 => each(Kind::Keepalives, "w3", &[self.leases]),
+            Workload::W1 => per_task_count(Kind::Cycles(ConnectTo::AllNodes), "w1", &self.concs),
+            Workload::W1Leader => per_task_count(Kind::Cycles(ConnectTo::Leader), "w1-leader", &self.concs),
+            Workload::W2 => per_task_count(Kind::Handoffs, "w2", &[HANDOFF_SESSIONS]),
+            Workload::W3 => per_task_count(Kind::Keepalives, "w3", &[self.leases]),
             Workload::W4 if self.backend.service().can_fail_over() => {
-                let killed = each(Kind::Failover(Signal::KILL), "w4-kill", &[FAILOVER_TASKS]);
-                let stopped = each(Kind::Failover(Signal::STOP), "w4-stop", &[FAILOVER_TASKS]);
+                let killed = per_task_count(Kind::Failover(Signal::KILL), "w4-kill", &[FAILOVER_TASKS]);
+                let stopped = per_task_count(Kind::Failover(Signal::STOP), "w4-stop", &[FAILOVER_TASKS]);
                 let ended = match self.backend.service() {
-                    Service::Palisade => each(Kind::Failover(Signal::TERM), "w4-end", &[FAILOVER_TASKS]),
+                    Service::Palisade => {
+                        per_task_count(Kind::Failover(Signal::TERM), "w4-end", &[FAILOVER_TASKS])
+                    }
                     _ => Vec::new(),
                 };
                 [killed, stopped, ended].concat()
             }
             Workload::W4 => Vec::new(),
-            Workload::W5 => each(Kind::Checks, "w5", &self.checks),
+            Workload::W5 => per_task_count(Kind::Checks, "w5", &self.checks),
         }
     }
 
@@ -219,8 +230,8 @@ pub(crate) fn run(arguments: &SuiteArgs) -> Result<()> {
 async fn suite(arguments: &SuiteArgs, left: &mut VecDeque<Measurement>) -> Result<()> {
     let service = arguments.backend.service();
     let cluster = Cluster::start(service, &arguments.paths.data, arguments.programs.programs()).await?;
-    let run = format!("{:x}", rand::random::<u32>());
-    let mut suite = Suite { arguments, backend: arguments.backend.backend(), cluster, run };
+    let run_id = format!("{:x}", rand::random::<u32>());
+    let mut suite = Suite { arguments, backend: arguments.backend.backend(), cluster, run_id };
     let measured = suite.measure(left).await;
     suite.cluster.stop();
     measured
@@ -231,7 +242,7 @@ struct Suite<'a> {
     backend: Arc<dyn Backend>,
     cluster: Cluster,
     /// Part of all lock names. It is random, so that no run uses the locks of another one.
-    run: String,
+    run_id: String,
 }
 
 impl Suite<'_> {
@@ -250,7 +261,7 @@ impl Suite<'_> {
         let default = if self.arguments.backend == BackendName::Zk { WARMUP_ZOOKEEPER } else { WARMUP };
         let warmup = Duration::from_secs_f64(self.arguments.warmup.unwrap_or(default));
         if !warmup.is_zero() {
-            let tag = format!("{}-warm", self.run);
+            let tag = format!("{}-warm", self.run_id);
             work::grant(&self.backend, &self.cluster, WARMUP_TASKS, warmup, ConnectTo::AllNodes, &tag)
                 .await?;
         }
@@ -259,7 +270,7 @@ impl Suite<'_> {
 
     async fn run_measurement(&mut self, Measurement { kind, name, tasks }: Measurement) -> Result<Value> {
         let duration = Duration::from_secs_f64(self.arguments.secs);
-        let tag = format!("{}-{name}-{tasks}", self.run);
+        let tag = format!("{}-{name}-{tasks}", self.run_id);
         let backend = &self.backend;
         match kind {
             Kind::Cycles(connect_to) => {
@@ -292,7 +303,7 @@ mod tests {
     }
 
     fn parse(words: &[&str]) -> SuiteArgs {
-        Arguments::try_parse_from([&["suite"], words].concat()).expect("good arguments").suite
+        Arguments::try_parse_from([&["suite"], words].concat()).expect("the arguments are valid").suite
     }
 
     fn names(words: &[&str]) -> Vec<(&'static str, usize)> {
@@ -311,14 +322,15 @@ mod tests {
     fn results_contain_all_measurements_if_the_service_does_not_start() {
         let folder = std::env::temp_dir().join(format!("bench-peers-{}", std::process::id()));
         let [data, out] = ["data", "out"].map(|name| folder.join(name).display().to_string());
-        std::fs::create_dir_all(&folder).expect("a folder");
+        std::fs::create_dir_all(&folder).expect("the folder can be created");
         let words =
             ["--backend", "palisade", "--palisade", "no/such/program", "--data", &data, "--out", &out];
         let words = [&words[..], &["--workloads", "w1,w4", "--concs", "1,64", "--round", "3"]].concat();
         assert!(run(&parse(&words)).is_err());
-        let text = std::fs::read_to_string(&out).expect("lines");
-        std::fs::remove_dir_all(&folder).expect("a folder");
-        let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        let text = std::fs::read_to_string(&out).expect("the results were written");
+        std::fs::remove_dir_all(&folder).expect("the folder can be removed");
+        let lines: Vec<Value> =
+            text.lines().map(|line| serde_json::from_str(line).expect("each line is JSON")).collect();
         let workloads: Vec<_> = lines.iter().filter_map(|line| line["workload"].as_str()).collect();
         assert_eq!(workloads, ["w1", "w1", "w4-kill", "w4-stop", "w4-end", "memory"]);
         assert!(lines.iter().all(|line| line["failed"].is_string() && line["round"] == 3), "{text}");

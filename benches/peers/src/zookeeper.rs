@@ -1,4 +1,5 @@
-//! ZooKeeper with its lock recipe: create an ephemeral sequential node, wait for the previous one, and delete the node.
+//! The backend `zk`: ZooKeeper with its standard lock recipe. To acquire, a client creates an ephemeral sequential node below
+//! the lock's node, and waits until all earlier nodes there are gone. To release, it deletes its node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 
-use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add};
+use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
 
 /// Number of parent nodes that are created at the same time.
 const PREPARING: usize = 128;
@@ -55,31 +56,33 @@ impl Backend for ZooKeeper {
     async fn prepare(&self, locks: &[String]) -> Result<()> {
         let client = Client::connect(&self.endpoints[0]).await?;
         let options = persistent();
-        let fine = |made: Result<(), Error>| match made {
+        let ignore_existing = |created: Result<(), Error>| match created {
             Ok(()) | Err(Error::NodeExists) => Ok(()),
             Err(error) => Err(error),
         };
         for folder in folders(locks) {
-            fine(client.mkdir(&folder, &options).await)?;
+            ignore_existing(client.mkdir(&folder, &options).await)?;
         }
-        for some in locks.chunks(PREPARING) {
+        for chunk in locks.chunks(PREPARING) {
             let (client, options) = (&client, &options);
-            let making = some.iter().map(|lock| async move {
+            let creating = chunk.iter().map(|lock| async move {
                 client.create(&format!("/{lock}"), b"", options).await.map(|_| ())
             });
-            for made in join_all(making).await {
-                fine(made)?;
+            for created in join_all(creating).await {
+                ignore_existing(created)?;
             }
         }
         Ok(())
     }
 
-    /// Each ZooKeeper session has its own connection. This uses plain sockets to save work in the load generator.
+    /// Each ZooKeeper session has its own connection. These sessions use plain sockets instead of the client library, to
+    /// save CPU time in the load generator.
     async fn open_leases(&self, node: usize, count: usize, ttl: Duration) -> Result<Box<dyn LeaseGroup>> {
         let endpoint = &self.endpoints[node % self.endpoints.len()];
         let mut sockets = Vec::new();
         while sockets.len() < count {
-            let openings = (0..(count - sockets.len()).min(OPENINGS)).map(|_| bare_session(endpoint, ttl));
+            let openings =
+                (0..(count - sockets.len()).min(OPENINGS)).map(|_| open_raw_session(endpoint, ttl));
             for socket in join_all(openings).await {
                 sockets.push(socket?);
             }
@@ -90,11 +93,11 @@ impl Backend for ZooKeeper {
     async fn counters(&self) -> Vec<(String, f64)> {
         let mut counters = Vec::new();
         for endpoint in &self.endpoints {
-            let body = four(endpoint, "mntr").await.unwrap_or_default();
+            let body = four_letter_command(endpoint, "mntr").await.unwrap_or_default();
             for (metric, name) in METRICS {
                 let value = body.lines().find_map(|line| line.strip_prefix(metric)?.trim().parse().ok());
                 if let Some(value) = value {
-                    add(&mut counters, name, value);
+                    add_to_counter(&mut counters, name, value);
                 }
             }
         }
@@ -103,7 +106,7 @@ impl Backend for ZooKeeper {
 }
 
 /// Opens a session with a connect request of ZooKeeper's protocol, and returns its connection.
-async fn bare_session(endpoint: &str, ttl: Duration) -> Result<TcpStream> {
+async fn open_raw_session(endpoint: &str, ttl: Duration) -> Result<TcpStream> {
     let mut socket = TcpStream::connect(endpoint).await?;
     socket.set_nodelay(true)?;
     let mut connect = Vec::new();
@@ -124,8 +127,8 @@ async fn bare_session(endpoint: &str, ttl: Duration) -> Result<TcpStream> {
     Ok(socket)
 }
 
-/// Sends one of ZooKeeper's commands with four letters, such as `mntr`.
-async fn four(endpoint: &str, command: &str) -> Result<String> {
+/// Sends one of ZooKeeper's four-letter admin commands, such as `mntr`, and returns the response.
+async fn four_letter_command(endpoint: &str, command: &str) -> Result<String> {
     let response = async {
         let mut socket = TcpStream::connect(endpoint).await?;
         socket.write_all(command.as_bytes()).await?;
@@ -136,20 +139,22 @@ async fn four(endpoint: &str, command: &str) -> Result<String> {
     tokio::time::timeout(Duration::from_secs(2), response).await?
 }
 
-/// Returns the number of the leader.
+/// Returns the index of the leader in `endpoints`.
 pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
     for (node, endpoint) in endpoints.iter().enumerate() {
-        if four(endpoint, "srvr").await.is_ok_and(|response| response.contains("Mode: leader")) {
+        if four_letter_command(endpoint, "srvr").await.is_ok_and(|response| response.contains("Mode: leader"))
+        {
             return Ok(node);
         }
     }
     Err(anyhow!("there is no leader"))
 }
 
+/// Returns the number of nodes that are the leader or a follower.
 pub(crate) async fn serving(endpoints: &[String]) -> usize {
     let mut serving = 0;
     for endpoint in endpoints {
-        let response = four(endpoint, "srvr").await.unwrap_or_default();
+        let response = four_letter_command(endpoint, "srvr").await.unwrap_or_default();
         serving += usize::from(response.contains("Mode: leader") || response.contains("Mode: follower"));
     }
     serving
@@ -171,11 +176,11 @@ impl Session for ZooKeeperSession {
         loop {
             let mut children = self.client.list_children(&folder).await?;
             children.sort();
-            let place = children.iter().position(|child| child == own);
-            match place.ok_or_else(|| anyhow!("the node was deleted"))? {
+            let position = children.iter().position(|child| child == own);
+            match position.ok_or_else(|| anyhow!("the node was deleted"))? {
                 0 => break,
-                place => {
-                    let before = format!("{folder}/{}", children[place - 1]);
+                position => {
+                    let before = format!("{folder}/{}", children[position - 1]);
                     let (stat, watch) = self.client.check_and_watch_stat(&before).await?;
                     if stat.is_some() {
                         watch.changed().await;
@@ -194,7 +199,8 @@ impl Session for ZooKeeperSession {
 
     async fn check(&self, grant: &Grant) -> Result<bool> {
         let path = std::str::from_utf8(&grant.key)?;
-        // Send both requests without waiting in between. ZooKeeper keeps their order.
+        // A follower can answer a read from outdated state, so `sync` makes it catch up first. Both requests can be sent
+        // without waiting in between, because ZooKeeper keeps their order.
         let (synced, found) = tokio::join!(self.client.sync(path), self.client.check_stat(path));
         synced?;
         Ok(found?.is_some_and(|stat| stat.czxid.unsigned_abs() == grant.token))

@@ -1,4 +1,4 @@
-//! The client of the bare log. Requests have numbers, and responses can arrive in any order.
+//! The client of the bare log. Responses can arrive in any order, so each request has an ID that its response repeats.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{ACQUIRE, CHECK, KEEPALIVE, RELEASE, REQUEST, RESPONSE, Request, number};
+use super::{ACQUIRE, CHECK, KEEPALIVE, RELEASE, REQUEST_BYTES, RESPONSE_BYTES, Request, read_u64};
 use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session};
 
 const READ_BYTES: usize = 64 << 10;
@@ -46,20 +46,21 @@ impl Connection {
         let (reader, writer) = stream.into_split();
         let (requests, outgoing) = mpsc::unbounded_channel();
         let pending = Pending::default();
-        tokio::spawn(write(writer, outgoing));
-        tokio::spawn(read(reader, pending.clone()));
+        tokio::spawn(send_requests(writer, outgoing));
+        tokio::spawn(receive_responses(reader, pending.clone()));
         Ok(Self { requests, pending })
     }
 
     /// Sends a request. Returns the status and the token of the response.
     async fn call(&self, operation: u8, holder: u64, token: u64, lock: &str) -> Result<(u64, u64)> {
         let id = next_id();
-        let mut request = [0; REQUEST];
+        let mut request = [0; REQUEST_BYTES];
         request[..8].copy_from_slice(&id.to_le_bytes());
         request[8] = operation;
         request[16..24].copy_from_slice(&holder.to_le_bytes());
         request[24..32].copy_from_slice(&token.to_le_bytes());
-        // A hash of 128 bits stands for the name of the lock, because all requests have the same size.
+        // All requests have the same size, so a hash of 128 bits replaces the name of the lock. The left half is FNV-1a, and
+        // the right half is a similar hash with other constants.
         let (mut left, mut right) = (0xcbf2_9ce4_8422_2325_u64, 0x9e37_79b9_7f4a_7c15_u64);
         for byte in lock.bytes() {
             left = (left ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -74,7 +75,8 @@ impl Connection {
     }
 }
 
-async fn write(mut writer: OwnedWriteHalf, mut requests: mpsc::UnboundedReceiver<Request>) {
+/// Writes requests to the connection. All requests that are waiting go into one write.
+async fn send_requests(mut writer: OwnedWriteHalf, mut requests: mpsc::UnboundedReceiver<Request>) {
     let mut bytes = Vec::new();
     while let Some(request) = requests.recv().await {
         bytes.clear();
@@ -88,7 +90,7 @@ async fn write(mut writer: OwnedWriteHalf, mut requests: mpsc::UnboundedReceiver
     }
 }
 
-async fn read(mut reader: OwnedReadHalf, pending: Pending) {
+async fn receive_responses(mut reader: OwnedReadHalf, pending: Pending) {
     let mut bytes = vec![0; READ_BYTES];
     let mut filled = 0;
     loop {
@@ -96,11 +98,12 @@ async fn read(mut reader: OwnedReadHalf, pending: Pending) {
             Ok(0) | Err(_) => break,
             Ok(more) => filled += more,
         }
-        let whole = filled / RESPONSE * RESPONSE;
+        // Handle the complete responses, and keep the bytes of an incomplete one for the next read.
+        let whole = filled / RESPONSE_BYTES * RESPONSE_BYTES;
         let mut pending_now = pending.lock();
-        for response in bytes[..whole].chunks(RESPONSE) {
-            if let Some(reply) = pending_now.remove(&number(response, 0)) {
-                let _ = reply.send((number(response, 8), number(response, 16)));
+        for response in bytes[..whole].chunks(RESPONSE_BYTES) {
+            if let Some(reply) = pending_now.remove(&read_u64(response, 0)) {
+                let _ = reply.send((read_u64(response, 8), read_u64(response, 16)));
             }
         }
         drop(pending_now);
@@ -137,9 +140,9 @@ impl Session for BareLogSession {
     }
 
     async fn release(&self, grant: Grant) -> Result<()> {
-        let holder = number(&grant.key, 0);
+        let holder = read_u64(&grant.key, 0);
         let (status, _) = self.connection.call(RELEASE, holder, grant.token, &grant.lock).await?;
-        ensure!(status == 0, "the lock isn't held under this token");
+        ensure!(status == 0, "the lock isn't held with this token");
         Ok(())
     }
 

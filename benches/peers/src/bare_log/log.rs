@@ -1,5 +1,5 @@
-//! Writes entries to a preallocated file. So writes don't change the metadata of the file, and are faster. Nothing
-//! reads the entries, because the bare log can't recover after a crash.
+//! Writes the entries of the bare log to a file. The file is filled with zeros first, so that it never grows and a sync
+//! doesn't have to write its metadata. Nothing reads the entries, because the bare log can't recover after a crash.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,10 +7,10 @@ use std::path::Path;
 
 use anyhow::Result;
 
-/// Size of the file. The log begins again from the start when it is full.
+/// Size of the file in bytes. When it is full, the log overwrites it from the start.
 const LENGTH: u64 = 64 << 20;
-/// The file is filled in pieces of this size. With larger pieces, the page cache uses larger units, and later small
-/// writes are slower.
+/// The zeros are written in pieces of this many bytes. With larger writes, the kernel would cache the file in larger units,
+/// which makes the later small writes slower.
 const PIECE: u64 = 4096;
 
 pub(super) struct Log {

@@ -1,5 +1,7 @@
-//! The nodes of the bare log. Followers use blocking I/O. The leader has one thread for the network and one for the
-//! disk, so it writes a batch while the followers do the same.
+//! The nodes of the bare log, the minimal replicated log that the parent module describes together with its message format.
+//!
+//! Followers use blocking I/O. The leader has one thread for the network and one for the disk, so it writes a batch to its
+//! disk while the followers write it to theirs. Only the leader keeps the state of the locks.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{Read, Write};
@@ -17,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 
 use super::log::Log;
-use super::{ACQUIRE, CHECK, KEEPALIVE, REQUEST, Request, Response, number, response};
+use super::{ACQUIRE, CHECK, KEEPALIVE, REQUEST_BYTES, Request, Response, read_u64, response};
 
 const READ_BYTES: usize = 64 << 10;
 /// Size of the header of a batch: the number of the batch (8 bytes), and the size of its requests (8).
@@ -45,7 +47,7 @@ fn follow(port: u16, folder: &std::path::Path) -> Result<()> {
         let mut requests = Vec::new();
         let mut header = [0; HEADER];
         while leader.read_exact(&mut header).is_ok() {
-            requests.resize(usize::try_from(number(&header, 8))?, 0);
+            requests.resize(usize::try_from(read_u64(&header, 8))?, 0);
             leader.read_exact(&mut requests)?;
             log.append(&requests)?;
             leader.write_all(&header[..8])?;
@@ -63,10 +65,10 @@ struct Pending {
 
 #[derive(Default)]
 struct Lock {
-    /// 0 if the lock is free.
+    /// The ID that the holder chose in its acquire request. 0 if the lock is free.
     holder: u64,
     token: u64,
-    /// The waiters: the ID of the request, the holder, and the connection for the response.
+    /// The waiters: the ID of the request, the ID of the future holder, and the connection for the response.
     queue: VecDeque<(u64, u64, Responses)>,
 }
 
@@ -112,7 +114,8 @@ async fn lead(ports: [u16; 3], folder: PathBuf) -> Result<()> {
         for follower in &mut followers {
             follower.write_all(&bytes).await?;
         }
-        // The slowest node may still acknowledge earlier batches. Ignore that.
+        // Wait until a majority has this batch on disk. The slowest node may still acknowledge earlier batches, so compare
+        // the numbers.
         let mut copies = 0;
         while copies < MAJORITY {
             let batch =
@@ -127,7 +130,7 @@ async fn lead(ports: [u16; 3], folder: PathBuf) -> Result<()> {
 
 /// Encodes a batch with its header.
 fn encode(number: u64, batch: &[Pending]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEADER + batch.len() * REQUEST);
+    let mut bytes = Vec::with_capacity(HEADER + batch.len() * REQUEST_BYTES);
     bytes.extend_from_slice(&number.to_le_bytes());
     bytes.extend_from_slice(&[0; 8]);
     batch.iter().for_each(|pending| bytes.extend_from_slice(&pending.request));
@@ -180,12 +183,13 @@ async fn accept(listener: TcpListener, leader: Arc<Leader>) {
         let _ = stream.set_nodelay(true);
         let (reader, writer) = stream.into_split();
         let (responses, outgoing) = mpsc::unbounded_channel();
-        tokio::spawn(write(writer, outgoing));
-        tokio::spawn(read(reader, responses, leader.clone()));
+        tokio::spawn(send_responses(writer, outgoing));
+        tokio::spawn(receive_requests(reader, responses, leader.clone()));
     }
 }
 
-async fn write(mut writer: OwnedWriteHalf, mut responses: mpsc::UnboundedReceiver<Response>) {
+/// Writes responses to a client. All responses that are waiting go into one write.
+async fn send_responses(mut writer: OwnedWriteHalf, mut responses: mpsc::UnboundedReceiver<Response>) {
     let mut bytes = Vec::new();
     while let Some(response) = responses.recv().await {
         bytes.clear();
@@ -199,7 +203,7 @@ async fn write(mut writer: OwnedWriteHalf, mut responses: mpsc::UnboundedReceive
     }
 }
 
-async fn read(mut reader: OwnedReadHalf, responses: Responses, leader: Arc<Leader>) {
+async fn receive_requests(mut reader: OwnedReadHalf, responses: Responses, leader: Arc<Leader>) {
     let mut bytes = vec![0; READ_BYTES];
     let mut filled = 0;
     loop {
@@ -207,8 +211,9 @@ async fn read(mut reader: OwnedReadHalf, responses: Responses, leader: Arc<Leade
             Ok(0) | Err(_) => return,
             Ok(more) => filled += more,
         }
-        let whole = filled / REQUEST * REQUEST;
-        let requests = bytes[..whole].chunks(REQUEST).filter_map(|bytes| bytes.first_chunk());
+        // Handle the complete requests, and keep the bytes of an incomplete one for the next read.
+        let whole = filled / REQUEST_BYTES * REQUEST_BYTES;
+        let requests = bytes[..whole].chunks(REQUEST_BYTES).filter_map(|bytes| bytes.first_chunk());
         let mut needs_batch = false;
         for request in requests {
             needs_batch |= leader.handle_request(*request, &responses);
@@ -222,12 +227,13 @@ async fn read(mut reader: OwnedReadHalf, responses: Responses, leader: Arc<Leade
 }
 
 impl Leader {
-    /// Handles a request. Returns true if it needs a log entry. Then it waits for the next batch.
+    /// Answers a keepalive or a check immediately, and returns false. Other requests need a log entry, so this queues them
+    /// for the next batch and returns true.
     fn handle_request(&self, request: Request, responses: &Responses) -> bool {
-        let id = number(&request, 0);
+        let id = read_u64(&request, 0);
         match request[8] {
             KEEPALIVE => {
-                self.state.lock().leases.insert(number(&request, 16), Instant::now());
+                self.state.lock().leases.insert(read_u64(&request, 16), Instant::now());
                 let _ = responses.send(response(id, 0, 0));
                 false
             }
@@ -252,12 +258,12 @@ fn lock_of(request: &Request) -> u128 {
 impl State {
     fn is_current(&self, request: &Request) -> bool {
         let lock = self.locks.get(&lock_of(request));
-        lock.is_some_and(|lock| lock.holder != 0 && lock.token == number(request, 24))
+        lock.is_some_and(|lock| lock.holder != 0 && lock.token == read_u64(request, 24))
     }
 
     /// Applies the log entry of an acquire or release request, and sends the responses.
     fn apply(&mut self, Pending { request, responses }: Pending) {
-        let (id, holder, token) = (number(&request, 0), number(&request, 16), number(&request, 24));
+        let (id, holder, token) = (read_u64(&request, 0), read_u64(&request, 16), read_u64(&request, 24));
         self.index += 1;
         let lock = self.locks.entry(lock_of(&request)).or_default();
         if request[8] == ACQUIRE && lock.holder == 0 {

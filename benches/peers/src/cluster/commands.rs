@@ -11,7 +11,7 @@ use palisade_testkit::process::serve;
 
 use super::{NODES, Service, StartKind};
 
-/// The paths of etcd and Palisade, so that you can measure any version. The other services are those of the system.
+/// The paths of etcd and Palisade, so that you can measure any version. ZooKeeper and Redis come from the system's packages.
 #[derive(Clone, Debug)]
 pub(crate) struct Programs {
     pub(crate) etcd: String,
@@ -26,9 +26,8 @@ const ZOOKEEPER_ELECTION: usize = 23_880;
 const REDIS: usize = 26_379;
 const BARE_LOG: usize = 27_010;
 const PALISADE: usize = 27_170;
-/// Distance between the client ports of two nodes of etcd or Palisade. The port after the client port is for the
-/// other nodes.
-const STEP: usize = 10;
+/// Distance between the client ports of two nodes of etcd or Palisade. A node's peer port is its client port plus 1.
+const PORT_STEP: usize = 10;
 
 /// The class path of ZooKeeper in Debian's package.
 const ZOOKEEPER_CLASSES: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/*";
@@ -36,11 +35,11 @@ const ZOOKEEPER_CLASSES: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/*
 /// Returns the client port of a node.
 fn port(service: Service, node: usize) -> usize {
     match service {
-        Service::Etcd => ETCD + STEP * node,
+        Service::Etcd => ETCD + PORT_STEP * node,
         Service::ZooKeeper => ZOOKEEPER + node,
         Service::Redis => REDIS,
         Service::BareLog => BARE_LOG + node,
-        Service::Palisade => PALISADE + STEP * node,
+        Service::Palisade => PALISADE + PORT_STEP * node,
     }
 }
 
@@ -87,10 +86,11 @@ pub(super) fn command(
             ]))
         }
         Service::Palisade => {
-            let peer = |node| format!("127.0.0.1:{}", PALISADE + 1 + STEP * node);
+            let peer = |node| format!("127.0.0.1:{}", PALISADE + 1 + PORT_STEP * node);
             let addresses: Vec<_> = (0..NODES).map(|node| (endpoint(service, node), peer(node))).collect();
             let program = programs.palisade.canonicalize()?;
-            // The other services run without TLS, too. The key signs sequencers, and all nodes share it.
+            // Palisade runs without TLS (`--insecure`), like the other services. The nodes still share a cluster key, with
+            // which they sign sequencers.
             let key = folder.with_file_name("cluster.key").display().to_string();
             let created = Command::new(&program).args(["key", "new", "--if-missing", &key]).output()?;
             ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
@@ -101,7 +101,7 @@ pub(super) fn command(
 }
 
 fn etcd(node: usize, folder: &Path, program: &str, kind: StartKind) -> Vec<String> {
-    let peer = |node: usize| format!("http://127.0.0.1:{}", ETCD + 1 + STEP * node);
+    let peer = |node: usize| format!("http://127.0.0.1:{}", ETCD + 1 + PORT_STEP * node);
     let client = format!("http://{}", endpoint(Service::Etcd, node));
     let members: Vec<String> = (0..NODES).map(|node| format!("n{node}={}", peer(node))).collect();
     words([

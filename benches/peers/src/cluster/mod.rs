@@ -18,11 +18,11 @@ pub(crate) use commands::Programs;
 /// Number of nodes, except for Redis, which has one.
 pub(crate) const NODES: usize = 3;
 /// A cluster must serve within this time after its start.
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that doesn't end within this time after SIGTERM gets SIGKILL.
-const ENDING: Duration = Duration::from_secs(8);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The programs to start. Several backends can use the same service in different ways.
+/// The server software of a cluster. Several backends can use the same service in different ways.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {
     Etcd,
@@ -48,6 +48,7 @@ impl Service {
     }
 }
 
+/// The running nodes of one service.
 pub(crate) struct Cluster {
     service: Service,
     folder: PathBuf,
@@ -80,31 +81,31 @@ impl Cluster {
     fn spawn(&mut self, node: usize, kind: StartKind) -> Result<()> {
         let folder = self.folder.join(format!("n{node}"));
         fs::create_dir_all(&folder)?;
-        // The servers must end with this program, even if it is killed.
+        // `setpriv` makes the kernel kill the node when this program ends, even if this program is killed.
         let mut words = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).to_vec();
         words.extend(commands::command(self.service, node, &folder, &self.programs, kind)?);
         let started = self.nodes[node].start(&words);
-        started.with_context(|| format!("setpriv, for node {node} of {:?}", self.service))
+        started.with_context(|| format!("could not run setpriv for node {node} of {:?}", self.service))
     }
 
     /// Waits until every node serves.
     pub(crate) async fn ready(&mut self) -> Result<()> {
-        let until = Instant::now() + READY;
+        let until = Instant::now() + READY_TIMEOUT;
         while Instant::now() < until {
-            if self.serves().await {
-                // If another program uses a port of the service, that program may have responded. Then the node ends
-                // about now.
+            if self.is_serving().await {
+                // The response may have come from another program that already uses a node's port. In that case our node
+                // can't bind the port and exits. Wait a moment, so that `ensure_running` notices this.
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                return self.runs();
+                return self.ensure_running();
             }
-            self.runs()?;
+            self.ensure_running()?;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        bail!("{:?} was not ready within {READY:?}; see {}", self.service, self.folder.display())
+        bail!("{:?} was not ready within {READY_TIMEOUT:?}; see {}", self.service, self.folder.display())
     }
 
-    /// Fails if a node has ended, because another program may use its address then.
-    fn runs(&mut self) -> Result<()> {
+    /// Fails if the process of a node has exited. The error contains its log.
+    fn ensure_running(&mut self) -> Result<()> {
         for (node, process) in self.nodes.iter_mut().enumerate() {
             if process.ended().is_some() {
                 bail!("node {node} of {:?} ended:\n{}", self.service, process.log());
@@ -113,7 +114,7 @@ impl Cluster {
         Ok(())
     }
 
-    async fn serves(&self) -> bool {
+    async fn is_serving(&self) -> bool {
         let endpoints = self.service.endpoints();
         match self.service {
             Service::Etcd => {
@@ -132,7 +133,7 @@ impl Cluster {
         self.nodes.iter().filter_map(Process::pid).collect()
     }
 
-    /// Returns the number of the leader.
+    /// Returns the index of the node that is the leader.
     pub(crate) async fn leader(&self) -> Result<usize> {
         let endpoints = self.service.endpoints();
         match self.service {
@@ -160,14 +161,14 @@ impl Cluster {
             node.signal(Signal::TERM);
         }
         for node in &mut self.nodes {
-            node.terminate(ENDING);
+            node.terminate(STOP_TIMEOUT);
             node.kill();
         }
         let _ = fs::remove_dir_all(&self.folder);
     }
 }
 
-/// Distinguishes the first start of a node from later ones, because etcd needs another flag then.
+/// Distinguishes the first start of a node from later ones, because etcd's `--initial-cluster-state` differs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartKind {
     First,

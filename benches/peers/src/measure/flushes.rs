@@ -1,4 +1,4 @@
-//! Counts fsyncs with the tracing of the kernel. This is much faster than `strace`, which stops the process at each
+//! Counts fsyncs with the kernel's tracepoints (ftrace). This is much faster than `strace`, which stops the process at each
 //! call.
 //!
 //! It needs root and a mounted tracefs. Without them, the results have no counts.
@@ -16,7 +16,7 @@ const DURABLE: (&str, &str) = ("pwritev2", "flags & 6");
 const BUFFER_KB: &str = "16384";
 
 /// Starts or stops the tracing of these calls. Returns false if this isn't possible.
-fn switch(on: bool) -> bool {
+fn set_tracing(on: bool) -> bool {
     let on = if on { "1" } else { "0" };
     CALLS
         .iter()
@@ -28,13 +28,14 @@ pub(super) fn start() -> bool {
     let _ = fs::write(format!("{FOLDER}/buffer_size_kb"), BUFFER_KB);
     let _ = fs::write(format!("{FOLDER}/trace"), "");
     let (call, filter) = DURABLE;
-    fs::write(format!("{FOLDER}/events/syscalls/sys_enter_{call}/filter"), filter).is_ok() && switch(true)
+    fs::write(format!("{FOLDER}/events/syscalls/sys_enter_{call}/filter"), filter).is_ok()
+        && set_tracing(true)
 }
 
-/// Stops counting. Returns the number of calls of these processes and their child processes, by system call.
+/// Stops counting. Returns how often the processes `roots` and their descendants made each system call.
 pub(super) fn stop(roots: &[u32]) -> Vec<(String, f64)> {
-    switch(false);
-    // The trace contains the calls of all processes, and names only their threads.
+    set_tracing(false);
+    // The trace contains the calls of the whole machine, each with a thread ID. So collect the thread IDs of our processes.
     let mut threads = HashSet::new();
     for pid in tree(roots) {
         let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
@@ -42,7 +43,7 @@ pub(super) fn stop(roots: &[u32]) -> Vec<(String, f64)> {
     }
     let trace = fs::read(format!("{FOLDER}/trace")).unwrap_or_default();
     let trace = String::from_utf8_lossy(&trace);
-    let calls = trace.lines().filter_map(call).filter(|(thread, _)| threads.contains(thread));
+    let calls = trace.lines().filter_map(parse_line).filter(|(thread, _)| threads.contains(thread));
     let mut counts = [0.0; CALLS.len()];
     for (_, name) in calls {
         if let Some(at) = CALLS.iter().position(|call| *call == name) {
@@ -53,9 +54,9 @@ pub(super) fn stop(roots: &[u32]) -> Vec<(String, f64)> {
     counted.map(|(call, count)| (format!("sys_{call}"), count)).collect()
 }
 
-/// Returns the thread and the system call of a trace line such as `  name-4711  [001] ..... 12.5: sys_fdatasync(fd:
-/// 3)`.
-fn call(line: &str) -> Option<(u32, &str)> {
+/// Returns the thread and the system call of a trace line such as
+/// `name-4711  [001] ..... 12.5: sys_fdatasync(fd: 3)`.
+fn parse_line(line: &str) -> Option<(u32, &str)> {
     let (thread, rest) = line.split_once(" [")?;
     let thread = thread.trim_end().rsplit('-').next()?.parse().ok()?;
     let name = rest.split("sys_").nth(1)?.split('(').next()?;
@@ -69,7 +70,7 @@ mod tests {
     #[test]
     fn trace_lines_contain_thread_and_call() {
         let line = "     tokio-rt-4711    [001] ..... 12.500000: sys_fdatasync(fd: 3)";
-        assert_eq!(call(line), Some((4711, "fdatasync")));
-        assert_eq!(call("# tracer: nop"), None);
+        assert_eq!(parse_line(line), Some((4711, "fdatasync")));
+        assert_eq!(parse_line("# tracer: nop"), None);
     }
 }

@@ -46,8 +46,14 @@ impl Window {
         }
     }
 
-    /// Ends the measurement and returns the results. `units` is the number of operations during this time. A name
-    /// that ends with `per` or `per_1k` is a value for each operation, or for 1,000 of them.
+    /// Ends the measurement and returns the results. `units` is the number of operations during this time.
+    ///
+    /// The names in the results consist of these parts:
+    ///
+    /// - `srv` stands for all nodes together, `cli` for this process, and `dev` for the disk that has the data.
+    /// - `cpu_per_1k` is the CPU time in seconds for 1,000 operations, and `b_per` is bytes per operation.
+    /// - `cores` is the average number of busy cores, and `sys_frac` the fraction of the CPU time spent in the kernel.
+    /// - `per_unit` has the fsyncs and the counters of the service, each divided by the number of operations.
     pub(crate) async fn close(self, backend: &dyn Backend, units: u64) -> Value {
         let secs = self.began.elapsed().as_secs_f64();
         let servers = sample(&self.pids);

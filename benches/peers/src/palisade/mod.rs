@@ -1,7 +1,7 @@
-//! Palisade with its Rust client. Each connection is a separate client with one session.
+//! The backends `palisade` and `palisade-stay`, which use the Rust client. Each connection is a separate client with one session.
 //!
-//! By default, clients connect to the leader. With `stay`, they stay connected to their node, which relays their
-//! requests.
+//! By default, clients connect to the leader. With `stay`, they stay connected to the node that they first connected to,
+//! which relays their requests to the leader.
 
 mod unary;
 
@@ -20,7 +20,7 @@ use palisade_proto::v1::node::Role;
 
 pub(crate) use unary::Unary;
 
-use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add};
+use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
 use crate::http;
 
 /// Number of sessions that are opened at the same time.
@@ -77,7 +77,7 @@ impl Backend for Palisade {
     }
 }
 
-/// Returns the sums of the counters of all nodes.
+/// Returns the number of requests for each operation, summed over all nodes.
 async fn counters(endpoints: &[String]) -> Vec<(String, f64)> {
     let mut counters = Vec::new();
     for endpoint in endpoints {
@@ -86,7 +86,7 @@ async fn counters(endpoints: &[String]) -> Vec<(String, f64)> {
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
             let Some(op) = name.strip_prefix("palisade_requests_total{op=\"") else { continue };
             if let Ok(value) = value.parse() {
-                add(&mut counters, &format!("requests_{}", op.trim_end_matches("\"}")), value);
+                add_to_counter(&mut counters, &format!("requests_{}", op.trim_end_matches("\"}")), value);
             }
         }
     }
@@ -113,12 +113,12 @@ impl Session for StreamSession {
     }
 
     async fn release(&self, grant: Grant) -> Result<()> {
-        grant.guard.context("no guard")?.release().await?;
+        grant.guard.context("the grant has no lock guard")?.release().await?;
         Ok(())
     }
 
     async fn verify(&self, grant: &Grant) -> Result<()> {
-        let guard = grant.guard.as_ref().context("no guard")?;
+        let guard = grant.guard.as_ref().context("the grant has no lock guard")?;
         let sequencer = guard.sequencer().await?;
         let verifier = self.verifier.get_or_try_init(|| async {
             let cluster = self.client.status(false).await?.cluster_id.parse().map_err(anyhow::Error::msg)?;
@@ -130,10 +130,10 @@ impl Session for StreamSession {
     }
 
     async fn check(&self, grant: &Grant) -> Result<bool> {
-        let guard = grant.guard.as_ref().context("no guard")?;
+        let guard = grant.guard.as_ref().context("the grant has no lock guard")?;
         let acquisition = guard.acquisition();
         let item = v1::CheckItem {
-            // `verify` has checked the sequencer. So the request contains only the details of the grant.
+            // `verify` has already checked the signature. So the request names the grant by its fields, without the sequencer.
             sequencer: String::new(),
             lock: grant.lock.clone(),
             slot: guard.slot().0,
@@ -178,8 +178,8 @@ impl LeaseGroup for Sessions {
     }
 }
 
-/// Returns the number of the leader. Fails if a node is missing, because measurements need a complete cluster. The
-/// nodes are called `n1`, `n2` and `n3`.
+/// Returns the index of the leader in `endpoints`. Fails if a node is unreachable, because measurements need a complete
+/// cluster. The nodes are called `n1`, `n2` and `n3`.
 pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
     let mut config = ClientConfig::new(endpoints.to_vec());
     config.request_timeout = STATUS_TIMEOUT;
@@ -188,7 +188,7 @@ pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
     client.close().await;
     let status = status?;
     let missing = status.nodes.iter().filter(|node| node.role() == Role::Unreachable).count();
-    ensure!(status.serving && missing == 0, "{missing} nodes are missing");
+    ensure!(status.serving && missing == 0, "the cluster is not ready; {missing} nodes are unreachable");
     endpoints
         .iter()
         .enumerate()

@@ -1,4 +1,4 @@
-//! Palisade with one unary gRPC call for each request, as a simple client in any language would use it.
+//! The backend `palisade-unary`: one unary gRPC call for each request, as a simple client in any language would make them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Backend for Unary {
         let session = UnarySession { service: service.clone(), key: key.clone() };
         let period = self.ttl / 3;
         tokio::spawn(async move {
-            // Number 0 means that the request doesn't check a certain hold.
+            // A keepalive can also check that the acquisition `number` still holds its locks. 0 skips that check.
             while service.keep_alive(v1::KeepAliveRequest { key: key.clone(), number: 0 }).await.is_ok() {
                 tokio::time::sleep(period).await;
             }
@@ -67,6 +67,7 @@ impl Session for UnarySession {
             ..v1::AcquireRequest::default()
         };
         let granted = self.service.clone().acquire(request).await?.into_inner();
+        // The release request needs the request number, so the grant's key stores it. `self.key` is the session key.
         let key = granted.number.to_le_bytes().to_vec();
         Ok(Grant { lock: lock.to_owned(), key, token: granted.token, ..Grant::default() })
     }

@@ -14,11 +14,12 @@ use crate::cluster::Cluster;
 
 const WARMUP: Duration = Duration::from_millis(500);
 
+/// Runs the workload with `tasks` tasks for `duration`, and returns its results. `tag` makes the lock names unique.
 pub(crate) async fn check(
     backend: &Arc<dyn Backend>,
     cluster: &Cluster,
     tasks: usize,
-    took: Duration,
+    duration: Duration,
     tag: &str,
 ) -> Result<Value> {
     let leader = cluster.leader().await?;
@@ -27,36 +28,38 @@ pub(crate) async fn check(
     let connections = connections_for(tasks);
     // A single task connects to the leader. Otherwise, its latency would depend on which node happens to lead.
     let sessions = open(backend.as_ref(), connections, (tasks == 1).then_some(leader)).await?;
-    let common = Arc::new(Tasks::default());
+    let control = Arc::new(Tasks::default());
     let mut running = Vec::new();
     for (task, lock) in locks.into_iter().enumerate() {
         let session = sessions[task % connections].clone();
         let grant = session.acquire(&lock, IfHeld::Fail).await?;
         session.verify(&grant).await?;
-        running.push(tokio::spawn(checks(session, grant, common.clone())));
+        running.push(tokio::spawn(check_repeatedly(session, grant, control.clone())));
     }
-    let measured = common.measure(backend.as_ref(), cluster, WARMUP, took).await?;
+    let measured = control.measure(backend.as_ref(), cluster, WARMUP, duration).await?;
     let mut sum = Latencies::default();
     for task in running {
         sum.add(&task.await?);
     }
-    let (errors, error) = (common.errors(), common.error());
+    let (errors, error) = (control.errors(), control.error());
     Ok(json!({ "m": measured, "check_us": sum.summary(), "errors": errors, "error": error }))
 }
 
-async fn checks(session: Arc<dyn Session>, grant: Grant, common: Arc<Tasks>) -> Latencies {
+async fn check_repeatedly(session: Arc<dyn Session>, grant: Grant, control: Arc<Tasks>) -> Latencies {
     let mut latencies = Latencies::default();
-    while common.go_on() {
+    while control.should_continue() {
         let began = Instant::now();
         match session.check(&grant).await {
-            Ok(true) if common.counted() => latencies.record(began.elapsed()),
+            Ok(true) if control.count_operation() => latencies.record(began.elapsed()),
             Ok(true) => {}
-            Ok(false) => common.failed(&anyhow!("the token of a held lock was reported as stale")).await,
-            Err(error) => common.failed(&error).await,
+            Ok(false) => {
+                control.record_error(&anyhow!("the token of a held lock was reported as stale")).await
+            }
+            Err(error) => control.record_error(&error).await,
         }
     }
     if let Err(error) = session.release(grant).await {
-        common.failed(&error).await;
+        control.record_error(&error).await;
     }
     latencies
 }

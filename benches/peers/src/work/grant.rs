@@ -1,4 +1,4 @@
-//! W1: each task acquires and releases its own lock.
+//! W1: each task acquires and releases its own lock, again and again. One acquire and its release are a *cycle*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,17 +24,18 @@ pub(crate) enum ConnectTo {
 }
 
 #[derive(Default)]
-struct Cycles {
+struct CycleLatencies {
     acquire: Latencies,
     release: Latencies,
     cycle: Latencies,
 }
 
+/// Runs the workload with `tasks` tasks for `duration`, and returns its results. `tag` makes the lock names unique.
 pub(crate) async fn grant(
     backend: &Arc<dyn Backend>,
     cluster: &Cluster,
     tasks: usize,
-    took: Duration,
+    duration: Duration,
     connect_to: ConnectTo,
     tag: &str,
 ) -> Result<Value> {
@@ -44,19 +45,21 @@ pub(crate) async fn grant(
     let connections = connections_for(tasks);
     let node = (tasks == 1 || connect_to == ConnectTo::Leader).then_some(leader);
     let sessions = open(backend.as_ref(), connections, node).await?;
-    let common = Arc::new(Tasks::default());
+    let control = Arc::new(Tasks::default());
     let running: Vec<_> = locks
         .into_iter()
         .enumerate()
-        .map(|(task, lock)| tokio::spawn(cycles(sessions[task % connections].clone(), lock, common.clone())))
+        .map(|(task, lock)| {
+            tokio::spawn(run_cycles(sessions[task % connections].clone(), lock, control.clone()))
+        })
         .collect();
-    let measured = common.measure(backend.as_ref(), cluster, WARMUP, took).await?;
-    let mut sum = Cycles::default();
+    let measured = control.measure(backend.as_ref(), cluster, WARMUP, duration).await?;
+    let mut sum = CycleLatencies::default();
     for task in running {
-        let cycles = task.await?;
-        sum.acquire.add(&cycles.acquire);
-        sum.release.add(&cycles.release);
-        sum.cycle.add(&cycles.cycle);
+        let latencies = task.await?;
+        sum.acquire.add(&latencies.acquire);
+        sum.release.add(&latencies.release);
+        sum.cycle.add(&latencies.cycle);
     }
     Ok(json!({
         "m": measured,
@@ -64,14 +67,14 @@ pub(crate) async fn grant(
         "acquire_us": sum.acquire.summary(),
         "release_us": sum.release.summary(),
         "cycle_us": sum.cycle.summary(),
-        "errors": common.errors(),
-        "error": common.error(),
+        "errors": control.errors(),
+        "error": control.error(),
     }))
 }
 
-async fn cycles(session: Arc<dyn Session>, lock: String, common: Arc<Tasks>) -> Cycles {
-    let mut cycles = Cycles::default();
-    while common.go_on() {
+async fn run_cycles(session: Arc<dyn Session>, lock: String, control: Arc<Tasks>) -> CycleLatencies {
+    let mut latencies = CycleLatencies::default();
+    while control.should_continue() {
         let began = Instant::now();
         let cycle = async {
             let grant = session.acquire(&lock, IfHeld::Fail).await?;
@@ -82,14 +85,14 @@ async fn cycles(session: Arc<dyn Session>, lock: String, common: Arc<Tasks>) -> 
         match cycle.await {
             Ok(granted) => {
                 let ended = Instant::now();
-                if common.counted() {
-                    cycles.acquire.record(granted - began);
-                    cycles.release.record(ended - granted);
-                    cycles.cycle.record(ended - began);
+                if control.count_operation() {
+                    latencies.acquire.record(granted - began);
+                    latencies.release.record(ended - granted);
+                    latencies.cycle.record(ended - began);
                 }
             }
-            Err(error) => common.failed(&error).await,
+            Err(error) => control.record_error(&error).await,
         }
     }
-    cycles
+    latencies
 }

@@ -1,8 +1,8 @@
 //! W3: sends a keepalive for each lease every third of its TTL. Then sends keepalives as fast as possible. In the
 //! results, the first part is called `steady` and the second one `flat` (flat out).
 //!
-//! Some client libraries send the keepalives of the first part themselves. Then the result counts one keepalive for
-//! each lease and third of the TTL, even if the library sends more.
+//! Some client libraries send the keepalives of the first part themselves. Then the result assumes three keepalives per
+//! lease and TTL, as for the other services, even if the library sends more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -22,14 +22,19 @@ const GROUPS: usize = 30;
 /// Number of leases that are renewed together in the first part. `FLAT_STEP` is the same for the second part.
 const STEADY_STEP: usize = 8;
 const FLAT_STEP: usize = 64;
+/// Durations of the two parts.
 const STEADY: Duration = Duration::from_secs(7);
 const FLAT: Duration = Duration::from_secs(3);
 
 struct Shared {
-    common: Tasks,
+    control: Tasks,
+    /// True once the second part has begun.
     flat: AtomicBool,
+    /// Number of renewals that the service confirmed.
     renewed: AtomicU64,
+    /// Number of renewals that failed.
     lost: AtomicU64,
+    /// The time between two keepalives of a lease in the first part.
     period: Duration,
 }
 
@@ -58,7 +63,7 @@ pub(crate) async fn keepalive(
     let need_open_requests = groups.iter().all(|group| group.needs_open_request());
     let renew_automatically = groups.iter().all(|group| group.renews_automatically());
     let shared = Arc::new(Shared {
-        common: Tasks::default(),
+        control: Tasks::default(),
         flat: AtomicBool::default(),
         renewed: AtomicU64::default(),
         lost: AtomicU64::default(),
@@ -73,7 +78,7 @@ pub(crate) async fn keepalive(
     shared.flat.store(true, Relaxed);
     tokio::time::sleep(Duration::from_millis(300)).await;
     let flat = shared.measure(backend.as_ref(), cluster, FLAT, None).await;
-    shared.common.stop();
+    shared.control.stop();
     let mut latencies = Latencies::default();
     let mut lost_steady = 0;
     for task in running {
@@ -90,24 +95,25 @@ pub(crate) async fn keepalive(
         "beat_us": latencies.summary(),
         "lost_steady": lost_steady,
         "lost": shared.lost.load(Relaxed),
-        "errors": shared.common.errors(),
-        "error": shared.common.error(),
+        "errors": shared.control.errors(),
+        "error": shared.control.error(),
         "kb_per_lease": (memory.pss_kb as f64 - before.pss_kb as f64) / total as f64,
     }))
 }
 
 impl Shared {
-    /// Measures the resources. `due` is the expected number of keepalives, if the client library doesn't count them.
+    /// Measures the resource usage for `duration`. If the client library sends the keepalives, this workload can't count
+    /// them. Then `due` is the number to assume.
     async fn measure(
         &self,
         backend: &dyn Backend,
         cluster: &Cluster,
-        took: Duration,
+        duration: Duration,
         due: Option<u64>,
     ) -> Value {
         let window = Window::open(backend, cluster).await;
         let before = self.renewed.load(Relaxed);
-        tokio::time::sleep(took).await;
+        tokio::time::sleep(duration).await;
         window.close(backend, due.unwrap_or_else(|| self.renewed.load(Relaxed) - before)).await
     }
 
@@ -116,7 +122,7 @@ impl Shared {
         let renewed = match group.renew(from, to).await {
             Ok(renewed) => renewed,
             Err(error) => {
-                self.common.failed(&error).await;
+                self.control.record_error(&error).await;
                 0
             }
         };
@@ -127,31 +133,31 @@ impl Shared {
     }
 }
 
-/// Sends keepalives until the end. Returns their latencies and the number of failures in the steady phase.
+/// Sends keepalives until the end. Returns their latencies and the number of failures in the first part.
 async fn send_keepalives(mut group: Box<dyn LeaseGroup>, shared: Arc<Shared>) -> (Latencies, u64) {
     let (mut latencies, mut lost) = (Latencies::default(), 0);
     let mut next = 0;
     // Returns the range of the next leases, and starts again after the last one.
-    let mut turn = |step: usize, length: usize| {
+    let mut next_range = |step: usize, length: usize| {
         let (from, to) = (next, (next + step).min(length));
         next = if to == length { 0 } else { to };
         (from, to)
     };
     // At each tick, the next few leases are renewed. So each lease has its turn once in `period`.
     let mut tick = tokio::time::interval(shared.period.mul_f64(STEADY_STEP as f64 / group.len() as f64));
-    while shared.common.go_on() && !shared.flat.load(Relaxed) {
+    while shared.control.should_continue() && !shared.flat.load(Relaxed) {
         tick.tick().await;
         if group.renews_automatically() {
             continue;
         }
-        let (from, to) = turn(STEADY_STEP, group.len());
+        let (from, to) = next_range(STEADY_STEP, group.len());
         let began = Instant::now();
         lost += shared.renew(group.as_mut(), from, to).await;
         latencies.record(began.elapsed());
     }
     lost += group.lost();
-    while shared.common.go_on() {
-        let (from, to) = turn(FLAT_STEP, group.len());
+    while shared.control.should_continue() {
+        let (from, to) = next_range(FLAT_STEP, group.len());
         shared.renew(group.as_mut(), from, to).await;
     }
     (latencies, lost)

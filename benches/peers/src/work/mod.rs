@@ -1,4 +1,5 @@
-//! The workloads, the same for every service.
+//! The workloads, which are the same for every service: `grant` (W1), `handoff` (W2), `keepalive` (W3), `failover` (W4) and
+//! `check` (W5). Each returns its results as a JSON object, which `report.py` reads.
 
 mod check;
 mod failover;
@@ -19,7 +20,7 @@ use anyhow::Result;
 
 use crate::backend::{Backend, Session};
 
-/// Returns the number of connections: about one for 16 tasks. From three tasks on, it is a multiple of 3, so that
+/// Returns the number of connections: about one for 16 tasks, and at most 66. From three tasks on, it is a multiple of 3, so that
 /// each node gets the same number.
 fn connections_for(tasks: usize) -> usize {
     match tasks {

@@ -1,4 +1,4 @@
-//! The state that the tasks of a measurement share.
+//! The state that the tasks of a measurement share. It tells them when to stop, and counts their operations and errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -13,13 +13,13 @@ use crate::cluster::Cluster;
 use crate::measure::Window;
 
 /// Pause after an error, so that a service without a leader isn't flooded with requests.
-const REST: Duration = Duration::from_millis(20);
+const ERROR_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Tasks {
     stop: AtomicBool,
     /// True after the warm-up. Only then are operations counted.
-    counts: AtomicBool,
+    is_measuring: AtomicBool,
     /// Number of counted operations.
     done: AtomicU64,
     errors: AtomicU64,
@@ -28,7 +28,7 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) fn go_on(&self) -> bool {
+    pub(super) fn should_continue(&self) -> bool {
         !self.stop.load(Relaxed)
     }
 
@@ -37,18 +37,19 @@ impl Tasks {
     }
 
     /// Counts a completed operation if the measurement is running. Returns whether it did.
-    pub(super) fn counted(&self) -> bool {
-        let counted = self.counts.load(Relaxed) && self.go_on();
+    pub(super) fn count_operation(&self) -> bool {
+        let counted = self.is_measuring.load(Relaxed) && self.should_continue();
         if counted {
             self.done.fetch_add(1, Relaxed);
         }
         counted
     }
 
-    pub(super) async fn failed(&self, error: &anyhow::Error) {
+    /// Records an error, and then waits for `ERROR_PAUSE`.
+    pub(super) async fn record_error(&self, error: &anyhow::Error) {
         self.errors.fetch_add(1, Relaxed);
         *self.error.lock() = format!("{error:#}");
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(ERROR_PAUSE).await;
     }
 
     pub(super) fn errors(&self) -> u64 {
@@ -59,18 +60,18 @@ impl Tasks {
         self.error.lock().clone()
     }
 
-    /// Lets the tasks run for `warmup`, measures for `took`, and stops them.
+    /// Lets the tasks run for `warmup`, measures for `duration`, and stops them.
     pub(super) async fn measure(
         self: &Arc<Self>,
         backend: &dyn Backend,
         cluster: &Cluster,
         warmup: Duration,
-        took: Duration,
+        duration: Duration,
     ) -> Result<Value> {
         tokio::time::sleep(warmup).await;
         let window = Window::open(backend, cluster).await;
-        self.counts.store(true, Relaxed);
-        tokio::time::sleep(took).await;
+        self.is_measuring.store(true, Relaxed);
+        tokio::time::sleep(duration).await;
         let measured = window.close(backend, self.done.load(Relaxed)).await;
         self.stop();
         Ok(measured)

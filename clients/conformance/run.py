@@ -1,4 +1,7 @@
-"""Runs the scenarios that every client must pass, against three real nodes with TLS. README.md explains actors."""
+"""Runs the scenarios that every client must pass, against three real nodes with TLS.
+
+The scenarios control the client through an actor: a small program that reads calls from its standard input (see README.md).
+"""
 
 import argparse
 import signal

@@ -1,4 +1,4 @@
-//! W1: each task acquires and releases its own lock, again and again. One acquire and its release are a *cycle*.
+//! The workload W1: each task acquires and releases its own lock, again and again. One acquire and its release are a *cycle*.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

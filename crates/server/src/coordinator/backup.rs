@@ -23,13 +23,16 @@ const PAGE_LINES_MAX: usize = 1_000;
 
 /// Where the next page of a backup begins. Clients get it as JSON in `next`.
 ///
-/// A backup has three parts, in the order of these variants. Each variant holds the last line that was read, or `None` at the
-/// start of its part. Ended holds are identified by their sequence number, and are read from the latest to the oldest. In the
-/// other direction, a backup of a busy cluster might never reach the end.
+/// A backup has three parts, in the order of these variants. Each variant identifies the last line that was read, or has `None`
+/// at the start of its part. The last two parts contain ended holds, which are identified by their sequence number. They are read
+/// from the latest to the oldest. In the other direction, a backup of a busy cluster might never reach the end.
 #[derive(Serialize, Deserialize)]
 enum Cursor {
+    /// Settings, lock-delay rules, principals and checkpoints.
     Items(Option<ItemName>),
+    /// Holds that were lost, for example because they expired.
     Incidents(Option<u64>),
+    /// All other ended holds, such as those that were released.
     OtherHolds(Option<u64>),
 }
 

@@ -24,7 +24,7 @@ def intrude(c, call):
         for way in INTRUDERS:
             answer = call(Peer(c, node, way))
             assert_safe(str(answer).startswith("refused: UNAVAILABLE"), f"with {way}: {str(answer)[:200]}")
-    return f"no connection with {', '.join(INTRUDERS)}"
+    return f"refused connections with {', '.join(INTRUDERS)}"
 
 
 def last_entry(c):

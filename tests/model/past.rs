@@ -23,7 +23,7 @@ pub(super) struct PastHolds {
 #[derive(Clone, Default)]
 pub(super) struct HoldList {
     pub(super) holds: Vec<EndedHold>,
-    /// The entry that ended the newest hold that was dropped from the list, or 0. The list is complete after this entry.
+    /// The log index at which the most recently dropped hold ended, or 0 if none was dropped. No hold that ended later is missing.
     pub(super) known_after: LogIndex,
 }
 

@@ -148,9 +148,12 @@ pub struct ContextInUse {
 }
 
 impl ContextInUse {
-    /// Finds the context to use. It is the first of these that exists: the `named` context, `endpoints` without TLS, the
-    /// context that the user has selected in the `ContextFolder`, and 127.0.0.1:7170 without TLS. `named` is a name or a path,
-    /// as for [`ContextFolder::resolve`].
+    /// Finds the context to use. The first case that applies decides:
+    ///
+    /// 1. `named` is given: that context. It is a name or a path, as for [`ContextFolder::resolve`].
+    /// 2. `endpoints` isn't empty: these endpoints, without TLS.
+    /// 3. The user has selected a context in the `ContextFolder`: that context.
+    /// 4. Otherwise: 127.0.0.1:7170, without TLS.
     ///
     /// # Errors
     ///
@@ -197,7 +200,7 @@ impl ContextFolder {
     ///
     /// # Errors
     ///
-    /// For a name, as [`ContextFolder::of_user`]. Also if the argument is the content of a context.
+    /// If the argument is JSON text instead of a name or a path. For a name, also if [`ContextFolder::of_user`] fails.
     pub fn resolve(name_or_path: &Path) -> Result<PathBuf, ContextError> {
         // The user passed the JSON itself instead of a path. The error "could not read PATH" would then print all of it,
         // including the access token.

@@ -85,8 +85,8 @@ impl LockGuard {
         self.held.lock_delay
     }
 
-    /// Returns the state of the session, as it applies to this lock. It is also `Lost` if only this lock is lost. It is also
-    /// `Suspended` if the maximum hold time or the progress timeout has passed.
+    /// Returns the state of the session, with two exceptions. It returns `Lost` if this lock is lost, even if the session is
+    /// alive. It returns `Suspended` if the maximum hold time or the progress timeout has passed.
     pub fn state(&self) -> SessionState {
         self.held.state()
     }
@@ -120,8 +120,9 @@ impl LockGuard {
 
     /// Waits until the lock is lost or released, and returns the reason.
     ///
-    /// A lock from [`Client::lock`](crate::Client::lock) is lost as soon as its local lease ends. In all other cases, a missed
-    /// deadline only suspends the lock, and this future continues to wait until the client learns that the hold has ended. To
+    /// A lock from [`Client::lock`](crate::Client::lock) is lost as soon as its local lease ends. A lock of a `Session` that
+    /// you opened yourself only gets the state `Suspended` then. So does any lock whose maximum hold time or progress timeout
+    /// has passed. For a suspended lock, this future continues to wait until the client learns that the hold has ended. To
     /// stop your work in time, use [`LockGuard::suspended`].
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         let held = self.held.clone();

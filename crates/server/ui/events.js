@@ -24,8 +24,9 @@ const OTHER_EVENTS = {
 };
 
 /**
- * Yields the rows. The rows of one log entry have the same time, so sorting keeps them in this order. That is why
- * causes come before their effects here, for example a release before the next grant.
+ * Yields the rows. The rows of one log entry have the same time, so a sort by time can't order them. That is why this
+ * function yields causes before their effects, for example a release before the next grant.
+ * `accepted` has the writes that resources accepted. `late` has the writes of stale holders, rejected or not.
  */
 function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   // `text` is a function, so that only the visible rows create elements.

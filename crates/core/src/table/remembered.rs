@@ -73,7 +73,7 @@ impl EndedSessions {
         }
     }
 
-    /// Adds an ended session, and forgets the oldest ones if there are now more than `max`.
+    /// Adds an ended session, and calls `shrink` to keep at most `max`.
     pub(super) fn remember(&mut self, id: SessionId, session: EndedSession, max: u32) {
         self.by_key.insert(session.key, id);
         self.by_principal.entry(session.principal.clone()).or_default().push_back(id);
@@ -81,7 +81,7 @@ impl EndedSessions {
         self.shrink(max);
     }
 
-    /// Forgets the oldest sessions until at most `max` are left.
+    /// Forgets sessions until at most `max` are left. Each step drops the oldest one of the principal that has the most.
     pub(super) fn shrink(&mut self, max: u32) {
         while self.sessions.len() > max as usize
             && let Some((_, ids)) = self.by_principal.iter_mut().max_by_key(|(_, ids)| ids.len())

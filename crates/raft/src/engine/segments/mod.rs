@@ -48,7 +48,7 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 /// Maximum number of unused files that are kept for reuse. With the default settings, a purge frees about this many
 /// files, and the log fills as many again before the next purge.
 const SPARES_MAX: usize = 16;
-/// Writes have a multiple of this size. It must be at least the size of a memory page.
+/// The size of each write is a multiple of this number of bytes. It must be at least the size of a memory page.
 const BLOCK: usize = 4 << 10;
 /// Maximum size of a group of operations. Only its last item can exceed it.
 const GROUP_BYTES: usize = 1 << 20;
@@ -79,6 +79,8 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     let free = std::mem::take(&mut recovery.free);
     let mut supply = Supply::start(dir, segment_bytes, free, recovery.next_name).map_err(failed)?;
     let is_new = recovery.newest.is_none();
+    // The writer continues in `file`, which holds the segment with the number `sequence`. It writes only whole blocks, so
+    // `buffer` starts with the used part of the last block. `base` is the position of that block in the file.
     let (file, sequence, (buffer, base)) = match recovery.newest {
         Some(newest) => {
             // If the previous process was killed between a write and its fsync, the last frames are only in the page cache.
@@ -121,7 +123,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     threaded::start(dir, opened)
 }
 
-/// Returns the recovered data, with the newest entries.
+/// Returns what Raft needs at its start: the vote, the positions in the log, and the newest entries (the *tail*).
 fn recovered(state: &state::State, reader: &EntryReader) -> io::Result<Recovered> {
     let log = state.log.clone();
     let mut tail = Vec::new();

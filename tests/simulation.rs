@@ -1,7 +1,9 @@
 //! Runs complete nodes and clients on a simulated network, clock and disk, with random faults.
 //!
-//! `PALISADE_SIM_SEEDS` sets the number of seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens. Each seed has
-//! its own process, because tokio numbers its tasks per process, and a replay must get the same numbers.
+//! `PALISADE_SIM_SEEDS` sets the number of seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens.
+//!
+//! Seeds run in parallel, each in its own process. The course of a run depends on the IDs of its tasks, and tokio takes them from
+//! one counter per process. So parallel runs in one process would change each other's IDs, and a seed couldn't be replayed.
 
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 

@@ -54,6 +54,8 @@ def test_loss_cancels_only_the_block_of_that_lock(cluster, name):
 
 
 def test_loss_keeps_a_cancellation_from_outside(cluster, name):
+    """The lost lock cancels the task, and other code cancels it too. The task must end as canceled, not with LockLost."""
+
     async def main():
         async with connect_async(ttl=6).lock(name) as held:
             break_lock(cluster, held)

@@ -102,7 +102,7 @@ pub fn floor_of(table: &LockTable, lock: &LockName, slot: Slot) -> Token {
     }
 }
 
-/// Returns the lowest token that can be granted after this log index, which includes the token base.
+/// Returns the lowest token that a later log entry can grant. `applied` is the last applied log index plus the token base.
 fn lowest_token_after(applied: u64) -> Token {
     let next = applied.saturating_add(1).min(TOKEN_MAX);
     Token::new(next).expect("the number is between 1 and the highest token")
@@ -126,7 +126,7 @@ pub struct Floors {
 }
 
 impl Floors {
-    /// Creates the floors at the log index `applied`, which includes the token base. `held` must list all
+    /// Creates the floors at one point of the log. `applied` is its log index plus the token base. `held` must list all
     /// held slots.
     pub fn at(applied: u64, held: impl IntoIterator<Item = (LockName, Slot, Token)>) -> Self {
         let mut floors = Self { held: BTreeMap::new(), applied };
@@ -141,8 +141,8 @@ impl Floors {
         self.applied
     }
 
-    /// Applies the changes of one log entry. Its index includes the token base. Does nothing if the changes are
-    /// already included.
+    /// Applies the changes of one log entry. `index` is its log index plus the token base. Does nothing if the
+    /// changes are already included.
     pub fn entry(&mut self, index: u64, changed: impl IntoIterator<Item = SlotFloor>) {
         if index <= self.applied {
             return;

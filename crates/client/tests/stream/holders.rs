@@ -9,7 +9,7 @@ use palisade_proto::v1::response::Result as ResponseBody;
 
 use crate::fake::{Setup, finished, granted, orders, within_timeout};
 
-/// Acquires the lock with request 1, under token 40.
+/// Acquires the lock in session 7 with request 1, under token 40. `granted(7, 1, 40)` builds the same grant.
 async fn acquire_lock(setup: &mut Setup) -> LockGuard {
     let acquiring = tokio::spawn(setup.session.lock(orders()).acquire());
     let request = setup.stream.next_request().await;
@@ -72,7 +72,7 @@ async fn repeated_metadata_keeps_its_revision() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_after_a_break_fails_and_loses_the_guard() {
+async fn checkpoint_after_a_break_fails_and_marks_the_guard_lost() {
     let mut setup = Setup::start().await;
     let guard = acquire_lock(&mut setup).await;
     let saving = tokio::spawn(async move { (guard.save_checkpoint("page 8").await, guard) });

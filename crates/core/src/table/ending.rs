@@ -247,8 +247,9 @@ impl Session {
     /// Returns the tokens that the session holds, at most `ENDED_SESSION_TOKENS_MAX`. The table keeps them after the
     /// session has ended, so that a `Check` call can say how these holds ended.
     fn held_tokens(&self) -> Vec<(RequestNumber, Token)> {
-        // Skip acquisitions that have already released or lost one of their slots. All slots of an acquisition can have
-        // the same token, so a check would report the session's end reason for the slot that ended earlier, too.
+        // Skip acquisitions that have already released or lost one of their slots. The list has tokens but no slots, and all
+        // slots of an acquisition can have the same token. So if one slot was released and the session expired later, a check
+        // would wrongly report the released slot as expired.
         let complete = self.acquisitions.iter().filter(|(_, acquisition)| acquisition.holds_all());
         let held = complete.flat_map(|(number, acquisition)| {
             let tokens: Vec<_> = acquisition.held().iter().map(|part| part.token).collect();
@@ -287,7 +288,8 @@ impl Tenure {
 
 impl PendingDelay {
     /// Combines the lock-delays of two lost holders. The longer delay counts. It can end early only if both
-    /// holders named resources, and all of these resources must confirm.
+    /// holders named resources for early fencing, at most `DELAY_RESOURCES_MAX` in total. All of these resources must then
+    /// confirm that they reject the old token.
     fn join(self, other: Self) -> Self {
         let resources = if self.resources.is_empty() || other.resources.is_empty() {
             Vec::new()

@@ -40,7 +40,8 @@ enum Fault {
     WritesBeforeCommit,
     /// Treats lost high-water marks as if no token had been accepted yet.
     AcceptsLostMarks,
-    /// Ignores writes that skip the fence, so the suite can't show that its scenarios fail.
+    /// Drops the writes of `append_without_fence`. The test `without_fence` needs these writes to show that the store accepts
+    /// a stale write if it has no fence.
     IgnoresUnfencedWrites,
     IgnoresFloors,
     FloorLowersMark,

@@ -24,7 +24,8 @@ pub(crate) struct Call<'a> {
     pub(super) coordinator: &'a Arc<Coordinator>,
     pub(super) stream: &'a Arc<ClientStream>,
     pub(super) tag: u64,
-    /// The session that the caller has proved to own. For operations without a session, it is only copied to the response.
+    /// The session that the caller has proved to own. If the operation needs no session, this is the unchecked ID from the
+    /// request, which is only copied to the response.
     pub(crate) session: SessionId,
     pub(super) received: Moment,
 }
@@ -290,8 +291,8 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the error for a command whose session is expiring or has ended. While the expiry is pending, it is `OVERLOADED`,
-    /// so that the client retries and then learns that the session has expired.
+    /// Returns the error for a command whose session is expiring or has ended. If the expiry is proposed but not yet applied,
+    /// the error is `OVERLOADED`, so that the client retries and then learns that the session has expired.
     fn expiry_error(&self, command: &Command) -> v1::Error {
         let refusal: Option<Refusal> = self.coordinator.replica.read(|table| match command {
             _ if table.session(self.session).is_some() => None,

@@ -111,10 +111,11 @@ async fn ended_sessions_are_unbound_and_known_only_to_their_owner() {
     let ended = raw.ask(0, open()).await.session;
     root.end_sessions(&principal(WORKER), None).await.unwrap();
     let alive = raw.ask(0, open()).await.session;
-    // A stream keeps about 256 ended sessions bound. Opening more sessions than that makes the node unbind the ended one.
+    // The node unbinds a stream's ended sessions only after the stream has bound more than 256 sessions, so open 300 more.
     let requests = (0..300).map(|_| raw.request(0, open())).collect();
     raw.send(v1::ClientFrame { requests, ..Default::default() }).await;
     raw.ask(0, open()).await;
+    // The ended session is now unbound, so its request fails. The live one is still bound ("" means no error).
     for (session, error) in [(ended, "UNAUTHENTICATED"), (alive, "")] {
         assert_eq!(error_name(&raw.ask(session, Op::CloseSession(Default::default())).await), error);
     }

@@ -38,7 +38,7 @@ pub(crate) struct ServeArgs {
     /// Initial members of the cluster as name=host:port of the peer port; must be the same on all nodes
     #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_delimiter = ',', value_parser = member)]
     pub(crate) members: Vec<InitialMember>,
-    /// Peer addresses of one or more nodes of a running cluster; this node then never creates a cluster
+    /// Join a running cluster through the peer addresses of one or more of its nodes; this node then never creates a cluster
     #[arg(long, env = "PALISADE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// Address for clients (gRPC and HTTP)
@@ -56,8 +56,8 @@ pub(crate) struct ServeArgs {
     /// Promote a learner in place of a voter that has been unreachable for this time (at least 3s)
     #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
     pub(crate) replace_after: Duration,
-    /// Start the tokens of a new cluster above this token; tokens start at the current time, so this is needed only if an
-    /// earlier cluster had a clock that was ahead
+    /// Start the tokens of a new cluster above this token; by default they start at the Unix time in microseconds, so this is
+    /// needed only if an earlier cluster had a clock that was ahead
     #[arg(long, value_name = "TOKEN", value_parser = clap::value_parser!(u64).range(..TOKEN_BASE_MAX), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
@@ -106,10 +106,11 @@ pub(crate) struct ServeArgs {
     /// Interval between heartbeats of the leader
     #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) heartbeat: Duration,
-    /// Shortest random part of the election timeout
+    /// Shortest random wait between the end of a silent leader's lease and an election
     #[arg(long, value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_min: Duration,
-    /// Longest random part of the election timeout, and the lease of the leader; a failed leader is replaced within about twice this time
+    /// Longest random wait before an election, and also the length of the leader's lease; a failed leader is replaced
+    /// within about twice this time
     #[arg(long, value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_max: Duration,
     /// Raise the cluster version when all nodes have supported a newer one for this time
@@ -121,7 +122,7 @@ pub(crate) struct ServeArgs {
     /// Number of log entries after which a node takes a snapshot
     #[arg(long, default_value_t = 500_000, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_count: u64,
-    /// Number of log entries to keep before a snapshot, for slow followers
+    /// Number of log entries to keep although a snapshot covers them, so that slow followers can catch up
     #[arg(long, default_value_t = 200_000, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: u64,
     /// Maximum number of watch streams
@@ -144,7 +145,8 @@ pub(crate) struct LimitArgs {
     /// Maximum number of client connections; lowered if the process may not open enough files
     #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, hide_short_help = true)]
     connections_max: usize,
-    /// Maximum number of session streams; further ones fail with RESOURCE_EXHAUSTED
+    /// Maximum number of session streams (the gRPC streams that carry clients' lock requests); further ones fail with
+    /// RESOURCE_EXHAUSTED
     #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, hide_short_help = true)]
     streams_max: usize,
     /// Maximum number of unary calls in progress, including those that wait for a lock; further ones fail with OVERLOADED
@@ -166,7 +168,8 @@ pub(crate) struct LimitArgs {
     /// Maximum number of sequencers in one check; larger checks fail with BAD_ARGUMENT
     #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, hide_short_help = true)]
     check_items_max: usize,
-    /// Maximum number of checks whose signatures are verified at the same time; further ones fail with OVERLOADED
+    /// Maximum number of sequencers being verified and token floors being signed at the same time; further ones fail with
+    /// OVERLOADED
     #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, hide_short_help = true)]
     verifications_max: usize,
     /// Maximum number of requests per second from one client address, not counting keepalives on session streams; further ones
@@ -289,8 +292,8 @@ async fn run_until_signal(node: Node) -> Result<Exit, Failure> {
             _ = interrupt.recv() => "SIGINT",
         }
     };
-    // `keep_running` restarts the node within this process if the replicated log panics. Any other failure ends the
-    // process without flushing the log, which can be in any state then. The next start recovers it.
+    // `keep_running` restarts the node within this process if the Raft code panics. Any other failure ends the process
+    // without flushing the log, because the state of the log is then unknown. The next start recovers the log from the disk.
     let (node, signal) = keep_running(node, stop).await?;
     // `join!` polls `node.stop()` first. So the node already reports that it isn't ready when the log line appears.
     tokio::join!(node.stop(), async { tracing::info!(signal, "stopping the node") });

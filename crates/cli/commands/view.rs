@@ -116,7 +116,7 @@ fn slot_line(lock: &v1::Lock, slot: &v1::Slot) -> String {
     if let Some(delay) = &slot.lock_delay {
         let remaining = match delay.remaining_ms {
             // The remaining time is unknown, so show the whole lock-delay.
-            0 => format!("a delay of {}", millis(delay.delay_ms)),
+            0 => format!("at most {}", millis(delay.delay_ms)),
             remaining => millis(remaining),
         };
         return format!("{name}   in lock-delay for {remaining} after token {}", delay.ended_token);

@@ -63,8 +63,10 @@ impl Nodes {
     }
 
     /// Fails if the index of a log position belongs to an earlier incarnation, that is, to the cluster before its latest
-    /// bootstrap. Checking only when a stream opens isn't enough, because the client can learn of the new incarnation later, on
-    /// another connection.
+    /// bootstrap. The index includes the token base, so an old index is below the newest token base that the client has seen.
+    ///
+    /// Checking only when a stream opens isn't enough, because the client can learn of the new incarnation later, on another
+    /// connection.
     pub(crate) fn check_incarnation(&self, index: u64) -> Result<(), Status> {
         self.handle.settings.nodes.check_incarnation(index)
     }

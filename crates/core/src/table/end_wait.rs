@@ -15,7 +15,7 @@ impl LockTable {
             return Reply::Done;
         }
         let id = end.acquisition;
-        // `get_full` skips only holds in the compact form (`acquisitions.rs`), so it finds every waiter.
+        // Simple holds are stored in a compact form, which `get_full` doesn't return. Waiters are always stored in full.
         let waiting = self.sessions.get(&id.session).and_then(|s| s.acquisitions.get_full(id.number));
         let waits_with_timeout = waiting.is_some_and(|acquisition| {
             acquisition.state == AcquisitionState::Waiting && matches!(acquisition.wait, Wait::Timeout(_))

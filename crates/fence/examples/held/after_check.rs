@@ -4,7 +4,8 @@ use palisade_fence::{AcquisitionId, ClientName, HeldLock, LockName, Mode, NotHol
 
 use crate::pause::Pause;
 
-/// A held lock that pauses the process in its check. A fence calls `check` first, and compares the token afterwards.
+/// Wraps a held lock, and pauses the process after `check` has succeeded. A fence calls `check` first and compares the token
+/// afterwards, so the pause falls between the two.
 pub(crate) struct PausedAfterCheck<'a> {
     pub(crate) held: &'a dyn HeldLock,
     pub(crate) pause: &'a Pause,

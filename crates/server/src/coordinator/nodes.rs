@@ -27,6 +27,8 @@ impl Call<'_> {
 
     /// Validates the node names, and runs `change` in its own task, because it can take several log entries. The task sends the
     /// response. If this node stops leading first, the outcome is unknown.
+    ///
+    /// Always returns `None`, because the caller has nothing to propose to the log.
     fn change_nodes(
         &self,
         operation: &str,

@@ -22,6 +22,7 @@ async fn a_node_without_majority_keeps_rejecting_old_tokens() {
     let session = holder_client.open_session().await.unwrap();
     let held = hold(&session, "cut/held").await;
     let orders = Orders::new("cut/off", floor_watch.clone());
+    // `stale` is a token that becomes stale when its lease expires. A token is also the index of its grant in the log.
     soon("the watch has the grant", floor_watch.reached(stale)).await.unwrap();
     orders.write(stale).unwrap();
     eventually("the lease expires", async || orders.rejects(stale).then_some(())).await;

@@ -93,7 +93,7 @@ fn snake_case(method: &str) -> String {
     marked.collect::<String>()[1..].to_lowercase()
 }
 
-/// Checks operations that are methods of gRPC and HTTP, and also requests of a stream.
+/// Checks operations that can be sent in all three ways: as a gRPC call, over HTTP, and on a stream.
 macro_rules! check {
     ($matrix:ident; $($method:ident, $allowed:expr, $body:tt;)*) => {
         $(Box::pin($matrix.check(stringify!($method), Some(Op::$method), $allowed, json!($body))).await;)*

@@ -20,9 +20,13 @@ use crate::exit::Exit;
 #[derive(Debug, Args)]
 #[command(
     after_help = "A context is a JSON file with the addresses of the nodes, the authority of their certificates, \
-and an access token. Commands use the first of these: --context, PALISADE_CONTEXT, --endpoints or PALISADE_ENDPOINTS \
-(these two connect without TLS), and the selected context. A value that contains a slash or a dot is a file. Any other \
-value is the name of a context in ~/.config/palisade.
+and an access token.
+
+Commands use the context in --context or PALISADE_CONTEXT. If you also pass --endpoints, it replaces the addresses of \
+that context. If you name no context, --endpoints or PALISADE_ENDPOINTS connects without TLS. If you set none of these, \
+commands use the selected context.
+
+A NAME|FILE that contains a slash or a dot is a file. Any other value is the name of a context in ~/.config/palisade.
 
 Examples:
   palisade context new --key cluster.key --endpoints 10.0.0.1:7170,10.0.0.2:7170,10.0.0.3:7170
@@ -65,7 +69,7 @@ struct NamedArgs {
 
 #[derive(Debug, Args)]
 struct NewArgs {
-    /// Name of the new context, a file, or - for stdout; a named context becomes the selected one
+    /// Name or file of the new context, or - for stdout; with a name, the context is also selected
     #[arg(value_name = "NAME|FILE", default_value = "root")]
     name: PathBuf,
     /// File with the cluster key

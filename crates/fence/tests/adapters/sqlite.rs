@@ -122,7 +122,7 @@ fn setup() -> Setup {
 }
 
 #[test]
-fn accepted_token_counts_only_after_the_commit() {
+fn token_raises_the_mark_only_after_the_commit() {
     let Setup { subject, fence, cluster } = setup();
     let mut connection = connect(&subject.path);
     let (old, new) = (cluster.exclusive("a", 34), cluster.exclusive("a", 41));
@@ -146,7 +146,7 @@ fn accepted_token_counts_only_after_the_commit() {
     drop(transaction);
     assert!(old.check().is_err(), "the holder must know that it was rejected");
     assert_eq!(subject.lines(), ["old"]);
-    // The write that was rolled back counts as well, because its token was accepted.
+    // The statistics include the write that was rolled back, because its token was accepted.
     assert_eq!(fence.stats().counts(), Counts { claimed: 1, written: 2, stale: 1, other: 0 });
 }
 

@@ -44,7 +44,8 @@ fn repeated_report_has_no_effect() {
     }
     assert_eq!(reports(&test, a), before);
     test.report(a, 1, held, u64::MAX);
-    assert_eq!(test.report(a, 1, held, 0), Reply::Reported, "there is no higher number");
+    // No number follows `u64::MAX`, so a report with the "next number" counts as a repetition.
+    assert_eq!(test.report(a, 1, held, 0), Reply::Reported);
     assert!(test.events.is_empty());
 }
 

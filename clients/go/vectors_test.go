@@ -65,8 +65,7 @@ func TestLateResponseKeepsTheLongerLease(t *testing.T) {
 }
 
 func TestHedgeDelayDependsOnTheTTL(t *testing.T) {
-	// vectors.json calls the hedge delay "patience".
-	for _, v := range vectors(t, "patience") {
+	for _, v := range vectors(t, "hedge_delay") {
 		expect(t, "renew", renewHedgeDelay(v.TTL*ms)/ms, v.Renew)
 		expect(t, "lock", lockHedgeDelay(v.TTL*ms)/ms, v.Lock)
 	}

@@ -5,7 +5,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use tonic::Status;
 
-use super::{Channel, LOOK, RawSession, eventually};
+use super::{Channel, POLL_INTERVAL, RawSession, eventually};
 
 /// A session that makes unary calls to one node.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ impl Caller {
     pub(crate) async fn wait_for(mut self, acquire: v1::AcquireRequest) -> Result<v1::Grant, Status> {
         loop {
             match self.acquire(acquire.clone()).await {
-                Err(status) if is_transient(&status) => tokio::time::sleep(LOOK).await,
+                Err(status) if is_transient(&status) => tokio::time::sleep(POLL_INTERVAL).await,
                 result => return result,
             }
         }

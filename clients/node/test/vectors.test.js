@@ -32,8 +32,7 @@ test("a late response keeps the longer lease", () => {
 });
 
 test("the hedge delay depends on the TTL", () => {
-  // vectors.json calls the hedge delay "patience".
-  for (const { ttl_ms, renew, lock } of vectors.patience.cases) {
+  for (const { ttl_ms, renew, lock } of vectors.hedge_delay.cases) {
     assert.deepEqual([renewHedgeDelay(ttl_ms), lockHedgeDelay(ttl_ms)], [renew, lock]);
   }
 });

@@ -35,7 +35,7 @@ def test_longest_renewal_counts(case):
     assert lease.remaining(start) == case["safe_until"]
 
 
-@cases("patience")
+@cases("hedge_delay")
 def test_hedge_delay_depends_on_the_ttl(case):
     ttl = case["ttl_ms"] / 1000
     assert (int(hedge_delay(ttl) * 1000), int(poll_hedge_delay(ttl) * 1000)) == (case["renew"], case["lock"])

@@ -139,7 +139,7 @@ pub(super) fn rows(lock: &v1::Lock) -> Vec<Vec<String>> {
                 (mode(held.mode), held.token.to_string(), holders.join(","), ago(held.begun_at_us), lease)
             }
             (None, Some(delay)) => {
-                let remaining = millis(delay.remaining_ms.max(1));
+                let remaining = if delay.remaining_ms == 0 { dash() } else { millis(delay.remaining_ms) };
                 ("delay", dash(), dash(), dash(), remaining)
             }
             (None, None) => ("free", dash(), dash(), dash(), dash()),

@@ -121,19 +121,20 @@ async fn check_identity(kind: EngineKind) {
 #[tokio::test]
 async fn a_restarted_node_flushes_its_log_before_it_responds() {
     for kind in EngineKind::ALL {
-        let mut cluster = nodes(kind, 1);
+        let mut cluster = prepare_cluster(kind, 1);
         cluster.start_all().expect("the node starts");
         Holder::open(&cluster, 0).await;
         cluster.kill(0);
-        let file = wrap(&mut cluster, 0, &[]);
+        let file = run_under_strace(&mut cluster, 0, &[]);
         cluster.start_all().expect("the node starts again");
         Holder::open(&cluster, 0).await;
         cluster.signal(0, Signal::TERM);
         let trace = Trace::read(&file).await;
 
         let calls = exchanges(&trace.calls, &cluster.nodes()[0].client_address);
-        let responded = calls.iter().filter_map(|call| call.answered).min().expect("the node has responded");
-        let flushed = trace.flushed(&log_file(&cluster, kind, 0), 0);
+        let responded =
+            calls.iter().filter_map(|call| call.answered_at).min().expect("the node has responded");
+        let flushed = trace.flushed_at(&log_file(&cluster, kind, 0), 0);
         assert!(
             flushed.is_some_and(|at| at < responded),
             "{kind:?}: flush at {flushed:?}, response at {responded}"

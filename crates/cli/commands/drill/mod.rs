@@ -69,7 +69,7 @@ pub(crate) struct DrillArgs {
     verify: Option<String>,
     /// Maximum time for each run and for each wait for the lock
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
-    patience: Duration,
+    run_timeout: Duration,
     /// The command and its arguments, run without a shell
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -136,7 +136,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
             say!("palisade: {text}");
         }
     };
-    let (lock, limit) = (&arguments.name, arguments.patience);
+    let (lock, limit) = (&arguments.name, arguments.run_timeout);
     let config = |name: &str, ttl| {
         let mut config = client_config(globals, Some(name))?;
         config.ttl = ttl;
@@ -213,11 +213,11 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
 async fn judge_late_write(arguments: &DrillArgs, run: Run) -> Result<Verdict, Failure> {
     let rule =
         RejectionRule { code: arguments.rejected_exit_code, output: arguments.rejected_output.clone() };
-    Ok(match run.end(arguments.patience).await? {
+    Ok(match run.end(arguments.run_timeout).await? {
         Some(ended) => rule.judge(ended.status, &ended.output),
         None => Verdict::Inconclusive(format!(
             "the first run didn't end within {:?} after it continued",
-            arguments.patience
+            arguments.run_timeout
         )),
     })
 }
@@ -232,8 +232,9 @@ async fn verify(arguments: &DrillArgs, report: &mut Report) -> Result<(), Failur
     shell.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
     shell.env("PALISADE_DRILL_FIRST", report.first.to_string());
     shell.env("PALISADE_DRILL_SECOND", second.to_string());
-    let output = timeout(arguments.patience, shell.stderr(Stdio::inherit()).output()).await;
-    let output = output.with_context(|| format!("--verify didn't end within {:?}", arguments.patience))??;
+    let output = timeout(arguments.run_timeout, shell.stderr(Stdio::inherit()).output()).await;
+    let output =
+        output.with_context(|| format!("--verify didn't end within {:?}", arguments.run_timeout))??;
     report.verified = Some(output.status.success());
     if !output.status.success() {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

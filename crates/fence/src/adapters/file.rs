@@ -70,7 +70,7 @@ impl FileResource {
     /// Sets how long to wait for the file lock while another process has it, before a call fails with `Busy`. The default is 10
     /// s.
     #[must_use]
-    pub fn patience(mut self, timeout: Duration) -> Self {
+    pub fn busy_timeout(mut self, timeout: Duration) -> Self {
         self.lock_timeout = timeout;
         self
     }

@@ -188,7 +188,7 @@ fn leftover_temporary_files_are_ignored() {
 #[test]
 fn suspended_process_blocks_others_until_their_timeout() {
     let (cluster, subject) = setup(WriteMethod::Append);
-    let impatient = FileResource::open(&subject.path).unwrap().patience(Duration::from_millis(5));
+    let impatient = FileResource::open(&subject.path).unwrap().busy_timeout(Duration::from_millis(5));
     // This lock stands for a process that was suspended during a write.
     let other = File::create(subject.path.with_extension("lock")).unwrap();
     other.lock().unwrap();

@@ -47,8 +47,7 @@ public class VectorsTest {
 
     @Test
     public void hedgeDelayDependsOnTheTtl() throws IOException {
-        // vectors.json calls the hedge delay "patience".
-        for (Json vector : read("patience")) {
+        for (Json vector : read("hedge_delay")) {
             long ttl = vector.number("ttl_ms");
             assertEquals(vector.number("renew"), Request.immediate("renew", Map.of(), ttl).hedgeDelayMillis());
             assertEquals(vector.number("lock"), Request.lock(Map.of(), ttl, Long.MAX_VALUE).hedgeDelayMillis());

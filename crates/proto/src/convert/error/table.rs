@@ -219,8 +219,8 @@ impl ErrorName {
                 code: Code::Unavailable,
                 http: 503,
                 exit: 3,
-                meaning: "The node has not reached the log position after which the watch should continue. It tried for 2 s.",
-                advice: "Continue the watch at another node, or here later.",
+                meaning: "The node has not yet applied the log entries that it needs, for example to continue a watch or to check a new access token.",
+                advice: "Repeat the request at another node, or here later.",
             },
             Self::WatchTooSlow => Row {
                 name: "WATCH_TOO_SLOW",

@@ -120,7 +120,7 @@ fn a_new_leader_subtracts_all_minutes_but_the_first() {
 }
 
 #[test]
-fn each_leader_extends_a_long_lease_by_at_most_a_minute() {
+fn leader_changes_do_not_restart_a_long_lease() {
     let mut leader = Leader::ready();
     let session = leader.open_with(5 * MINUTE);
     leader.log_keepalive(session);

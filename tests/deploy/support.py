@@ -63,13 +63,21 @@ def base_image():
 
     It has only BASE_PACKAGES and their libraries. So a test fails if Palisade needs anything else.
     """
+    return import_image(base_files())
+
+
+def base_files():
     processor = run("dpkg", "--print-architecture")
     listed = map(Path, run("dpkg-query", "--listfiles", *(f"{name}:{processor}" for name in BASE_PACKAGES)).splitlines())
-    files = [path for path in listed if re.match(r"(/usr)?/(s?bin|lib)/", str(path)) and path.is_file()]
-    programs = [path for path in files if path.parent.name in ("bin", "sbin")]
+    return [Path("/bin/sh"), *(path for path in listed if re.match(r"(/usr)?/(s?bin|lib)/", str(path)) and path.is_file())]
+
+
+def import_image(files):
+    """Returns a new image with these files of this machine, and with the libraries of the programs among them."""
+    programs = [path for path in files if os.access(path, os.X_OK)]
     libraries = re.findall(r"(/\S+) \(0x", run("ldd", *programs, check=False))
     # Packages name some files through links such as /bin. The image gets these links, and each file in its real folder.
-    paths = {path.parent.resolve() / path.name for path in map(Path, [*files, *libraries, "/bin/sh"])}
+    paths = {path.parent.resolve() / path.name for path in map(Path, [*files, *libraries])}
     name = unique_name()
     with tempfile.NamedTemporaryFile() as file:
         with tarfile.open(file.name, "w") as tar:
@@ -81,6 +89,15 @@ def base_image():
             tar.add("/usr/share/base-passwd/group.master", "etc/group")
             tar.add("/usr/share/libc-bin/nsswitch.conf", "etc/nsswitch.conf")
         docker("import", file.name, name)
+    atexit.register(docker, "rmi", name, check=False)
+    return name
+
+
+@functools.cache
+def palisade_image():
+    """Returns an image from the Dockerfile of the repository."""
+    name = unique_name()
+    run(REPOSITORY / "scripts/image.sh", PROGRAM, name)
     atexit.register(docker, "rmi", name, check=False)
     return name
 

@@ -1,12 +1,12 @@
-"""Checks the systemd unit, and runs the commands of docs/install.md from the release archive in three containers."""
+"""Checks the systemd unit, and runs docs/install.md and docs/upgrade.md from the release archive in three containers."""
 
-import re
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
 
-from support import PROGRAM, REPOSITORY, Sandbox, base_image, code_blocks, docker, retry, run
+from machine import Machine
+from support import PROGRAM, REPOSITORY, Sandbox, code_blocks, retry, run
 
 UNIT = REPOSITORY / "deploy/systemd/palisade.service"
 # systemd rates the exposure of a service from 0 to 100. A service without restrictions gets 96.
@@ -28,54 +28,49 @@ class Unit(unittest.TestCase):
 
 
 class Archive(unittest.TestCase):
-    def test_install_page_starts_a_cluster_with_host_names(self):
+    def test_pages_install_and_upgrade_a_cluster(self):
         with tempfile.TemporaryDirectory() as folder, Sandbox() as sandbox:
             archive = run(REPOSITORY / "scripts/archive.sh", f"{folder}/dist", PROGRAM)
             run("tar", "-xzf", archive, "--strip-components=1", cwd=folder)
             self.assertNotRegex(run("readelf", "--sections", "--wide", f"{folder}/palisade"), r"\.symtab|\.debug_info")
-            page = code_blocks(Path(folder, "docs/install.md"), "sh")
-            machines = {name: start_machine(sandbox, name, f"{folder}/dist") for name in ["n1", "n2", "n3"]}
+            machines = [Machine(sandbox, name, f"{folder}/dist") for name in ["n1", "n2", "n3"]]
+            self.install(machines, code_blocks(Path(folder, "docs/install.md"), "sh"))
+            self.upgrade(machines, code_blocks(Path(folder, "docs/upgrade.md"), "sh")["# Upgrade a cluster"])
 
-            install = page.pop("Install the program")
-            for machine in machines.values():
-                shell(machine, install)
-            shell(machines["n1"], page.pop("Create the cluster key"))
-            key = shell(machines["n1"], "cat cluster.key")
+    def install(self, machines, page):
+        first, _, last = machines
+        install = page.pop("Install the program")
+        for machine in machines:
+            machine.shell(install)
+        first.shell(page.pop("Create the cluster key"))
+        key = first.shell("cat cluster.key")
 
-            configure = page.pop("Configure each node")
-            self.assertEqual(page.pop("Start each node"), f"systemctl enable --now {UNIT.stem}\n")
-            for name, machine in machines.items():
-                shell(machine, "cat > cluster.key", input=f"{key}\n")
-                shell(machine, configure.replace("NODE=n1", f"NODE={name}"))
-                start_service(machine)
-            take_lock = page.pop("Take a lock")
-            retry(lambda: self.assertIn("it works", shell(machines["n1"], take_lock)))
+        configure, start = page.pop("Configure each node"), page.pop("Start each node")
+        for machine in machines:
+            machine.shell("cat > cluster.key", input=f"{key}\n")
+            machine.shell(configure.replace("NODE=n1", f"NODE={machine.name}"))
+            machine.shell(start)
+            machine.shell("systemctl is-enabled palisade; systemctl is-active palisade")
+        # Each machine needs the context of this block for the upgrade. A second attempt must start without it.
+        take_lock = page.pop("Take a lock")
+        for machine in machines:
+            retry(lambda: self.assertIn("it works", machine.shell(f"rm -rf ~/.config\n{take_lock}")))
 
-            shell(machines["n3"], page.pop("Prevent a second bootstrap"))
-            docker("restart", "-t", 0, machines["n3"])
-            start_service(machines["n3"])
-            shell(machines["n1"], "palisade status --wait-ready --timeout 2m")
-            self.assertEqual(page, {}, "this test must run every section of the page")
+        prevent_bootstrap = page.pop("Prevent a second bootstrap")
+        for machine in machines:
+            machine.shell(prevent_bootstrap)
+        last.reboot()
+        retry(lambda: last.shell("systemctl is-active palisade"))
+        first.shell("palisade status --wait-ready --timeout 2m")
+        self.assertEqual(page, {}, "this test must run every section of the page")
 
-
-def start_machine(sandbox, name, files):
-    options = [f"--network-alias={name}.example.com", f"--volume={files}:/files:ro", "--workdir=/root"]
-    machine = sandbox.start(name, *options, base_image(), "sleep", "1h")
-    shell(machine, "cp /files/* .")
-    return machine
-
-
-def shell(machine, script, **options):
-    return docker("exec", "--interactive", machine, "bash", "-ec", script, **options)
-
-
-def start_service(machine):
-    """Runs the command of the installed unit with its user and variables. systemd itself would need a privileged container."""
-    unit = dict(re.findall(r"^(\w+)=(.*)", shell(machine, f"cat /etc/systemd/system/{UNIT.name}"), re.MULTILINE))
-    script = """
-        install -d -o {User} -m {StateDirectoryMode} /var/lib/{StateDirectory}
-        export {Environment} $(cat {EnvironmentFile})
-        umask {UMask}
-        chroot --userspec={User} / {ExecStart} &> /proc/1/fd/1 &
-    """
-    shell(machine, script.format(**unit))
+    def upgrade(self, machines, commands):
+        invocation = "systemctl show --property=InvocationID palisade"
+        for machine in machines:
+            # There is no newer release. A program still runs with text at its end, and the text identifies it.
+            machine.shell("printf newer >> palisade")
+            before = machine.shell(invocation)
+            machine.shell(commands)
+            self.assertEqual(machine.shell("tail --bytes=5 /usr/local/bin/palisade | tr -cd a-z"), "newer")
+            self.assertNotEqual(machine.shell(invocation), before, "the node must have restarted")
+        retry(lambda: self.assertRegex(machines[0].shell("palisade status"), "Healthy: .* 3 of 3 voters"))

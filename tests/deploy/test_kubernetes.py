@@ -10,7 +10,7 @@ import kubernetes_validate
 import yaml
 from cluster import wait_until
 from stateful_set import CONTAINER, DOCUMENTS, MANIFEST, POD, PORTS, SET, StatefulSet, pod_name
-from support import PROGRAM, REPOSITORY, TIMEOUT, Sandbox, base_image, code_blocks, docker, logs, retry, run, unique_name
+from support import PROGRAM, REPOSITORY, TIMEOUT, Sandbox, base_image, code_blocks, docker, logs, palisade_image, retry, run
 
 PAGE = REPOSITORY / "docs/kubernetes.md"
 COMMANDS = code_blocks(PAGE, "sh")
@@ -63,11 +63,8 @@ class Manifest(unittest.TestCase):
 
 class Pods(unittest.TestCase):
     def test_lock_survives_restarts_a_lost_volume_and_scaling(self):
-        image = unique_name()
-        run(REPOSITORY / "scripts/image.sh", PROGRAM, image)
-        self.addCleanup(docker, "rmi", image, check=False)
         with tempfile.TemporaryDirectory() as folder, Sandbox() as sandbox:
-            self.start_cluster(sandbox, image, folder)
+            self.start_cluster(sandbox, palisade_image(), folder)
             holder = self.start_holder(sandbox, folder)
             for step in [self.restart_pods, self.replace_volume, self.scale_up, self.scale_down, self.scale_up]:
                 step()

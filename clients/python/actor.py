@@ -30,6 +30,7 @@ class ThreadedLock:
 
     async def __aenter__(self):
         # Python delivers signals only to the main thread. To interrupt this lock's thread, make its wait raise `Canceled`.
+        # This needs the acquisition that `__enter__` waits for. So create it here, and make `_prepare` return it to `__enter__`.
         acquisition = self.lock._prepare(None)
         self.lock._prepare = lambda _: acquisition
         try:

@@ -3,10 +3,10 @@
 use crate::terminal::Terminal;
 use crate::{DEFAULT_SETUP, page};
 
-/// The commands and their expected output, in the format of a page.
+/// The commands and their expected output, written like an example in the docs.
 ///
-/// `short.py` has a lease of 6 s, so a job of 9 s needs renewals. In the last command, an admin breaks the lock while the job runs.
-/// The next renewal notices it.
+/// The first command creates `short.py`, a copy of `lock.py` with a lease of 6 s. So a job of 9 s needs renewals. In the last
+/// command, an admin breaks the lock while the job runs. The next renewal notices it.
 const PAGE: &str = r#"
 ```console
 $ sed 's/TTL_MS = 30_000/TTL_MS = 6_000/' examples/lock.py > short.py; grep -c 'TTL_MS = 6_000' short.py

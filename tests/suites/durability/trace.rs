@@ -13,14 +13,14 @@ pub(crate) struct Trace {
     pub(crate) calls: Vec<Call>,
 }
 
-/// Runs a node under strace from its next start on. Returns the file of the trace. `more` are further flags of strace.
-pub(crate) fn run_under_strace(cluster: &mut ProcessCluster, node: usize, more: &[&str]) -> PathBuf {
+/// Runs a node under strace from its next start on. Returns the file of the trace. `extra_flags` are passed to strace.
+pub(crate) fn run_under_strace(cluster: &mut ProcessCluster, node: usize, extra_flags: &[&str]) -> PathBuf {
     let file = cluster.directory().join(format!("{}.strace", cluster.nodes()[node].name));
     // With -D, the node and not strace is the child process, so signals reach the node.
     let flags = ["strace", "-D", "-f", "-yy", "-xx", "-s", "16777216", "--seccomp-bpf", "-o"];
     let mut words: Vec<_> = flags.iter().map(|&flag| flag.to_owned()).collect();
     words.extend([file.display().to_string(), "-e".to_owned(), format!("trace={}", strace::traced_calls())]);
-    words.extend(more.iter().map(|&flag| flag.to_owned()));
+    words.extend(extra_flags.iter().map(|&flag| flag.to_owned()));
     cluster.wrap(node, words);
     file
 }

@@ -234,7 +234,7 @@ impl Worker {
         Ok(self.client.report_rejections(&ResourceName::new(resource)?, writes, Duration::ZERO).await?)
     }
 
-    /// Verifies the sequencer, as a resource would. Fetches the keys again if the sequencer has an unknown one.
+    /// Verifies the sequencer, as a resource would. Fetches the keys again if it was signed with an unknown key.
     async fn verify(&self) -> anyhow::Result<VerifiedSequencer> {
         let Resource::Fenced { verifier, .. } = &self.resource else {
             return Err(anyhow!("a plain file can't check a sequencer"));

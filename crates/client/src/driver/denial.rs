@@ -32,8 +32,8 @@ impl Driver {
                 }
             }
         }
-        // If the client is being closed, end its background task now. It would wait for its sessions to be closed, but no node
-        // accepts the requests for that.
+        // If the client is being closed, end its background task now. Otherwise the task would wait for its sessions to be
+        // closed, although no node accepts the requests for that.
         if self.end_at.is_some() {
             self.end_by(tokio::time::Instant::now());
         }

@@ -77,12 +77,12 @@ impl Index {
                     self.chunks.pop_back();
                 }
             }
-            Change::Purge(from) => {
-                // All entries of a chunk are purged if the next chunk begins at `from` or earlier.
-                while self.chunks.get(1).is_some_and(|second| second.first <= from) {
+            Change::Purge(first_kept) => {
+                // All entries of a chunk are purged if the next chunk begins at `first_kept` or earlier.
+                while self.chunks.get(1).is_some_and(|second| second.first <= first_kept) {
                     self.chunks.pop_front();
                 }
-                if self.end <= from {
+                if self.end <= first_kept {
                     self.chunks.clear();
                 }
             }

@@ -1,5 +1,7 @@
-//! Provides files for new segments. It reuses files whose entries were purged, and creates new ones in advance on a
-//! separate thread. Creating a file is slow, because it is filled with zeros and synced.
+//! Provides files for new segments. A segment is one file of the log.
+//!
+//! `Supply` reuses files whose entries were purged, and creates new ones in advance on a separate thread. Creating a
+//! file is slow, because it is filled with zeros and synced.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -48,7 +50,7 @@ impl Supply {
             for job in todo {
                 match job {
                     Job::Create(name) => {
-                        // This fails if the log was closed meanwhile.
+                        // Sending can't fail, because `Supply` keeps the receiver until this thread has ended.
                         let _ = done.send(SegmentFile::create(&dir, name, bytes));
                     }
                     Job::Remove(path) => {

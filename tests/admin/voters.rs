@@ -59,6 +59,7 @@ async fn a_dead_node_is_removed_once_another_one_has_joined() {
     succeeds(&live, "remove-node n3", "n3 is not a member.").await;
     live.cluster.start_node(2).unwrap();
     live.wait_for_refusal(2, "n3 was removed from the cluster").await;
+    // Without n1, the cluster has a majority only if n4 really votes.
     live.cluster.kill(0);
     witness.finish().await;
 }
@@ -128,7 +129,7 @@ async fn a_removal_survives_a_killed_leader_after_each_entry() {
         let mut client = LockServiceClient::new(live.channel(leader));
         let names = vec![live.cluster.nodes()[removed].name.clone()];
         // The leader needs a second to notice that these two nodes are dead, so it still accepts the removal and writes the joint
-        // entry. It can't commit the entry, because it is the only one of the new voters that runs.
+        // entry. The entry can't be committed, because only one of the three new voters runs: the leader.
         live.cluster.kill(staying);
         live.cluster.kill(new);
         let _ = timeout(Duration::from_secs(2), client.remove_nodes(v1::RemoveNodesRequest { names })).await;

@@ -50,6 +50,7 @@ async fn every_kind_of_connection_works_with_a_context() {
     client.signed_floor(&name("a"), Slot(0), 0).await.unwrap();
     soon("a snapshot", client.watch(Filter::Lock(name("a")), From::Snapshot).next()).await.unwrap();
     soon("a floor", client.watch_floors_of(name("a")).reached(guard.token().get())).await.unwrap();
+    // Debug output must not reveal the access token.
     assert!(!format!("{config:?} {client:?} {session:?} {guard:?}").contains(&live.root_token()));
 
     live.pause(live.leader().await).await;
@@ -77,7 +78,7 @@ async fn an_access_token_is_not_sent_to_a_node_without_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_wrong_endpoint_fails_no_call() {
+async fn calls_succeed_although_one_endpoint_is_wrong() {
     let live = Live::start_secure(1).await;
     let mut context = live.root_context();
     // The first endpoint is the node's peer port. The client doesn't trust its certificate, and must try the next endpoint.

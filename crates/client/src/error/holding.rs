@@ -50,7 +50,7 @@ impl From<CallError> for ReleaseError {
 }
 
 impl ReleaseError {
-    /// Adds the reason that the guard already knows, if the cluster named none.
+    /// Adds the reason why the hold ended, if the lock guard knows it and the cluster named none.
     pub(crate) fn with_reason(self, known: Option<LostReason>) -> Self {
         match (self, known) {
             (Self::NotHeld { ended: None, superseded_by }, Some(LostReason::Ended(ended))) => {
@@ -60,7 +60,7 @@ impl ReleaseError {
         }
     }
 
-    /// Returns whether the lock was released.
+    /// Returns whether this request released the lock.
     pub fn effect(&self) -> Effect {
         match self {
             Self::Unavailable => Effect::Unknown,

@@ -133,7 +133,8 @@ impl SledResource {
         Self { marks, trees }
     }
 
-    /// Returns your trees, to read without a claim. Use them only if you don't write afterwards.
+    /// Returns your trees, to read without a claim. Don't base a write on what you read here: without a claim, an earlier holder
+    /// may still change the data.
     pub fn trees(&self) -> &[Tree] {
         self.trees.get(1..).unwrap_or_default()
     }

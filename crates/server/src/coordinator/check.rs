@@ -34,6 +34,8 @@ pub(crate) enum CheckItem {
 }
 
 impl Call<'_> {
+    /// Starts a task that answers the check on the caller's stream. Always returns `None`, because a check writes nothing to the
+    /// log.
     pub(crate) fn check(&self, request: &v1::CheckRequest) -> Option<Proposal> {
         let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
         let request = request.clone();
@@ -49,6 +51,7 @@ impl Call<'_> {
 }
 
 impl Coordinator {
+    /// Answers a check. If a result could be outdated, this node first confirms that it still leads.
     async fn check_confirmed(
         self: &Arc<Self>,
         check: &v1::CheckRequest,

@@ -8,6 +8,7 @@ use http::uri::Authority;
 
 use crate::config::ServerConfig;
 
+/// Decides from the headers of a request whether a web page of another site has sent it.
 pub(super) struct Origins {
     /// The host names that requests may use, besides IP addresses. `None` means all.
     hosts: Option<Vec<String>>,

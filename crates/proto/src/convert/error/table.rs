@@ -1,5 +1,6 @@
-//! The table of errors: name, gRPC code, HTTP status, exit code, meaning and advice (docs/spec.md, section
-//! 12).
+//! The table of errors: name, gRPC code, HTTP status, exit code, meaning and advice (`docs/spec.md`, section 12).
+//!
+//! In the texts, words such as `ended`, `holder` and `limit` name fields of the error message `v1::Error`.
 
 use tonic::Code;
 
@@ -27,7 +28,7 @@ impl ErrorName {
                 code: Code::NotFound,
                 http: 410,
                 exit: 5,
-                meaning: "The cluster has no session with this key or ID, or no longer remembers it.",
+                meaning: "The cluster has no session with this session key or ID, or no longer remembers it.",
                 advice: "**Stop the work.** Open a new session and acquire the lock again.",
             },
             Self::SessionExpired => Row {
@@ -59,8 +60,8 @@ impl ErrorName {
                 code: Code::PermissionDenied,
                 http: 403,
                 exit: 4,
-                meaning: "Another principal has opened a session with this key.",
-                advice: "Open a session with a new random key.",
+                meaning: "Another principal has opened a session with this session key.",
+                advice: "Open a session with a new random session key.",
             },
             Self::RequestTooOld => Row {
                 name: "REQUEST_TOO_OLD",
@@ -68,22 +69,22 @@ impl ErrorName {
                 http: 409,
                 exit: 1,
                 meaning: "The request number is below `first_incomplete`, so the result is no longer remembered.",
-                advice: "Send the request with a new number.",
+                advice: "Send the request with a new request number.",
             },
             Self::AlreadyEnded => Row {
                 name: "ALREADY_ENDED",
                 code: Code::FailedPrecondition,
                 http: 409,
                 exit: 1,
-                meaning: "The acquisition with this number has ended. The reason is in `ended`. It never gets the lock again.",
-                advice: "Acquire the lock with a new number.",
+                meaning: "The acquisition with this request number has ended, and never gets the lock again. The reason is in `ended`.",
+                advice: "Acquire the lock with a new request number.",
             },
             Self::BadArgument => Row {
                 name: "BAD_ARGUMENT",
                 code: Code::InvalidArgument,
                 http: 400,
                 exit: 2,
-                meaning: "A field has an invalid value, or the number was used for another request. `limit` has the allowed maximum or minimum, if there is one.",
+                meaning: "A field has an invalid value, or the request number was used for another request. `limit` has the allowed maximum or minimum, if there is one.",
                 advice: "Correct the field that the message names.",
             },
             Self::LockHeld => Row {
@@ -124,7 +125,7 @@ impl ErrorName {
                 http: 409,
                 exit: 1,
                 meaning: "The acquisition doesn't hold the lock under this token, so nothing has changed. If another client has the lock now, `holder` and `superseded_by` describe it.",
-                advice: "**Stop the work that needs the lock.** Check what it has written since the lock was lost.",
+                advice: "**Stop the work that needs the lock.** Check what this work has written since the lock was lost.",
             },
             Self::LimitReached => Row {
                 name: "LIMIT_REACHED",
@@ -156,7 +157,7 @@ impl ErrorName {
                 http: 503,
                 exit: 3,
                 meaning: "The node isn't the leader. Nothing has changed.",
-                advice: "Repeat the request with the same number. On a stream, `Leader` has the address of the leader.",
+                advice: "Repeat the request with the same request number. On a gRPC stream, the node's `Leader` message has the address of the leader.",
             },
             Self::NoQuorum => Row {
                 name: "NO_QUORUM",
@@ -172,7 +173,7 @@ impl ErrorName {
                 http: 504,
                 exit: 3,
                 meaning: "The request may have taken effect, or may still do so.",
-                advice: "Repeat the request with the same number. You get its result, and it takes effect only once.",
+                advice: "Repeat the request with the same request number. You get its result, and it takes effect only once.",
             },
             Self::Overloaded => Row {
                 name: "OVERLOADED",
@@ -228,7 +229,7 @@ impl ErrorName {
                 http: 429,
                 exit: 3,
                 meaning: "The client read its events too slowly, so the node closed the watch.",
-                advice: "Continue after the last position. Read faster, or watch fewer locks.",
+                advice: "Start a new watch from the last log position that you received. Read faster, or watch fewer locks.",
             },
             Self::NoClusterKey => Row {
                 name: "NO_CLUSTER_KEY",
@@ -244,7 +245,7 @@ impl ErrorName {
                 http: 401,
                 exit: 1,
                 meaning: "The sequencer was signed with an unknown key. It can be valid or forged.",
-                advice: "Fetch the public keys again, but not for every request. If that doesn't help, the holder can get a new sequencer once.",
+                advice: "Fetch the public keys again, but not for every request. If that doesn't help, the holder should get a new sequencer from the cluster, and retry once.",
             },
             Self::InvalidSignature => Row {
                 name: "INVALID_SIGNATURE",
@@ -316,7 +317,7 @@ impl ErrorName {
                 http: 410,
                 exit: 1,
                 meaning: "The holder missed its own deadline: the maximum hold time or the progress timeout.",
-                advice: "**Stop the work.** Acquire the lock again with a new number. You get a higher token.",
+                advice: "**Stop the work.** Acquire the lock again with a new request number. You get a higher token.",
             },
             Self::LockBroken => Row {
                 name: "LOCK_BROKEN",
@@ -332,7 +333,7 @@ impl ErrorName {
                 http: 409,
                 exit: 1,
                 meaning: "The acquisition was cancelled. It never gets the lock again.",
-                advice: "Acquire the lock with a new number.",
+                advice: "Acquire the lock with a new request number.",
             },
             Self::UnknownCall => Row {
                 name: "UNKNOWN_CALL",

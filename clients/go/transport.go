@@ -64,8 +64,9 @@ func newTransport(initial *settings) *transport {
 	return t
 }
 
-// reload reads the context file again, so that new credentials take effect without a restart. It keeps the previous settings if
-// the new ones have no TLS, or if the files are invalid, as they can be while somebody replaces them.
+// reload reads the context file again, so that new credentials take effect without a restart. It never turns TLS on or off: it
+// keeps the previous settings unless both the previous and the new ones have TLS. It also keeps them if the files are invalid, as
+// they can be while somebody replaces them.
 func (t *transport) reload() *settings {
 	previous := t.settings.Load()
 	if previous.tls == nil {

@@ -153,7 +153,7 @@ fn print(globals: &Globals, file: &Path, key: &ClusterKey, obstacles: &[String])
     if key.next_step() == RotationStep::Drop {
         writeln!(
             out,
-            "The last step also invalidates all sequencers and all contexts of root from before step 2."
+            "Step 3 also invalidates the sequencers and root contexts that were created before step 2."
         )?;
     }
     if steps_left > 0 {

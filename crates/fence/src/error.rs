@@ -162,7 +162,8 @@ pub enum FenceError {
     NoSequencer,
     /// The store failed. It is unknown whether the write took effect.
     #[error(
-        "{what} failed: {source}; the write may have taken effect, so read the data, then repeat it with the same token"
+        "{what} failed: {source}; the write may have taken effect, so read the data, \
+         then repeat the write with the same token"
     )]
     Storage {
         /// The operation that failed.

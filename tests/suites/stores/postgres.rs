@@ -306,7 +306,7 @@ fn writes_without_a_token_check_are_rejected() {
     ] {
         assert_eq!(subject.sql_state(unchecked), "PF428", "{unchecked}");
     }
-    // A check inside a savepoint counts for the whole transaction.
+    // If the savepoint is released instead of rolled back, its check counts for the rest of the transaction.
     subject
         .sql(&format!("BEGIN; SAVEPOINT s; {admit}; RELEASE s; UPDATE orders SET line = line; COMMIT"))
         .unwrap();

@@ -26,10 +26,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A request. Most variants have only the numbers that identify it. Everything else is in the records of the client's task
 /// (`record.rs`), and each copy is built from them when it is sent.
+///
+/// `session` is a session ID. Except in `Open`, `number` is the request number of an acquisition of that session.
 pub(super) enum Op {
     Open {
+        /// The session has no ID yet, so the client identifies it by this local number.
         number: u64,
     },
+    /// Proves on the current stream that the client owns the session.
     Bind {
         session: u64,
     },
@@ -217,8 +221,8 @@ impl RequestQueue {
     }
 
     /// Queues all requests without a response again, in their order and before all others. Paused requests follow at
-    /// the end, without the rest of their pause. Bindings are dropped, because they were only valid for the old stream
-    /// or leader.
+    /// the end, without the rest of their pause. `Op::Bind` requests are dropped, because they were only valid for the
+    /// old stream or leader.
     pub(super) fn requeue_unanswered(&mut self) {
         let in_flight = std::mem::take(&mut self.in_flight);
         self.unsent.extend(self.paused.drain(..));
@@ -242,15 +246,15 @@ impl RequestQueue {
     }
 
     /// Returns `Unavailable` to callers whose deadline has passed, and removes requests that are no longer needed.
-    /// `is_wanted` returns false if the client no longer has the session or the acquisition of a request.
+    /// `is_still_known` returns false if the client no longer has the session or the acquisition of a request.
     pub(super) fn remove_unwanted(
         &mut self,
         now: Instant,
         last_error: &str,
-        is_wanted: impl Fn(&Op) -> bool,
+        is_still_known: impl Fn(&Op) -> bool,
     ) {
-        self.unsent.retain_mut(|op| op.is_wanted(now, last_error) && is_wanted(op));
-        self.paused.retain_mut(|op| op.is_wanted(now, last_error) && is_wanted(op));
+        self.unsent.retain_mut(|op| op.is_wanted(now, last_error) && is_still_known(op));
+        self.paused.retain_mut(|op| op.is_wanted(now, last_error) && is_still_known(op));
         // Requests in flight stay until their response arrives, because they count toward the node's limit (`window`).
         // `is_wanted` is called here only to return `Unavailable` to callers whose deadline has passed.
         for copy in self.in_flight.values_mut() {

@@ -48,7 +48,7 @@ impl Voters {
     }
 
     /// Checks the configuration of a leader. Returns its description if it is new. Returns `None` for a configuration
-    /// that was seen before, and until the first one is committed.
+    /// that was seen before, and for the initial members of the cluster.
     pub(crate) fn observe(&mut self, leader: &Replica) -> Option<String> {
         let members = leader.membership();
         if self.seen.iter().rev().any(|seen| *seen == members) {
@@ -74,9 +74,9 @@ impl Voters {
         if BTreeSet::from_iter(names(members, true)).len() < voters.len() {
             return Err("each voter must have its own name");
         }
-        // The remaining rules apply when a leader chooses new voters. So skip them for the initial members, and for a
-        // configuration that isn't joint and has voters that were checked before, such as the one that completes a
-        // change.
+        // The remaining rules apply when a leader chooses new voters. So skip them for the initial members. Also skip
+        // them if the configuration isn't joint and its voters were checked before. For example, the configuration that
+        // completes a change has the same voters as the joint one before it.
         if before.is_empty() || self.seen.iter().any(|seen| seen.voters == *voters && !members.is_joint) {
             return Ok(());
         }
@@ -89,7 +89,7 @@ impl Voters {
         let followers = leader.followers();
         let has_no_log = |id| followers.get(id).is_some_and(|follower| follower.matched.is_none());
         if !members.is_committed && voters.difference(before).any(has_no_log) {
-            return Err("a learner must have confirmed entries before it votes");
+            return Err("a learner must confirm at least one log entry before it becomes a voter");
         }
         Ok(())
     }

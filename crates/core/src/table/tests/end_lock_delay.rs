@@ -22,6 +22,7 @@ fn lock_of_expired_holder_is_granted_after_the_delay() {
     let Some(SlotState::Delayed(delay)) = test.table.lock(&lock("l")).unwrap().slots.get(&Slot(0)) else {
         panic!("the slot is in lock-delay")
     };
+    // `ended` is the token of the hold that has ended.
     assert_eq!((delay.began, delay.delay, delay.ended), (LogIndex(began), DELAY, old_token));
     test.end_lock_delay(test.epoch(), "l", began);
     assert_eq!(test.granted(), [(b, 1)]);
@@ -36,7 +37,9 @@ fn lock_of_expired_holder_is_granted_after_the_delay() {
             lock: lock("l")
         })
     );
-    assert_eq!(test.holder("l").unwrap().2.get(), test.index);
+    // The token of the new holder is the log index of the `EndLockDelay` entry.
+    let (_, _, new_token) = test.holder("l").unwrap();
+    assert_eq!(new_token.get(), test.index);
 }
 
 #[test]
@@ -83,7 +86,8 @@ fn outdated_end_of_a_delay_has_no_effect() {
     test.expire(&[a]);
     let (old_epoch, first) = (test.epoch(), test.index);
     let epoch = test.new_leader(2);
-    // These commands come from a former leader, name the wrong start of the delay, and name the wrong lock.
+    // The first command comes from a former leader. The second names the wrong start of the delay, and the third the
+    // wrong lock.
     test.end_lock_delay(old_epoch, "l", first);
     test.end_lock_delay(epoch, "l", first - 1);
     test.end_lock_delay(epoch, "m", first);

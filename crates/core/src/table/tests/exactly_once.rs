@@ -61,7 +61,7 @@ fn repeated_try_is_refused_even_if_the_lock_is_free() {
     test.release(a, 1, "l", held);
     assert_eq!(test.acquire(request(b, 1, "l").no_wait()), first);
     assert!(test.holder("l").is_none());
-    // A request with a new number can succeed.
+    // A request with a new number succeeds. `token` panics unless the reply is a grant.
     token(&test.acquire(request(b, 2, "l").no_wait()));
 }
 
@@ -80,6 +80,8 @@ fn reused_number_with_other_content_is_refused() {
     assert!(test.holder("m").is_none());
 }
 
+/// The node fills in the cluster's default lock-delay, which can change before the client repeats its request. So two
+/// requests that differ only in this default count as the same request.
 #[test]
 fn repeated_request_may_have_another_default_delay() {
     let mut test = TestTable::new();
@@ -136,7 +138,7 @@ fn first_incomplete_never_decreases() {
 }
 
 #[test]
-fn end_below_first_incomplete_is_not_remembered() {
+fn release_below_first_incomplete_is_not_remembered() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");
@@ -155,6 +157,7 @@ fn too_many_remembered_results_refuse_new_requests() {
     let a = test.open("a");
     let first = test.hold(a, 1, "l");
     test.release(a, 1, "l", first);
+    // Request 2 never arrived. The session remembers that it was canceled, which counts as a result.
     test.cancel(a, 2);
     test.hold(a, 3, "l");
     let full = Refusal::LimitReached { limit: LimitName::OutcomesPerSession, max: 3 };
@@ -168,7 +171,7 @@ fn too_many_remembered_results_refuse_new_requests() {
 }
 
 #[test]
-fn release_and_cancel_add_no_results() {
+fn repeated_release_and_cancel_keep_a_single_result() {
     let mut test = TestTable::new();
     let a = test.open("a");
     let held = test.hold(a, 1, "l");

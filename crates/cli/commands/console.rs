@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_escapes_the_name_of_its_lock() {
+    fn timeline_url_escapes_the_lock_name() {
         let (overview, lock) =
             (overview(&Context::default(), "http://n1:7170/"), LockName::new("a/é &#+").unwrap());
         assert_eq!(

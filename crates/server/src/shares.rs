@@ -38,7 +38,7 @@ pub(crate) enum Counted {
     Call,
     /// A unary keepalive, or a request for the metrics. These have their own limit, so that waiting calls can't block them.
     Keepalive,
-    /// A request for a list that waits at the leader.
+    /// A list request that the leader has queued or is reading.
     List,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct Share {
     /// The leader reads one list at a time, under the mutex `Coordinator::list_turn`. A request locks this mutex first. So each
     /// principal has at most one request in line for `list_turn`, and principals take turns.
     pub(crate) next_list: tokio::sync::Mutex<()>,
-    /// Locked by the one watch of this principal that may send a snapshot.
+    /// A watch locks this mutex while it sends a snapshot, so this principal gets one snapshot at a time.
     next_snapshot: tokio::sync::Mutex<()>,
     /// The time at which this principal will have paused long enough for all the work that the leader has done for it. For
     /// example, 10 ms of work that begins now moves it 20 ms into the future.

@@ -30,7 +30,7 @@ pub(crate) struct RemoveNodeArgs {
 /// `palisade admin move-leader`
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit codes: 0 the node leads, 1 it has no vote or hasn't caught up, 3 no response in time."
+    after_help = "Exit codes: 0 the node is the leader, 1 it isn't a voter or hasn't caught up, 3 no response in time."
 )]
 pub(crate) struct MoveLeaderArgs {
     /// Name of the new leader [default: the follower with the most log entries]

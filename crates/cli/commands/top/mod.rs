@@ -21,7 +21,8 @@ use super::{Failure, status};
 use crate::args::{Format, Globals, duration};
 use crate::exit::Exit;
 
-/// Maximum number of stale holders to request. By default, the cluster remembers at most this many.
+/// Maximum number of rejection reports to request. Each is about one stale holder. By default, the cluster remembers at most this
+/// many.
 const REJECTIONS_MAX: u32 = 1_000;
 
 /// `palisade top`

@@ -23,7 +23,7 @@ use crate::mode::Mode;
 use crate::reply::{Deadlock, DeadlockStep};
 use crate::session::AcquisitionState;
 
-/// A task, identified by its session and its name.
+/// A node of the graph: a task, identified by its session and its name.
 pub(super) type Node<'a> = (SessionId, &'a TaskName);
 
 /// An acquisition that waits.
@@ -236,7 +236,7 @@ impl<'a> Graph<'a> {
         stuck
     }
 
-    /// Finds the shortest cycle through the first task by a breadth-first search over blocked tasks.
+    /// Finds the shortest cycle through the first task by a breadth-first search over stuck tasks.
     fn shortest_cycle(&self, stuck: &[bool]) -> Result<Option<Deadlock>, SearchLimitReached> {
         let mut reached_from: Vec<Option<(usize, &Blocked<'a>)>> = vec![None; self.tasks.len()];
         let mut next = VecDeque::from([0]);

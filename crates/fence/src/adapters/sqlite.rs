@@ -39,7 +39,8 @@ impl SqliteMarks {
         Ok(Self(()))
     }
 
-    /// Opens a database that was fenced before. Fails if its high-water marks are missing, because they may be lost.
+    /// Opens a database that was fenced before. Fails if the table of high-water marks is missing: without the earlier marks, the
+    /// fence would accept stale tokens.
     pub fn open(connection: &Connection) -> Result<Self, FenceError> {
         if exists(connection)? { Ok(Self(())) } else { Err(FenceError::NoMarks { store: STORE.to_owned() }) }
     }
@@ -98,8 +99,8 @@ impl<'a, 'c> FenceStore<&'a Transaction<'c>> for SqliteMarks {
     }
 }
 
-/// A connection and the high-water marks of its database. Threads of this process wait for each other. Other processes wait as
-/// long as the busy timeout of their connection.
+/// A connection and the high-water marks of its database. Threads that share this value take turns. While one of them writes,
+/// writers in other processes wait, at most for the busy timeout of their connection.
 #[derive(Debug)]
 pub struct SqliteResource {
     connection: Mutex<Connection>,
@@ -158,7 +159,8 @@ impl FenceStore for SqliteResource {
     }
 }
 
-/// Checks that a commit is durable, and takes the write lock of the database, so that nobody else can raise the mark.
+/// Checks that the connection is set to commit durably. Then takes the write lock of the database, so that nobody else can raise
+/// the mark.
 fn prepare_to_write(transaction: &Transaction<'_>) -> Result<(), FenceError> {
     let synchronous: i64 = transaction
         .pragma_query_value(None, "synchronous", |row| row.get(0))

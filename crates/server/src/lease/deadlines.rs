@@ -1,8 +1,9 @@
 //! Deadlines that holders set themselves (`docs/spec.md`, section 4): the maximum hold time (`hold_max`) and the progress
 //! timeout.
 //!
-//! The client sends a first progress report as soon as it has the grant. `hold_max` counts from the receipt of this report,
-//! and the progress timeout from that of the last one. Before the first report, the shorter of the two counts from the grant.
+//! The client sends a first progress report as soon as it has the grant. `hold_max` starts when the leader receives this report.
+//! The progress timeout starts again with each report. The first report itself must arrive within the shorter of the two times,
+//! counted from the grant.
 //!
 //! The holder counts the same deadlines from the time at which it *sent* the reports. So it considers its hold ended before the
 //! leader does.
@@ -41,7 +42,7 @@ pub(super) struct Holder {
     /// too late. `report_committed` corrects this. `Deadline::renew` never moves a deadline back, so `report_committed` first
     /// restores this value, and then renews from the time of receipt.
     previous_deadline: Moment,
-    /// The reports that aren't in the log yet. They delay the deadline of `report`, but not `hold_max_end`.
+    /// The number of reports that aren't in the log yet. They delay the deadline of `report`, but not `hold_max_end`.
     pending: PendingCount,
     /// The time of this holder's entry in the queue of timers.
     pub(super) check_at: Moment,

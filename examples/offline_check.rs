@@ -20,7 +20,7 @@ fn verifier(cluster: ClusterId, jwks: &str) -> Result<Verifier, KeyError> {
     Ok(Verifier::new(cluster, KeySet::from_jwks(jwks)?))
 }
 
-/// Handles a request. `verify` only proves the grant. `write` fails if a newer holder has written.
+/// Handles a request. `verify` also accepts a holder that has lost its lock. `write` fails if a newer holder has written.
 fn handle(verifier: &Verifier, orders: &Orders, sequencer: &str, order: &str) -> Result<usize, FenceError> {
     let held = verifier.verify(sequencer)?;
     orders.write(&held, |orders| {

@@ -242,7 +242,7 @@ async fn history_of_a_backup_equals_that_of_the_cluster() {
         };
         assert_eq!(live.http(0).post(&format!("/v1/{ending}"), &request).await.unwrap().status, 200);
     }
-    // The items are the 2,200 ended holds and the settings.
+    // Unlike `items` above, the command also counts ended holds. It finds 2,200 of them, and the settings.
     assert_eq!(run(&live, "backup b.jsonl").await["items"], 2_201);
     let mut expected = Vec::new();
     for arguments in [

@@ -1,5 +1,8 @@
-//! Tests that no secret, and no hash of one, appears in the data and output of a node, or in the environment and arguments of a
-//! process. The secrets are the cluster key, access tokens and session keys.
+//! Tests that no secret appears in the data and output of a node, or in the environment and arguments of a process. The secrets
+//! are the cluster key, access tokens and session keys.
+//!
+//! The test also searches for the plain SHA-256 of each secret. The lock table does store a hash of each session key, but it
+//! hashes a fixed prefix together with the key, so that hash is a different one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -45,6 +48,7 @@ async fn logs_snapshots_and_processes_contain_no_secret() {
     for token in [worker.clone(), live.root_token()] {
         secrets.extend([token.rsplit('.').next().unwrap().to_owned(), token]);
     }
+    // Each call opens a session and returns its session key.
     for number in 0..8 {
         secrets.push(lock_as(&live, &worker, &format!("orders/{number}")).await);
     }

@@ -17,11 +17,15 @@ class Held:
 
     name: str
     token: int
-    """The fencing token. It is higher than that of every earlier holder. Send it with every write."""
+    """The fencing token. Send it with every write.
+
+    It is higher than that of every earlier holder of the slot, except that shared holders that overlap get the same token.
+    """
     slot: int
     """The slot of a semaphore, from 0. Each slot has its own high-water mark."""
     shared: bool
     client: str
+    """The name under which others see this holder: `client_name` of `connect`, or its default."""
     sequencer: str
     """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key."""
 

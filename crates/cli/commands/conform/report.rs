@@ -1,4 +1,5 @@
-//! Formats the results of `palisade conform` as text and as JSON.
+//! Formats the results of `palisade conform` as text and as JSON. That command tests whether a service rejects stale and
+//! forged tokens.
 
 use serde_json::{Value, json};
 
@@ -26,7 +27,8 @@ pub(super) struct Report {
 impl Report {
     /// Returns whether no scenario failed.
     pub(super) fn is_ok(&self) -> bool {
-        self.counts()[1] == 0
+        let [_, failed, _] = self.counts();
+        failed == 0
     }
 
     /// Returns the numbers of passed, failed and skipped scenarios.

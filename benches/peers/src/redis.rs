@@ -46,7 +46,7 @@ impl Backend for Redis {
     }
 
     async fn open_leases(&self, node: usize, count: usize, ttl: Duration) -> Result<Box<dyn LeaseGroup>> {
-        // Redis has no leases, so a key with a TTL stands for each.
+        // Redis has no leases, so each lease is a key with a TTL.
         let mut connection = self.connect().await?;
         let ttl_ms = millis(ttl);
         let mut keys = Vec::with_capacity(count);

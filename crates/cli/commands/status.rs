@@ -23,7 +23,8 @@ use crate::output::{Output, Tone, span};
 #[command(after_help = "\
 `palisade doctor` also checks disks, clocks and limits.
 
-Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time. With --wait-ready, degraded is 1.")]
+Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time.
+With --wait-ready, a degraded cluster also gives exit code 1.")]
 pub(crate) struct StatusArgs {
     /// Show only what the contacted node knows itself; works without a quorum
     #[arg(long)]
@@ -174,7 +175,7 @@ pub(super) fn sentence(output: Output, status: &v1::GetStatusResponse) -> String
         leader => format!("leader {leader}"),
     };
     let listed_voters = status.nodes.iter().filter(|node| node.votes);
-    // With --local, the other voters weren't asked. Show only the number of voters then, instead of "2 of 3" ready.
+    // With --local, the other voters weren't asked. So print "3 voters", because "1 of 3 voters" would look like a failure.
     let voters = if listed_voters.clone().count() < status.voters as usize {
         status.voters.to_string()
     } else {

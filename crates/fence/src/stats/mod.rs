@@ -1,7 +1,7 @@
 //! Counts what the fences of a resource accept and reject, by lock and client.
 //!
-//! All fences of a resource can share one [`FenceStats`], also with the `SequencerLayer` of an HTTP or gRPC service. Its size is
-//! limited, because callers choose the names of clients and could otherwise fill the memory.
+//! All fences of a resource, and the `SequencerLayer` of an HTTP or gRPC service, can share one [`FenceStats`]. The number of its
+//! entries is limited, because clients choose their own names and could otherwise fill the memory.
 
 mod exposition;
 
@@ -48,7 +48,8 @@ pub struct Gap {
 pub struct ClientStats {
     /// The lock. `None` stands for all locks that don't protect this resource, and for requests without a valid sequencer.
     pub lock: Option<LockName>,
-    /// The client's name. `None` if it is unknown, or if there are more than [`CLIENTS_MAX`] clients.
+    /// The client's name. `None` stands for all clients without a known name, and for those that first used this lock after
+    /// the limit [`CLIENTS_MAX`] was reached.
     pub client: Option<ClientName>,
     /// The decisions.
     pub counts: Counts,

@@ -1,5 +1,5 @@
-//! An engine in memory for tests and simulations. In a simulated crash, it loses everything that wasn't synced, as a
-//! disk can in a power failure.
+//! Stores the Raft log in memory, for tests and simulations. In a simulated crash, this engine loses everything that
+//! wasn't synced, as a disk can in a power failure.
 //!
 //! Tests set how long an fsync takes. Operations that wait at the same time share an fsync. The engine uses tokio's
 //! clock, and no threads.
@@ -245,12 +245,12 @@ impl Durable {
             bytes <= TAIL_BYTES
         });
         let count = newest.count().max(1).min(self.records.len());
-        let last = self.first + self.records.len() as u64;
+        let next_index = self.first + self.records.len() as u64;
         Recovered {
             vote: self.vote,
             purged: self.purged,
             committed: self.committed,
-            log: (!self.records.is_empty()).then(|| (self.first, last - 1)),
+            log: (!self.records.is_empty()).then(|| (self.first, next_index - 1)),
             tail: self.records.iter().skip(self.records.len() - count).cloned().collect(),
         }
     }

@@ -36,7 +36,7 @@ pub(crate) struct Nodes {
 /// An action of the admin on a machine. The admin runs inside the simulation, and can't start or stop hosts from there.
 /// So it queues the action, and `Nodes::supervise` executes it between two steps of the simulation.
 pub(crate) enum MachineAction {
-    /// Starts a node that joins through these machines.
+    /// Starts a node that joins the cluster through these machines. The list is empty for an initial member.
     Start { join: Vec<usize> },
     /// Turns the machine off, and erases its disk.
     Destroy,
@@ -106,6 +106,8 @@ impl Nodes {
         nodes
     }
 
+    /// Runs the node of the machine with the index `number`. If the node shuts down, this stores the reason for
+    /// `supervise`, and waits until the machine is turned off.
     async fn run(self, number: usize) -> turmoil::Result {
         let mut config = config(number, self.world.scenario.nodes)?;
         let (host, storage) = {

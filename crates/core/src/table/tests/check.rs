@@ -45,6 +45,7 @@ fn expired_hold_is_never_current_again() {
     let old = test.hold(a, 1, "l");
     test.wait(b, 1, "l");
     test.expire(&[a]);
+    // The entry that expired the session has started the lock-delay. Its index identifies that delay.
     let began = test.index;
     assert_eq!(test.check(a, 1, "l", old), ended_as(EndReason::Expired, None, true));
     test.end_lock_delay(test.epoch(), "l", began);
@@ -78,6 +79,7 @@ fn hold_below_first_incomplete_is_known_as_ended() {
     let first = test.hold(a, 1, "l");
     test.cancel(a, 1);
     let second = test.hold(a, 2, "l");
+    // The session now forgets the results of requests 1 to 4. Only the slot still knows how the first hold ended.
     test.acquire(request(a, 5, "m").first_incomplete(5));
     assert_eq!(test.check(a, 1, "l", first), ended_as(EndReason::Cancelled, Some(second), false));
     test.release(a, 2, "l", second);

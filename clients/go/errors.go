@@ -9,7 +9,7 @@ import (
 var (
 	// ErrHeld matches the error of [Client.TryLock] if the lock has a holder or waiters, or is in its lock-delay.
 	ErrHeld = errors.New("palisade: the lock isn't free")
-	// ErrLost matches the errors of a lock that another client may hold by now. Stop the work.
+	// ErrLost matches the errors that say that you have lost the lock. Another client may hold it by now, so stop the work.
 	ErrLost = errors.New("palisade: the lock is lost")
 	// ErrUnlocked is the result of [Lock.Err] after [Lock.Unlock].
 	ErrUnlocked = errors.New("palisade: the lock was already unlocked")

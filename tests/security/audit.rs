@@ -58,7 +58,7 @@ async fn refusals_beyond_ten_a_second_are_only_counted() {
 }
 
 #[tokio::test]
-async fn the_slots_of_one_request_share_a_line() {
+async fn several_slots_of_one_request_are_logged_in_one_line() {
     let (live, root, worker) = start_with_worker(1, &[]).await;
     let key = lock_as(&live, &worker, "orders/1").await;
     let part = json!({ "lock": "orders/pool", "capacity": 9, "slots": 9 });

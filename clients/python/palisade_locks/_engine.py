@@ -19,7 +19,7 @@ from ._http import Pool
 
 T = TypeVar("T")
 
-# An exiting process waits at most this long for unlocks and reports that are on their way.
+# An exiting process waits at most this long for its unlock requests, and for the reports that fences send to the cluster.
 EXIT_SECONDS = 5
 
 log = logging.getLogger("palisade_locks")

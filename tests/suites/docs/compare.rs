@@ -2,7 +2,7 @@
 //!
 //! `…` stands for any text within a line, and for any lines if it is alone in a line. A number with more than three digits or with
 //! a point stands for any number, such as a token, an address or a time. Smaller numbers must be equal, because they can be exit
-//! codes. The width of spaces doesn't matter, because it depends on the values in a table.
+//! codes. Several spaces count as one, because the padding of a table's columns depends on its values.
 
 pub(crate) fn matches(shown: &[String], printed: &[String]) -> bool {
     let [line, shown @ ..] = shown else { return printed.is_empty() };

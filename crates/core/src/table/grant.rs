@@ -165,8 +165,10 @@ impl LockTable {
     fn inherited(&self, lock: &LockName, slot: Slot) -> Option<Arc<PreviousHolder>> {
         let memory = self.slot_memories.get(lock, slot)?;
         // A backup contains checkpoints, but not the last holders of slots. For a restored checkpoint, the holder that
-        // saved it stands in as the previous holder. Only a restore gives a checkpoint a version of at most the token
-        // base.
+        // saved it stands in as the previous holder.
+        //
+        // A save sets the checkpoint's version to the token base plus the log index, whereas a restore caps the version
+        // at the token base. So the version shows whether the checkpoint was restored.
         let is_restored = memory.checkpoint_changed.number <= self.header.token_base.get();
         let (token, client, ended) = match (&memory.last, &memory.checkpoint) {
             (Some(last), _) => (last.token, last.client.clone(), last.ended),

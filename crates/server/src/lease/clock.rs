@@ -154,7 +154,7 @@ impl LeaseClock {
         }
     }
 
-    /// Notes that a command or logged keepalive of a session was applied.
+    /// Notes that a command of a session was applied, or one of its keepalives that went through the log.
     ///
     /// Normally `end_activity` renews the lease, from the time at which the request was received. In two cases, this function
     /// renews it from now instead. That makes the lease a little too long, which is always safe.
@@ -166,7 +166,8 @@ impl LeaseClock {
         lease.last_command = index;
         // Count the opening of a session as its first renewal. That request has no `PendingActivity`, so nothing else records it.
         lease.last_renewal.get_or_insert(now);
-        // The reply can tell the client which locks it holds, so all its grants need their lock-delay from now on.
+        // `unnotified` lists the grants that could not be sent to the client, which therefore need no lock-delay. The reply to
+        // this command can tell the client which locks it holds, so all its grants need their lock-delay from now on.
         lease.unnotified.clear();
         if is_repeated_open || lease.expiring.is_some() {
             lease.renew(now);
@@ -276,8 +277,8 @@ impl LeaseClock {
 
     /// Returns how much later than scheduled a keepalive arrives `now`, as a fraction of the TTL. Only a metric uses this.
     ///
-    /// Returns `None` if the keepalive is on time, and for leases above a minute. The calculation assumes that the lease began
-    /// with its full TTL. A long lease can begin with less, in a new session or under a new leader.
+    /// Returns `None` if the keepalive is on time, and for TTLs above a minute. Such a lease can begin with less than its full
+    /// TTL, in a new session or under a new leader. The calculation assumes the full TTL, so its result would be wrong.
     pub(crate) fn lateness(&self, session: SessionId, now: Moment) -> Option<f64> {
         let deadline = &self.timers.sessions.get(&session)?.deadline;
         let used = deadline.length.saturating_sub(deadline.at.since(now));

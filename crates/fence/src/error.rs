@@ -149,10 +149,9 @@ pub enum FenceError {
         /// What makes the store unsafe.
         reason: String,
     },
-    /// Another write happened at the same time, and this one had no effect.
-    #[error(
-        "another write to {store} happened at the same time; nothing was written, so try again with the same token"
-    )]
+    /// Another write happened at the same time, and this one had no effect. The only exception is an object store that has lost
+    /// its response to this write: then the write may have taken effect.
+    #[error("another write to {store} happened at the same time; try again with the same token")]
     Contended {
         /// The store.
         store: String,

@@ -288,7 +288,7 @@ impl<S: FenceStore> Fence<S> {
         let mut write = Some(write);
         self.write_in((), held, move |data| match write.take() {
             Some(write) => write(data),
-            // The store calls this again after a conflict, but `write` can run only once. The first call had no effect.
+            // The store calls this again after a conflict, but `write` can run only once.
             None => Err(FenceError::Contended { store: "the resource".to_owned() }),
         })
     }

@@ -20,8 +20,9 @@ fn unknown_word(arguments: &str) -> Option<&str> {
     let top_help = help(&[]).unwrap();
     let mut command_help = top_help.clone();
     for (index, word) in words.iter().enumerate() {
-        let has_subcommands =
-            command_help.lines().any(|line| line.starts_with("Usage:") && line.ends_with("<COMMAND>"));
+        let has_subcommands = command_help.lines().any(|line| {
+            line.starts_with("Usage:") && (line.ends_with("<COMMAND>") || line.ends_with("[COMMAND]"))
+        });
         if !has_subcommands || *word == "help" || !word.starts_with(|c: char| c.is_ascii_lowercase()) {
             break;
         }

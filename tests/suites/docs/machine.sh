@@ -18,15 +18,37 @@ wait_until() {
 
 # Starts `palisade dev`, which selects its own context. A page without a script in setup/ gets only this.
 start_dev_cluster() {
-    command palisade dev "$@" &> dev.log &
+    "$(type -P palisade)" dev "$@" &> dev.log &
+    dev_cluster=$!
+    # Otherwise, a `wait` on the page would also wait for the cluster.
+    disown
     wait_until grep 'wrote the context' dev.log
     command palisade status --wait-ready --timeout 60s > /dev/null
+}
+
+# Sends SIGTERM to a process, and waits until it has ended.
+stop_process() {
+    kill "$1"
+    wait_until test ! -e "/proc/$1"
+}
+
+stop_dev_cluster() {
+    stop_process "$dev_cluster"
+    rm dev.log
 }
 
 # Starts the example service at 127.0.0.1:8080. It accepts orders only from the newest holder of orders/shard-7.
 start_example_service() {
     fenced_service --listen 127.0.0.1:8080 --lock orders/shard-7 --data orders.txt &> service.log &
+    example_service=$!
+    disown
     wait_until grep 'listening on' service.log
+}
+
+# Stops the example service, and deletes its data.
+stop_example_service() {
+    stop_process "$example_service"
+    rm orders.txt* service.log
 }
 
 # Creates an executable shell script. The first argument is its name, and the second one its text.
@@ -75,6 +97,7 @@ serve_on_each_machine() {
             words+=("$word")
         done
         command palisade "${words[@]}" &> "n$number.log" &
+        wait_until grep 'started the node' "n$number.log"
     done
 }
 

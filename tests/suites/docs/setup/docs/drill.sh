@@ -6,9 +6,8 @@ write_drill_job
 # Then the page builds the programs and starts everything itself. So its `cargo build` first removes what this script started.
 run_servers_in_background
 cargo() {
-    kill $(jobs -p)
-    wait
-    rm orders.txt* dev.log
+    stop_example_service
+    stop_dev_cluster
     remove_programs_from_path
     command cargo "$@"
 }

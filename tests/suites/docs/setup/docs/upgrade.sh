@@ -1,8 +1,6 @@
 # Creates a cluster with this release, and restarts it as the next release (see "Upgrades" in CONTRIBUTING.md).
 start_dev_cluster --data-dir data
-kill $!
-wait $!
-rm dev.log
+stop_dev_cluster
 PALISADE_TEST_NEXT_VERSION=1 start_dev_cluster --data-dir data
 wait_until sh -c 'palisade status | grep "Cluster version 1 becomes 2"'
 

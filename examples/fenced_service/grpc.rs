@@ -102,7 +102,7 @@ pub(crate) fn done(result: Result<(), FenceError>) -> Result<Nothing, Status> {
     result.map(|()| Nothing {}).map_err(|error| status(&error))
 }
 
-/// Converts an error of the fence to a status. For a stale token, the metadata contains both tokens.
+/// Converts an error of the fence to a status. For a stale token, the metadata contains it and the lowest accepted token.
 fn status(error: &FenceError) -> Status {
     let response = grpc_response::<Body>(error);
     Status::from_header_map(response.headers())

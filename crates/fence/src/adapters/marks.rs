@@ -24,7 +24,8 @@ struct Entry {
 }
 
 impl Marks {
-    /// Applies the step to the map, and returns the new mark. If the token is stale, it fails and changes nothing.
+    /// Applies the step to the map, and returns the new mark, or `None` if the slot has none. If the token is stale, it fails
+    /// and changes nothing.
     pub(super) fn apply(&mut self, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
         let mark = step.next(self.0.get(&step.key).copied())?;
         match mark {

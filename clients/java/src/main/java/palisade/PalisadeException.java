@@ -1,6 +1,6 @@
 package palisade;
 
-/** An error of the cluster, of the connection or of the context. */
+/** An error from the cluster, a failed connection, or an invalid context file. */
 public sealed class PalisadeException extends RuntimeException permits LockLostException {
     private static final long serialVersionUID = 1;
 
@@ -19,7 +19,10 @@ public sealed class PalisadeException extends RuntimeException permits LockLostE
         this.advice = advice;
     }
 
-    /** Returns the stable name, such as {@code PERMISSION_DENIED}. {@code palisade explain} describes the cluster's names. */
+    /**
+     * Returns the stable name of the error, such as {@code PERMISSION_DENIED}. For an error from the cluster,
+     * {@code palisade explain NAME} describes it.
+     */
     public String name() {
         return name;
     }

@@ -3,9 +3,12 @@
 
     ./report.py data/*.jsonl [--into PAGE] [--plot FILE]
 
-The speed of a machine changes over time, so services are only compared within a round. The tables show the median of these
-ratios, the lowest and the highest. A *peer* is another service. README.md explains the workloads W1 to W5. A measurement is
-*void* if it failed, if a lock had two holders, or if over 1 % of its requests failed. Then it doesn't count, but it is listed.
+A *round* measures every service once. The speed of a machine changes over time, so ratios between services are only taken within
+a round. The tables show the median of these ratios, the lowest and the highest. README.md explains the workloads W1 to W5.
+A *peer* is a service that Palisade is compared with. The peer `floor` is the *bare log*, which only replicates entries and so
+shows what the machine can do at most. It has nothing to do with token floors.
+
+A measurement is *void* if it failed, a lock had two holders, or over 1 % of its requests failed. It is listed, but doesn't count.
 """
 import argparse
 import json

@@ -84,6 +84,7 @@ def frozen_holder_detects_the_loss_when_it_resumes(test):
     held = a.hold(test.name, lock_delay_ms=0)
     a.process.send_signal(signal.SIGSTOP)
     following = b.hold(test.name)
+    # `a` is still frozen, so this request waits until `a` continues.
     check = a.check(held)
     a.process.send_signal(signal.SIGCONT)
     check.fails_with("lost")

@@ -1,12 +1,12 @@
-//! Runs a command while a lock is held, and stops it when the lock is lost. This is the core of `palisade lock`.
+//! Runs a command while a lock is held, and ends it when the lock is lost. This is the core of `palisade lock`.
 //!
 //! The command runs without a shell in its own process group. This process forwards signals such as SIGTERM to that group,
 //! and lends it the terminal. When the lock is lost, the group gets SIGTERM and, after a grace period, SIGKILL. [`watch`]
 //! returns when all processes of the group have ended, so the lock isn't released while the command still works. With
-//! `--foreground`, the command has no group of its own, and only its first process is stopped.
+//! `--foreground`, the command has no group of its own, and only its first process is terminated.
 //!
-//! A process that left the group (`setsid`) or works on another machine isn't stopped. Only the resource can reject its
-//! writes, by their token.
+//! A process that left the group (`setsid`) or works on another machine isn't terminated. Only the resource can reject
+//! its writes, by their token.
 
 mod command_files;
 mod exec;
@@ -36,7 +36,7 @@ pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, inherited_l
 pub(crate) use self::signals::{Signals, stop_self};
 pub(crate) use self::terminal::Terminal;
 
-/// The command to run, and how to stop it.
+/// The command to run, and how to terminate it.
 pub(crate) struct Program<'a> {
     /// Names of the locks, for messages.
     pub(crate) lock: &'a str,
@@ -50,9 +50,9 @@ pub(crate) struct Program<'a> {
 /// The process group in which the command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessGroup {
-    /// Its own group. All processes of the group are stopped with the command.
+    /// Its own group. All processes of the group are terminated with the command.
     OwnGroup,
-    /// The group of this process. Only the command itself is stopped, not its child processes.
+    /// The group of this process. Only the command itself is terminated, not its child processes.
     Foreground,
 }
 
@@ -69,8 +69,8 @@ pub(crate) struct Ended {
 /// Waits until the command has ended, or until `lost` returns the reason why the lock was lost. Then it ends all processes
 /// of the command.
 ///
-/// `held` returns whether the lease is still valid. It is called before a stopped command continues, and after the command
-/// has ended.
+/// `held` returns whether the lease is still valid. It is called before SIGCONT is forwarded to the command, because this
+/// process may have been suspended past its lease. It is also called after the command has ended.
 pub(crate) async fn watch(
     mut child: Child,
     program: &Program<'_>,

@@ -111,9 +111,9 @@ where
     }
 
     async fn confirm(&self, PendingFloor { lock, slot, floor, .. }: PendingFloor) -> Result<(), String> {
-        // The last argument is the log index that the node must have applied before it responds. The floor can serve as that
-        // index, because tokens and the log indexes of the API both include the token base. So a node that is behind doesn't
-        // return an older floor.
+        // A node that is behind would return an older floor. So the last argument names a log index that the node must have
+        // applied before it responds. The floor can serve as that index: a token is a log index plus the token base, and the
+        // API expects log indexes in the same form.
         let signed =
             self.client.signed_floor(&lock, slot, floor.get()).await.map_err(|why| why.to_string())?;
         if signed.floor < floor.get() {

@@ -1,5 +1,6 @@
-//! Does the periodic work of the client's background task (`Driver`), every [`TICK`]. It sends keepalives, suspends sessions
-//! whose lease has ended, and returns errors to callers whose deadline has passed. The code also calls a keepalive a *renewal*.
+//! Does the periodic work of the client's background task (`Driver`), every [`TICK`]. It sends keepalives, and returns errors
+//! to callers whose deadline has passed. When the local lease of a session has ended, it marks the session as `Suspended`, or as
+//! `Lost` if `Client::lock` opened it and got the lock. The code also calls a keepalive a *renewal*.
 //!
 //! `Moment` is a time on the clock for leases, which also runs while the machine is suspended. Timeouts use tokio's `Instant`.
 
@@ -16,7 +17,7 @@ use super::request_queue::Op;
 use super::{Driver, Reconnect, Renewal, SessionState, TICK};
 use crate::error::{AcquireError, CallError, LostReason};
 
-/// If a keepalive is due, it also renews the sessions whose own keepalive is due soon: within their TTL divided by this number.
+/// A session is renewed early, by up to its TTL divided by this number, if it can share the keepalive of another session.
 const BATCH_FRACTION: u32 = 12;
 /// The client logs a warning if the process was paused for longer than the TTL divided by this number.
 const PAUSE_FRACTION: u32 = 4;
@@ -72,8 +73,8 @@ impl Driver {
         }
     }
 
-    /// Returns one keepalive for all sessions that need one now or soon. `None` if there are none. A ping is a keepalive
-    /// without sessions.
+    /// Returns one keepalive for all sessions that need one now or soon. If there are none, it returns `None`, or a ping
+    /// if one is due. A ping is a keepalive without sessions.
     pub(super) fn next_renewal(&mut self, sent: Moment) -> Option<v1::RenewSessions> {
         self.renew_wanted = false;
         let is_ping = std::mem::take(&mut self.ping_wanted);

@@ -19,6 +19,7 @@ def tokens_increase_with_every_grant(test):
 @scenario
 def waiter_gets_the_lock_after_release(test):
     a, b = test.actor(), test.actor()
+    # The lock-delay must not apply after a release. It is long, so that the scenario fails if it does.
     held = a.hold(test.name, lock_delay_ms=60_000)
     waiting = b.lock(test.name)
     test.wait_for_queue(1)

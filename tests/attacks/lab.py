@@ -1,7 +1,7 @@
 """The test runner of the attacks. A *case* is one attack: a function with the decorator `@case`.
 
 `main` prepares a temporary directory with Python packages and protobuf stubs, and then starts the script again in new
-Linux namespaces. There, only loopback exists, and every process and mount ends with the run. The second start runs the
+Linux namespaces. There, only loopback exists, and every process and mount ends with the run. This inner process runs the
 cases, and prints one line for each.
 """
 
@@ -20,7 +20,7 @@ from pathlib import Path
 
 CASES = {}
 REPOSITORY = Path(__file__).resolve().parents[2]
-INSIDE = "LAB_DIR" in os.environ  # true in the second start, which has the namespaces and the Python packages
+INSIDE = "LAB_DIR" in os.environ  # true in the inner process, which has the namespaces and the Python packages
 DIR = Path(os.environ.get("LAB_DIR", "."))  # the temporary directory, once `main` has prepared it
 BINARY = DIR / "palisade"
 CHECKOUT = DIR / "checkout"
@@ -45,7 +45,10 @@ def assert_safe(condition, message):
 
 
 def case(name, **options):
-    """Registers a case. The first line of its docstring is its title; `options` are passed to the `call` of `main`."""
+    """Registers a case. The first line of its docstring is its title.
+
+    `main` has a parameter `call`, the function that runs a case. It gets `options` as keyword arguments.
+    """
 
     def register(function):
         CASES[name] = function, options

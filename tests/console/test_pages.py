@@ -15,7 +15,8 @@ from scenes import INVOICES
 
 THEMES_AND_WIDTHS = [(theme, width) for width in (420, 1440) for theme in ("dark", "light")]
 STEPS = ["Lock granted", "Holder went silent", "Lock lost", "New holder", "Late write rejected"]
-# After a change of the leader, a report can be missing or count twice.
+# Resources report their writes to the leader. After a change of the leader, a report can be missing or count twice, so
+# this pattern accepts any number from 1 to 9.
 REJECTED = re.compile(r"invoices-db rejected [1-9] late write")
 
 
@@ -208,6 +209,7 @@ class Pages(ConsoleTest):
         self.page.keyboard.press("Tab")
         self.page.keyboard.press("Enter")
         expect(self.page.locator("main")).to_be_focused()
+        # The key "/" opens the search, and "ing/inv" matches billing/invoices.
         self.page.keyboard.type("/ing/inv")
         expect(self.page.locator("tbody th")).to_have_text([INVOICES])
         self.page.keyboard.press("Enter")
@@ -226,6 +228,7 @@ class Pages(ConsoleTest):
 
     def test_wrong_addresses_are_explained(self):
         self.tolerated.append("status of 400")
+        # Every JavaScript object has the properties `constructor` and `__proto__`. They must not count as a page or a sort order.
         self.tab.open("constructor")
         self.tab.sees("There is no such page")
         for path, text in {

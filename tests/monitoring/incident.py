@@ -62,12 +62,14 @@ def normal_work_raises_nothing(cluster, monitor):
 
 
 def frozen_holder_expires_and_writes(cluster, monitor):
+    """Freezes holder.py, whose client name is `careless`, until it loses its lock. Then makes it write with its old token."""
     path = cluster.folder / "orders.db"
     database = sqlite3.connect(path, isolation_level=None)
     database.execute("CREATE TABLE orders AS SELECT 0 AS token")
     script = Path(__file__).with_name("holder.py")
 
     def write(expected="rejected"):
+        # The holder tries one write for each line of input, and prints the result.
         print(file=holder.stdin, flush=True)
         assert holder.stdout.readline().strip() == expected
 

@@ -58,10 +58,12 @@ def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_pa
     run("-c", "import migrate, runpy; runpy.run_module('orders', run_name='__main__')")
 
     port = free_port()
+    # The last shell block of the page is a `palisade conform` command. Run it against the service, on a free port.
     _, *arguments = shlex.split(code_blocks("FENCING.md", "sh")[-1].replace("\\\n", "").replace("8080", str(port)))
     with python(*SERVERS[framework].split(), str(port), stdout=None, stderr=None) as server:
         wait_until(lambda: is_listening(server, port), "the service listens")
         result = subprocess.run(
             [PROGRAM, *arguments], env=cluster.environment, capture_output=True, text=True, timeout=HANG_SECONDS
         )
+    # `conform` skips the scenario that restarts the service, because the command has no `--restart`.
     assert result.returncode == 0 and " 0 failed, 1 skipped" in result.stdout, result.stdout + result.stderr

@@ -1,7 +1,8 @@
 //! Converts messages to and from JSON. `build.rs` derives most of the code, and this module contains the rest.
 //!
-//! Numbers are JSON numbers, because tokens, sessions and log indexes are below 2^53. Enums are lowercase strings, and
-//! `null` stands for an unspecified value. Responses have all their fields.
+//! Unlike in protobuf's standard JSON mapping, 64-bit integers are JSON numbers. Tokens, session IDs and log indexes are
+//! below 2^53, so JavaScript reads them exactly. Enums are lowercase strings, and `null` stands for an unspecified value.
+//! Responses include the fields that have their default value.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;

@@ -11,7 +11,7 @@ const LOCK: &str = "orders/shard-7";
 /// A sequencer that was signed with the Ed25519 key whose 32 secret bytes are all 1. Another implementation has verified it.
 const KNOWN: &str = include_str!("known_sequencer.txt");
 
-fn text(cluster: &SigningCluster) -> String {
+fn valid_sequencer(cluster: &SigningCluster) -> String {
     cluster.sign(&cluster.header(), &cluster.statement(LOCK, 0, Mode::Exclusive, 34))
 }
 
@@ -20,7 +20,7 @@ fn known_sequencer_is_still_valid() {
     let cluster = SigningCluster::new(1);
     assert_eq!(
         KNOWN.trim_end(),
-        text(&cluster),
+        valid_sequencer(&cluster),
         "the format of sequencers must not change, because deployed resources rely on it"
     );
     let presented = cluster.verifier().verify(KNOWN.trim_end()).unwrap();
@@ -35,7 +35,7 @@ fn known_sequencer_is_still_valid() {
 #[test]
 fn sequencer_with_any_changed_byte_is_rejected() {
     let cluster = SigningCluster::new(1);
-    let text = text(&cluster);
+    let text = valid_sequencer(&cluster);
     // The cache must not accept a changed sequencer either.
     cluster.verifier().verify(&text).unwrap();
     for at in 0..text.len() {
@@ -77,7 +77,7 @@ fn other_types_and_algorithms_are_rejected() {
         let outcome = cluster.verifier().verify(&cluster.sign(&header, &statement));
         assert!(matches!(outcome, Err(FenceError::WrongPurpose { .. })), "{typ} {alg}: {outcome:?}");
     }
-    let unsigned = text(&cluster).rsplit_once('.').map(|(input, _)| format!("{input}.")).unwrap();
+    let unsigned = valid_sequencer(&cluster).rsplit_once('.').map(|(input, _)| format!("{input}.")).unwrap();
     assert!(matches!(cluster.verifier().verify(&unsigned), Err(FenceError::Malformed(_))));
 }
 
@@ -88,7 +88,10 @@ fn floor_and_sequencer_are_not_interchangeable() {
     let verified = cluster.verifier().floor(&floor).unwrap();
     assert_eq!((verified.statement().lock.as_str(), verified.statement().floor.get()), (LOCK, 35));
     assert!(matches!(cluster.verifier().verify(&floor), Err(FenceError::WrongPurpose { .. })));
-    assert!(matches!(cluster.verifier().floor(&text(&cluster)), Err(FenceError::WrongPurpose { .. })));
+    assert!(matches!(
+        cluster.verifier().floor(&valid_sequencer(&cluster)),
+        Err(FenceError::WrongPurpose { .. })
+    ));
     let theirs = SigningCluster::new(2).floor(LOCK, 0, 35);
     assert!(matches!(cluster.verifier().floor(&theirs), Err(FenceError::UnknownKey { .. })));
     // The key is valid, but the claims name another cluster.
@@ -135,7 +138,7 @@ fn sequencer_of_another_cluster_is_rejected() {
 #[test]
 fn cached_sequencer_of_a_removed_key_is_rejected() {
     let cluster = SigningCluster::new(1);
-    let text = text(&cluster);
+    let text = valid_sequencer(&cluster);
     cluster.verifier().verify(&text).unwrap();
     let other = SigningCluster::new(2);
     let key = ed25519_dalek::SigningKey::from_bytes(&[2; 32]).verifying_key();
@@ -169,7 +172,7 @@ fn cache_is_limited_and_keeps_used_sequencers() {
 }
 
 #[test]
-fn rejection_applies_to_clones_only() {
+fn rejection_affects_clones_but_not_a_new_verification() {
     let cluster = SigningCluster::new(1);
     let held = cluster.exclusive(LOCK, 34);
     let clone = held.clone();

@@ -1,4 +1,4 @@
-//! Converts the requests of admins to log commands, and the cluster's settings to and from their message. It also
+//! Converts the requests of admins to log commands, and the cluster's settings to and from `v1::Settings`. It also
 //! converts a resource's confirmation of a token floor.
 //!
 //! The parameter `by` is the principal that sent the request.
@@ -145,8 +145,8 @@ fn set_if_present<T>(setting: &mut T, value: Option<T>) {
     }
 }
 
-/// Returns the settings, and the lock-delay rules for prefixes under which `rights` allow observing some lock. `newest`
-/// is the newest cluster version that this node supports.
+/// Returns the settings and the lock-delay rules. A rule is included only if `rights` allow observing at least one lock
+/// name with its prefix. `newest` is the newest cluster version that this node supports.
 pub fn get_settings(table: &LockTable, rights: &Rights, newest: ClusterVersion) -> v1::GetSettingsResponse {
     let visible = table
         .delay_rules()

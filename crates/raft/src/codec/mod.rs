@@ -1,8 +1,8 @@
 //! Encodes everything that is stored or sent between nodes.
 //!
 //! All data begins with a version byte, and a version that is newer than this program is rejected. Stored data also has
-//! a checksum. bincode encodes single values, such as a command. Log entries and messages don't use bincode for the
-//! commands in them, but add their own header to the encoded bytes. So a command is encoded once, and then only copied.
+//! a checksum. Single values, such as a command, are encoded with bincode. A command is encoded only once: log entries
+//! and messages copy its encoded bytes, and add their own header.
 //!
 //! Many functions have a parameter `item`. It names the data for error messages, for example "a vote".
 //!

@@ -30,7 +30,7 @@ pub(crate) fn start(sim: &mut Sim<'_>, world: &World, client: usize) {
 
 async fn work(world: &World, client: usize) -> Result<(), Box<dyn std::error::Error>> {
     let scenario = world.scenario;
-    // Each host needs its own seed, so each passes another number to `draw`. The nodes use numbers below 100.
+    // Each host needs its own seed, so each passes a different number to `draw`. The nodes use numbers below 100.
     let seed = draw(scenario.seed, 100 + client as u64);
     let mut config = ClientConfig::new((0..scenario.nodes).map(nodes::client_address));
     config.name = ClientName::new(&name(client))?;

@@ -2,7 +2,7 @@
 //! leader.
 //!
 //! `caller` opens a session for unary calls. `acquire(number, locks, wait)` builds a request, where `TRY` means that it fails
-//! instead of waiting.
+//! instead of waiting. `insist` repeats a call after transient errors, such as a missing leader.
 
 use palisade_proto::v1;
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::live::{Live, TRY, eventually, get, insist, release, status_name};
 async fn the_next_holder_gets_the_checkpoint() {
     let mut live = Live::start(3).await;
     let [follower, other_follower] = live.followers().await;
-    let mut holder = caller(&live, follower, "primary").await;
+    let mut holder = caller(&live, follower, "first").await;
     let request =
         v1::AcquireRequest { metadata: "10.0.0.7:80".to_owned(), ..acquire(1, vec![part("primary")], TRY) };
     let grant = holder.acquire(request).await.unwrap();
@@ -54,10 +54,10 @@ async fn the_next_holder_gets_the_checkpoint() {
     assert_eq!((&slot["checkpoint"], &slot["checkpoint_token"]), (&json!("page 7"), &json!(token)));
 
     insist("the release", async || holder.release(release(&grant)).await).await.unwrap();
-    let mut next = caller(&live, follower, "secondary").await;
+    let mut next = caller(&live, follower, "second").await;
     let next_grant = next.acquire(acquire(1, vec![part("primary")], TRY)).await.unwrap();
     let previous = next_grant.parts[0].previous.clone().unwrap();
-    assert_eq!((previous.ended(), previous.client.as_str()), (v1::EndReason::Released, "primary"));
+    assert_eq!((previous.ended(), previous.client.as_str()), (v1::EndReason::Released, "first"));
     assert_eq!(
         (previous.checkpoint.as_str(), previous.token, previous.checkpoint_token),
         ("page 7", token, token)

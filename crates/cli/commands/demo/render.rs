@@ -143,6 +143,7 @@ fn action_and_result(recording: &Recording, fencing: Fencing, what: &EventKind) 
     }
 }
 
+/// Returns the shaded bar that marks where A was frozen or resumed.
 fn bar(signal: &str) -> String {
     format!("░░░░░ {signal} ░░░░░")
 }
@@ -234,7 +235,7 @@ mod tests {
     #[test]
     fn a_narrow_terminal_shows_one_round_after_the_other() {
         let page = page(&recording(), 99, &plain);
-        // The header is the widest part, and still fits 80 columns.
+        // The header is the widest part. With at most 72 characters, it fits a terminal of 80 columns.
         assert!(page.lines().all(|line| line.chars().count() <= 72), "{page}");
         let at = |text: &str| page.find(text).expect(text);
         assert!(at("✗ CORRUPT") < at("ROUND 2"));

@@ -1,3 +1,6 @@
+//! Tests token floors. A held slot's floor is its token. Any other slot's floor is the last applied log index plus 1, because
+//! the token base is 0 here. The first argument of `Floors::at`, `entry` and `progress` is a log index.
+
 use std::collections::VecDeque;
 
 use super::*;
@@ -54,7 +57,7 @@ fn older_snapshot_is_refused() {
     let mut floors = Floors::at(50, [(lock("a"), Slot(0), token(34))]);
     assert_eq!(floors.replace(Floors::at(49, [])), Err(Older { offered: 49, known: 50 }));
     assert_eq!(floors.floor(&lock("a"), Slot(0)), token(34));
-    // After a restore, all log positions are higher.
+    // A cluster that was bootstrapped again has a higher token base, so its snapshot counts as newer.
     assert_eq!(floors.replace(Floors::at(1_800_000_000_000_000, [])), Ok(()));
     assert_eq!(floors.floor(&lock("a"), Slot(0)), token(1_800_000_000_000_001));
 }

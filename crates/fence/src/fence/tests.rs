@@ -69,7 +69,8 @@ fn on_stale_is_called_once_per_holder_with_both_tokens() {
     assert!(push(&orders, &old).is_err());
     assert!(push(&orders, &old).is_err());
     assert_eq!(*reports.lock().unwrap(), [(LOCK.to_owned(), (34, 42), true)]);
-    // The second write of `old` counts as `other`: the holder's own check fails, so its token isn't compared again.
+    // The second write of `old` counts as `other`. The holder already knows that it was rejected, so the fence fails before
+    // it compares the token.
     assert_eq!(orders.stats().counts(), Counts { claimed: 1, written: 1, stale: 1, other: 1 });
 }
 
@@ -86,6 +87,7 @@ fn rejection_names_the_holder_and_the_cause() {
         assert_eq!((rejections.len(), holder.presented, rejection.count), (1, token(stale), 1));
         assert_eq!((&holder.lock, holder.slot), (&lock(), Slot(0)));
         assert!(holder.acquisition.is_some(), "the sequencer contains the acquisition");
+        // The sequencers of `SigningCluster` have an empty client name.
         assert_eq!(holder.client, None, "an empty name must count as no client");
         (rejection.lowest_accepted, rejection.above)
     };

@@ -222,7 +222,7 @@ fn already_ended(ended: EndReason) -> v1::Error {
     v1::Error {
         ended: common::ended(ended).into(),
         ..name.error(format!(
-            "this acquisition has ended ({}); acquire the lock again with a new number",
+            "this acquisition has ended ({}); acquire the lock again with a new request number",
             ended.words()
         ))
     }

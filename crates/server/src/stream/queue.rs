@@ -2,11 +2,12 @@
 //!
 //! The apply loop adds *items* (responses and events) in log order, and the transport takes them out in frames. Adding never
 //! blocks, so the queue of a slow client grows. The *buffer* of a principal is the memory that this node allows for all its
-//! unread messages (`shares.rs`). Three rules limit a queue:
+//! unread messages (`shares.rs`). These rules limit a queue:
 //!
 //! - If many items are unread, *hints* are dropped. These are events that only say that somebody waits for the client's lock.
 //! - If the buffer is more than half full, large responses that the client can request again are replaced by `OVERLOADED`.
 //! - If the buffer is full, the stream ends, unless it has only few unread bytes itself.
+//! - If too many responses to keepalives are unread, the stream ends as well.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -62,7 +63,7 @@ struct Inner {
     renewed: VecDeque<v1::SessionsRenewed>,
     /// The latest change of the leader, until the transport takes it.
     leader: Option<v1::Leader>,
-    /// The limit of unanswered requests. Sent in the first frame, and 0 afterwards.
+    /// How many unanswered requests the client may have. Sent in the first frame, and 0 afterwards.
     window: u32,
     /// The status that ends the stream after the queued messages.
     ended: Option<tonic::Status>,

@@ -18,7 +18,7 @@ import javax.net.ssl.SSLException;
  */
 final class Attempt {
     /** An attempt fails if the node is silent for this time plus twice {@link Request#hedgeDelayMillis}. */
-    private static final long DELAY_MILLIS_MAX = 20_000;
+    private static final long BASE_TIMEOUT_MILLIS = 20_000;
     /** While an attempt waits for a permit to open a connection, it checks this often whether an idle one has appeared. */
     private static final long RECHECK_MILLIS = 50;
 
@@ -44,8 +44,8 @@ final class Attempt {
                 if (response.isPresent()) {
                     return response.get();
                 }
-                // The permits limit concurrent TLS handshakes. A renewal bypasses the limit, because a delay could lose the
-                // lock.
+                // The permits limit concurrent TLS handshakes. A keepalive bypasses the limit, because the session could
+                // expire while it waits.
                 Semaphore permits = request.isRenewal() ? new Semaphore(1) : nodes.handshakePermits(endpoint);
                 if (permits.tryAcquire(RECHECK_MILLIS, MILLISECONDS)) {
                     return exchange(connect(permits));
@@ -56,7 +56,7 @@ final class Attempt {
             throw Session.canceled();
         } catch (IOException error) {
             if (error instanceof ProtocolException || isTlsFailure(error)) {
-                // TLS failed, or the server isn't a Palisade node. So no node has processed the request.
+                // TLS failed, or the response isn't from a Palisade node. So assume that no node has the request.
                 mayHaveArrived = false;
             }
             throw explain(error);
@@ -84,8 +84,9 @@ final class Attempt {
         }
         try {
             use(idle);
-            // Writing to a connection that the node has closed seems to succeed, and sets mayHaveArrived. A lock request would
-            // then wait through an outage, although it never reached a queue. So it checks the connection first.
+            // Writing to a connection that the node has closed seems to succeed, and sets mayHaveArrived. Call would then assume
+            // that a lock request is in the lock's queue, and keep waiting during an outage instead of failing. So check the
+            // connection before sending such a request.
             if (!request.mayQueue() || !idle.isStale()) {
                 return Optional.of(exchange(idle));
             }
@@ -128,7 +129,7 @@ final class Attempt {
         String body = Json.write(request.fields());
         Moment sent = Moment.now();
         mayHaveArrived = true;
-        HttpMessage message = open.post(request.operation(), body, 2 * request.hedgeDelayMillis() + DELAY_MILLIS_MAX);
+        HttpMessage message = open.post(request.operation(), body, 2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
         var response = new Response(sent, message.status(), parseBody(message));
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.

@@ -43,7 +43,8 @@ public class ExamplesIT {
         String url = "jdbc:sqlite:" + folder.newFile();
         var paused = new CompletableFuture<Void>();
         var resumed = new CompletableFuture<Void>();
-        // The job prints a line between its read and its write, so the test can pause it exactly there.
+        // The job prints a line between its read and its write, so the test can pause it exactly there. Only the first job
+        // is paused, because complete() returns true only once.
         System.setOut(new PrintStream(OutputStream.nullOutputStream()) {
             @Override
             public void println(String line) {
@@ -58,6 +59,7 @@ public class ExamplesIT {
         start("FencedJob", url).get();
         resumed.complete(null);
 
+        // The FutureTask and reflection each wrap the job's exception.
         Throwable error = assertThrows(ExecutionException.class, stale::get).getCause().getCause();
         assertTrue(error.toString(), error.getMessage().startsWith("the database rejected token"));
         try (var database = DriverManager.getConnection(url);

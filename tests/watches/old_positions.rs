@@ -51,14 +51,14 @@ async fn b73_a_log_position_of_another_incarnation_gets_a_snapshot() {
     let live = Live::start(1).await;
     let client = live.client(TTL);
     let other = "a5".repeat(16).parse().unwrap();
-    // The position may also be ahead of this cluster, for example after a restore.
+    // The index is arbitrary, because indexes of different incarnations can't be compared.
     let position = Position { incarnation: Some(other), index: 1_000_000 };
     let mut watch = client.watch(of_lock("l"), From::After(position));
     let WatchUpdate::Snapshot { missing: Some(Reason::Incarnation), locks } = next_update(&mut watch).await
     else {
         panic!("expected a snapshot")
     };
-    assert_eq!(locks.len(), 1, "the snapshot must also have a lock that is free");
+    assert_eq!(locks.len(), 1, "the snapshot must list the watched lock, although it is free");
     assert!(watch.position().unwrap().incarnation.is_some_and(|current| current != other));
     client.close().await;
 }

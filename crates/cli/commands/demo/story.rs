@@ -10,6 +10,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Recording {
     pub(super) lock: String,
+    /// The name of the node that is the Raft leader.
     pub(super) leader: String,
     pub(super) term: u64,
     pub(super) ttl: Duration,

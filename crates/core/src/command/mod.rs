@@ -69,9 +69,10 @@ pub enum Command {
     RetireKey(RetireKey),
     /// Ends sessions whose leases have expired. Proposed by the lease clock.
     ExpireSessions(ExpireSessions),
-    /// Records keepalives of sessions with long leases.
+    /// Records keepalives of sessions with long leases, so that a new leader needn't start these leases again in full.
     RecordKeepalives(RecordKeepalives),
-    /// Counts one minute of the leader's time. Proposed by the lease clock.
+    /// Records that another minute has passed. From this count, a new leader knows how much of a long lease is left.
+    /// Proposed by the lease clock.
     Tick(Tick),
     /// Requests one or more locks.
     Acquire(Acquire),
@@ -163,7 +164,7 @@ pub struct OpenSession {
     /// Hash of the session key, a random secret that the client chose. If a session with this key exists, the command returns it.
     pub key: KeyHash,
     pub principal: Principal,
-    /// Shown to people.
+    /// The client's name, which is shown to people.
     pub client: ClientName,
     pub ttl: Millis,
 }

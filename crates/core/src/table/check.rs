@@ -13,7 +13,8 @@ use crate::reply::EndReason;
 use crate::session::{AcquisitionState, OutcomeKind};
 use crate::token::Token;
 
-/// The hold that a caller asks about, as its sequencer or token describes it.
+/// The hold that a caller asks about, as its sequencer or token describes it. *Claimed* only means that the caller
+/// says it has this hold. It has nothing to do with a claim at a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClaimedHold {
     pub lock: LockName,
@@ -72,7 +73,7 @@ impl LockTable {
             return None;
         }
         let Some(session) = self.sessions.get(&id.session) else {
-            // The session has ended. It remembers only some of the tokens that it held at its end
+            // The session has ended. The table remembers a limited number of the tokens that it held at its end
             // (`EndedSession::held`). For other tokens, only the slot may still remember how the hold ended.
             let ended_session = self
                 .ended
@@ -104,7 +105,7 @@ impl LockTable {
         }
     }
 
-    /// Returns how a hold ended that its acquisition no longer had when the acquisition itself ended.
+    /// Returns the end reason of a hold that ended before the rest of its acquisition, for example one of two locks.
     ///
     /// Only the slot may remember that. If it doesn't, the reason is `Forgotten`. The result is `None` if the
     /// acquisition held nothing at its end, because then it was never granted.

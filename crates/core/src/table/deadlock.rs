@@ -6,14 +6,14 @@
 //! A set of tasks *blocks* a waiting task in two cases:
 //!
 //! - One task of the set is further ahead in the queue of the same lock.
-//! - The tasks of the set hold all slots of that lock. So they don't block if a slot is free, in lock-delay, or held
-//!   without a task name.
+//! - The tasks of the set hold all slots of that lock. This case doesn't apply if any slot is free, in lock-delay, or
+//!   held by a request that named no task.
 //!
 //! Shared holders and shared waiters don't block a shared request.
 //!
 //! The search (`wait_graph.rs`) finds the largest set in which every task is blocked by the set (Holt 1972, for
-//! resources with several units). In this set, it finds the shortest cycle through the task that has a new wait or
-//! hold.
+//! resources with several units). None of these tasks can ever continue. Among them, it finds the shortest cycle through
+//! the task that has just requested or got a lock.
 //!
 //! All searches of one log entry together visit at most `Limits::deadlock_search_max` acquisitions. This is their
 //! *budget*. A search starts only if another task can be waiting for the requesting one. So a task that holds nothing

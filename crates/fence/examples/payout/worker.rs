@@ -10,11 +10,13 @@ use crate::after_check::PausedAfterCheck;
 use crate::bank::Bank;
 use crate::pause::Pause;
 
-/// The points at which the worker can be paused: before it stores a transfer, calls the bank, or marks a transfer as
-/// sent.
+/// The points at which the worker can be paused.
 pub(crate) struct Pauses {
+    /// Before it stores a transfer.
     pub(crate) order: Pause,
+    /// Before it calls the bank.
     pub(crate) call: Pause,
+    /// Before it marks a transfer as sent.
     pub(crate) mark: Pause,
 }
 

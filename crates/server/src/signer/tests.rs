@@ -179,6 +179,7 @@ fn the_cache_is_limited_and_keeps_used_sequencers() {
         let acquisition = AcquisitionId { number: RequestNumber(number), ..sequencer.acquisition };
         signer.sign(&Sequencer { acquisition, ..sequencer.clone() })
     };
+    // Sequencer 1 is looked up again after each new one, so it must stay in the cache.
     for number in 1..=20 {
         assert!(verifier.verify(&text(number), &keys).is_ok());
         assert!(verifier.recall(&text(1), &keys).is_some(), "{number}");

@@ -1,4 +1,4 @@
-//! A semaphore: at most three tasks work at the same time, over all processes.
+//! A semaphore: at most three tasks work at the same time, across all processes.
 //!
 //! Start `palisade dev` first. Then:
 //!

@@ -109,7 +109,7 @@ impl Rights {
         })
     }
 
-    /// Returns a right that allows the verb for every lock with a prefix.
+    /// Returns a right that allows the verb for every lock name that starts with `prefix`.
     pub fn for_all(&self, verb: Verb, prefix: &str) -> Option<&Right> {
         self.with_verb(verb).find(|right| match &right.pattern {
             Pattern::All => true,
@@ -118,7 +118,7 @@ impl Rights {
         })
     }
 
-    /// Returns a right that allows the verb for at least one lock with a prefix.
+    /// Returns a right that allows the verb for at least one lock name that starts with `prefix`.
     pub fn for_any(&self, verb: Verb, prefix: &str) -> Option<&Right> {
         self.with_verb(verb).find(|right| match &right.pattern {
             Pattern::All => true,

@@ -15,7 +15,7 @@ impl LockTable {
     /// (docs/spec.md, section 5).
     ///
     /// A command without a rule removes the rule of the prefix. Existing waiters and holders aren't affected. `changed`
-    /// is the version of the rule in backups (`backup.rs`).
+    /// becomes the version of the rule, so that a restore can tell whether a backup has a newer one (`backup.rs`).
     pub(super) fn set_delay_rule(&mut self, set: &SetDelayRule, changed: Change) -> Reply {
         let Some(rule) = &set.rule else {
             self.delay_rules.remove(&set.prefix);

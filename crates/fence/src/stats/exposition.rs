@@ -32,7 +32,7 @@ pub(super) fn text(
         );
     }
     text.push_str(
-        "# HELP palisade_fence_gap_entries Distance between a stale token and the lowest accepted one, in log entries.\n\
+        "# HELP palisade_fence_gap_entries Distance from a stale token to the lowest acceptable one, in log entries.\n\
          # TYPE palisade_fence_gap_entries histogram\n",
     );
     let limits = Gaps::LIMITS.iter().map(u64::to_string).chain(["+Inf".to_owned()]);

@@ -24,7 +24,7 @@ pub(super) fn encode(text: &str) -> Result<Vec<u8>, String> {
         return Ok(Vec::new());
     }
     let value = serde_json::from_str(text)
-        .map_err(|error| format!("a message must be JSON with field numbers as names: {error}"))?;
+        .map_err(|error| format!("a message must be JSON with field numbers as keys: {error}"))?;
     let Value::Object(fields) = value else {
         return Err(r#"a message must be a JSON object such as {"1": "{id}"}"#.to_owned());
     };

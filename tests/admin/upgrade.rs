@@ -114,6 +114,7 @@ async fn a_node_can_go_back_until_the_admin_upgrades() {
 async fn a_forced_version_ends_a_running_old_node() {
     let mut live = Live::start(3).await;
     rolling_restart(&mut live, &[0, 1], NEXT).await;
+    // Unlike `admin upgrade`, `admin settings` raises the version although a node doesn't support it.
     // n3 still runs the old release, and would refuse version 2 if it were the leader. The pause makes another node the leader.
     live.pause(2).await;
     wait_for_output(&live, "admin settings cluster_version=2", 0, &[]).await;

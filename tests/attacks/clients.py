@@ -1,8 +1,9 @@
 """Attacks on clients, their secrets, and the people who read the output.
 
 Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
-`assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing. `c.attack` runs a
-function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`.
+`assert_safe` means that the attack succeeded. A failed `require` means that the attack didn't run as planned, so it
+proves nothing. `c.attack` runs a function as two attackers: "stranger" has no access token, and "worker" may only
+acquire `orders/*`.
 The *secret* of a session is its session key.
 """
 
@@ -28,7 +29,7 @@ BIDI = "\u202e"  # shows the text that follows from right to left
 def foreign_web_page():
     """A page of another site tries to break a lock and to change settings through the browser of an admin.
 
-    A page has two ways to do that. The browser sends a request without a content type with no CORS preflight. And if the
+    A page has two ways to do that. If a request has no content type, the browser skips the CORS preflight. And if the
     page's own host name resolves to the node's address, the browser treats the node as the same site (DNS rebinding).
     The node must refuse both, even if it runs with --insecure and so needs no access token.
     """

@@ -37,7 +37,7 @@ pub enum RejectedBy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub count: u64,
-    /// The lowest token that the resource accepted at the time of the last rejection.
+    /// The lowest token that the resource would have accepted at the time of the last rejection.
     pub lowest_accepted: Token,
     /// Whether `lowest_accepted` was the high-water mark or the token floor.
     pub above: RejectedBy,

@@ -36,8 +36,8 @@ const FACTOR_MAX: u64 = 256;
 const HASHES_MAX: usize = 256;
 /// A node waits this long before it first asks for hashes, so that the other nodes can compute theirs.
 const ASK_AFTER: Duration = Duration::from_secs(1);
-/// How often a node asks for the hashes of one index. The pause doubles each time, so the last attempt comes after 15 s. A large
-/// table takes seconds to hash.
+/// How many times a node asks for the hashes of one index. Other nodes can take seconds to hash a large table, so the pause
+/// doubles each time. The last attempt comes after 15 s.
 const ATTEMPTS_MAX: u32 = 4;
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
 /// If no hash has a majority, a node keeps running for this time before it exits. The other nodes need its hash to find out that

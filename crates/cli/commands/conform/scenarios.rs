@@ -2,6 +2,7 @@
 //!
 //! `Scenario::description` says what each one tests. In the scenarios, `subject` is the service under test. Each call of
 //! `subject.next_holder()` acquires the lock anew, so it returns a holder with a higher token and makes the earlier ones stale.
+//! The second argument of `expect_claim` and `write_same` is the expected rejection, or `None` if the service must accept.
 
 use super::rejection::Rejection;
 use super::subject::{Outcome, Subject};
@@ -110,8 +111,8 @@ impl Scenario {
             Self::UnknownKey => describe(
                 "unknown_key",
                 "a sequencer is signed with an unknown key",
-                "Accept only keys of the cluster. Fetch them again for an unknown key, with a rate limit, and reject the write \
-                 until then.",
+                "Accept only keys of the cluster. If a key is unknown, fetch the cluster's keys again, with a rate limit. \
+                 Reject the write as long as its key is unknown.",
             ),
             Self::OtherCluster => describe(
                 "other_cluster",

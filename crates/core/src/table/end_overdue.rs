@@ -25,9 +25,11 @@ impl LockTable {
                 *grant == end.grant
                     && match end.missed {
                         MissedDeadline::HoldMax => acquisition.options.hold_max.is_some(),
-                        // Each report must arrive within the progress timeout, if there is one. The maximum hold time
-                        // starts only with the first report, so it also limits the time for that report (`first`).
-                        // `report` is the last report that the leader knew.
+                        // `report` is the last progress report that the leader knew. A report can be late in two ways:
+                        // - The hold has a progress timeout, which applies to each report.
+                        // - The hold has a maximum hold time, and its first report is missing (`first`). The client sends
+                        //   that report right after the grant, and the hold time counts from its arrival. Without a
+                        //   deadline for the first report, such a hold could last forever.
                         MissedDeadline::Progress { report } => {
                             let options = &acquisition.options;
                             let first = report.is_none() && options.hold_max.is_some();

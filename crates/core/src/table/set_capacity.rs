@@ -9,8 +9,8 @@ use crate::reply::{BadArgument, EndReason, Refusal, Reply};
 use crate::session::OutcomeKind;
 
 impl LockTable {
-    /// Sets the capacity of a lock that is in use (docs/spec.md, section 4). It applies until the lock is
-    /// idle.
+    /// Sets the capacity of a lock that is in use (docs/spec.md, section 4). The capacity applies as long as
+    /// the lock is held, waited for, or in lock-delay.
     ///
     /// Slots beyond a smaller capacity aren't granted again once their holds and delays have ended.
     ///

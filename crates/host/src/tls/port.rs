@@ -99,8 +99,8 @@ impl PortTls {
         Self(watch::Sender::new(Arc::new(settings)))
     }
 
-    /// Uses these settings for all new connections. If an authority was removed, all connections end whose other side has
-    /// presented a certificate.
+    /// Uses these settings for all new connections. If an authority was removed, also ends all open connections that were
+    /// authenticated by a certificate.
     pub fn replace(&self, mut new: PortSettings) {
         self.0.send_modify(|old| {
             if old.authorities.roots.iter().all(|authority| new.authorities.roots.contains(authority)) {

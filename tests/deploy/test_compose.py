@@ -18,7 +18,7 @@ COMPOSE_FILE = REPOSITORY / "docker-compose.yml"
 NODES = ["n1", "n2", "n3"]
 # The variables for the published ports, with their defaults.
 PORTS = dict(re.findall(r"\$\{(PALISADE_\w+_PORT):-(\d+)\}", COMPOSE_FILE.read_text()))
-# Without the plugin, `docker compose` stands for `docker-compose`.
+# A shell function for machines without Docker's Compose plugin: it turns `docker compose` into `docker-compose`.
 WITHOUT_PLUGIN = 'docker() { if [ "$1" = compose ]; then docker-compose "${@:2}"; else command docker "$@"; fi; }\n'
 
 
@@ -28,7 +28,7 @@ class Project:
     def __init__(self, home, overrides):
         """`overrides` has settings that replace those of docker-compose.yml, by service."""
         project = unique_name()
-        self.own = f"--filter=label=com.docker.compose.project={project}"
+        self.project_filter = f"--filter=label=com.docker.compose.project={project}"
         # Docker resolves the names of running containers. Queries for stopped ones must fail soon, and stay on this machine.
         dns = {"dns": ["127.0.0.1"], "dns_search": ["."], "dns_opt": ["timeout:1", "attempts:1"]}
         services = {name: dns | overrides.get(name, {}) for name in [*NODES, "client", *overrides]}
@@ -53,11 +53,12 @@ class Project:
 
     def containers(self, *filters):
         """Returns the services that have a container, in alphabetical order."""
-        return sorted(docker("ps", "--all", self.own, *filters, '--format={{.Label "com.docker.compose.service"}}').split())
+        service_name = '--format={{.Label "com.docker.compose.service"}}'
+        return sorted(docker("ps", "--all", self.project_filter, *filters, service_name).split())
 
     def address(self, service, port):
         """Returns the address on the host at which a service has published a port."""
-        container = docker("ps", "--quiet", self.own, f"--filter=label=com.docker.compose.service={service}")
+        container = docker("ps", "--quiet", self.project_filter, f"--filter=label=com.docker.compose.service={service}")
         assert container, f"{service} doesn't run"
         return docker("port", container, port)
 
@@ -86,7 +87,7 @@ class Operations(unittest.TestCase):
 
             project.shell(up)
             project.shell(from_host)
-            # The context must name the default ports. This project has other ones, so the lock needs --endpoints.
+            # The context must name the default ports. This project has other ports, so `palisade lock` needs --endpoints.
             defaults = ",".join(f"127.0.0.1:{PORTS[f'PALISADE_{node.upper()}_PORT']}" for node in NODES)
             self.assertIn(defaults, project.shell("palisade context show").split())
             endpoints = ",".join(project.address(node, 7170) for node in NODES)

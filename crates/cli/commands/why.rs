@@ -97,7 +97,7 @@ fn slot_sentence(lock: &v1::Lock, slot: &v1::Slot) -> String {
             remaining => format!(" for another {}", view::millis(remaining)),
         };
         return format!(
-            "{name} is in lock-delay{remaining}: the holder of token {} disappeared without releasing it and may \
+            "{name} is in lock-delay{remaining}: the holder of token {} lost it instead of releasing it and may \
              still write. The lock-delay is {}.",
             delay.ended_token,
             view::millis(delay.delay_ms)

@@ -24,7 +24,7 @@ pub struct Checkpoint {
     pub token: Token,
     /// Invariant: never empty, because an empty checkpoint is deleted.
     pub data: Payload,
-    /// The principal that saved it. The checkpoint counts toward its limits.
+    /// The principal that saved it. The checkpoint counts toward this principal's limits.
     pub owner: Principal,
 }
 

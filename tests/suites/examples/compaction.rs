@@ -111,8 +111,9 @@ async fn run_drill(live: &Live, flags: &[&str]) -> (Option<i32>, String) {
     let bucket = Bucket::new(live, flags).await;
     let job = bucket.program.to_str().unwrap();
     let read = format!("{job} read {} {}", bucket.path(), flags.join(" "));
-    // The drill runs the merge twice, and pauses the first run. After the late write of that run, the order of the second run
-    // must still be there. Each line starts with the token of its writer, and the variable has the token of the second run.
+    // The drill runs the merge twice, and pauses the first run. Each run also adds the line "an order", after its own token.
+    // After the late write of the first run, the line of the second run must still be there. `$PALISADE_DRILL_SECOND` is the
+    // token of the second run.
     let verify = format!("{read} | grep \"^$PALISADE_DRILL_SECOND \"");
     let command = [&[job, "merge", bucket.path(), "--stop", "an order"], flags].concat();
     drill(live, LOCK, &["--verify", &verify], &command).await

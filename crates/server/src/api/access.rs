@@ -10,7 +10,7 @@ use palisade_proto::v1;
 /// What a caller needs besides a valid credential.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access<'a> {
-    /// Needs no right, because the request contains its own proof: a session key.
+    /// Needs no right. `bind` and `unlock` use this, because they check the session key in their request themselves.
     Anyone,
     /// Needs no right, because the operation only reads, and its response reveals nothing about the locks of other principals.
     Status,
@@ -66,7 +66,7 @@ impl Access<'_> {
         }
     }
 
-    /// Returns whether the operation only reads, and its request has no secret.
+    /// Returns whether the operation only reads, and its request has no secret. Only such operations allow HTTP `GET`.
     pub(super) fn is_read(&self) -> bool {
         match self {
             Self::Status => true,
@@ -89,21 +89,21 @@ impl Locks<'_> {
         let denied_lock =
             |name: &str| rights.for_lock(verb, name).is_none().then(|| LockName::new(name).map(Target::Lock));
         let prefix = |text: &str| LockPrefix::new(text).map(Target::Prefix);
-        let denied_whole_prefix = |text: &str| rights.for_any(verb, text).is_none().then(|| prefix(text));
+        let denied_every_lock_in = |text: &str| rights.for_any(verb, text).is_none().then(|| prefix(text));
         let denied_target = |target| table.right_for(rights, verb, &target).is_none().then_some(Ok(target));
         match self {
             Self::Cluster => denied_target(Target::Cluster),
             Self::NewSession => denied_target(Target::NewSession),
             Self::OfSession(session) => denied_target(Target::Session(SessionId(session))),
             Self::One(name) => denied_lock(name),
-            Self::Filtered(text) => denied_whole_prefix(text),
+            Self::Filtered(text) => denied_every_lock_in(text),
             Self::Prefix(text) => rights.for_all(verb, text).is_none().then(|| prefix(text)),
             Self::Parts(parts) => parts.iter().find_map(|part| denied_lock(&part.lock)),
             // Even a report that names no lock changes the metrics, so the caller needs the right for at least one lock.
             Self::Reported(report) => {
                 let stale = report.stale.iter().map(|stale| stale.lock.as_str());
                 let accepted = report.accepted.iter().map(|accepted| accepted.lock.as_str());
-                stale.chain(accepted).find_map(denied_lock).or_else(|| denied_whole_prefix(""))
+                stale.chain(accepted).find_map(denied_lock).or_else(|| denied_every_lock_in(""))
             }
             Self::Unsigned(items) => {
                 items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| denied_lock(&item.lock))

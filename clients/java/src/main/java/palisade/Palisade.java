@@ -95,7 +95,7 @@ public final class Palisade implements AutoCloseable {
     /**
      * Waits for a lock, and returns nothing if it wasn't free in time. With a timeout of zero, it doesn't join the queue.
      *
-     * <p>If no node responds at all, the call fails about 5 s after the timeout, or after 10 s if that is zero.
+     * <p>If no node responds at all, the call fails about 5 s after the timeout. With a timeout of zero, it fails after 10 s.
      *
      * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
@@ -221,7 +221,8 @@ public final class Palisade implements AutoCloseable {
          * Reads the context and returns the client. It opens no connection yet, so it also succeeds while the cluster is down.
          *
          * <p>The client uses the first of these that exists: {@link #context}, {@code PALISADE_CONTEXT}, {@link #endpoints},
-         * {@code PALISADE_ENDPOINTS}, the selected context, and {@code 127.0.0.1:7170}.
+         * {@code PALISADE_ENDPOINTS}, the selected context, and {@code 127.0.0.1:7170}. If you set {@link #endpoints} and
+         * also name a context, the client connects to these endpoints with the TLS settings and the credential of the context.
          *
          * @throws PalisadeException if the context is missing or invalid
          */

@@ -45,6 +45,7 @@ public class VectorsTest {
         }
     }
 
+    /** The hedge delay is how long the client waits for one node before it asks the next one as well. */
     @Test
     public void hedgeDelayDependsOnTheTtl() throws IOException {
         for (Json vector : read("hedge_delay")) {

@@ -1,4 +1,4 @@
-//! Tests what the console needs from a node, without a browser: its files, and the reads that only it uses.
+//! Tests the node's side of the web console, without a browser: the static files, and the queries that only the console makes.
 
 use std::fs;
 use std::path::Path;

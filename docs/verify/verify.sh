@@ -26,7 +26,7 @@ decode() {
 
 encode() { openssl base64 -A | tr -d = | tr -- '+/' '-_'; }
 
-# The hex digits of weak keys begin like this. Anybody can sign for such a key, because it is a point of small order.
+# Matches weak Ed25519 public keys, written in hex. They are points of small order, so anybody can forge signatures for them.
 weak='^(0[01]0{60}|e[cde]f{60}|26e8958fc2b227b0|c7176a703d4dd84f)'
 
 # Writes the public key with this ID to a file in DER format: a fixed prefix and 32 bytes.

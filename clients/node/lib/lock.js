@@ -18,7 +18,7 @@ export class Lock {
   #sequencer;
   /** Aborts when the lock is lost or unlocked. Its reason is a LockLost that says why the hold ended. */
   #held = new AbortController();
-  /** The last error of a node since the last renewal. If the lease ends, the error message quotes it. */
+  /** The latest error of a renewal attempt, until a renewal succeeds. If the lease ends, the error message quotes it. */
   #failure;
   /** The promise of the first call of `unlock`. */
   #unlocking;

@@ -56,7 +56,7 @@ pub(super) struct Sent {
     responded: Instant,
 }
 
-/// The service under test, the requests that it accepts, and the holders that send them. Most fields are options of
+/// The service under test, its write, claim and read requests, and the holders that send them. Most fields are options of
 /// `palisade conform`, and `ConformArgs` explains them.
 pub(super) struct Subject {
     pub(super) service: Service,
@@ -110,7 +110,7 @@ impl Subject {
         rejection.check(&format!("{what} with token {}", holder.token), &response)
     }
 
-    /// Sends a write with these sequencers, which the service must reject. There can be none or several.
+    /// Sends a write that the service must reject. It carries the sequencers in `texts`, which can be none or several.
     pub(super) async fn expect_sequencers_rejected(
         &mut self,
         texts: &[&str],

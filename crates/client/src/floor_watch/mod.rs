@@ -34,8 +34,8 @@ use crate::driver::ClientHandle;
 use crate::error::CallError;
 use crate::nodes::Nodes;
 
-/// The floors count as `WatchedFloor::Lost` once no node has confirmed for this time that they are current. A node confirms
-/// that with progress notifications. The watch also leaves a node whose messages are further apart than this.
+/// A node sends progress notifications to confirm that the floors are current. After this time without a confirmation, they
+/// count as `WatchedFloor::Lost`. If a node sends no message at all for this time, the watch switches to another node.
 pub const LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// The floor of one slot.
@@ -109,8 +109,8 @@ impl Client {
 
     /// Returns the floor of a slot, signed by the cluster. A resource can verify the floor and raise its high-water mark to it.
     ///
-    /// Only a node that has applied the log up to `index` responds. The index includes the token base, so you can pass a token.
-    /// With 0, any node responds.
+    /// Only a node that has applied the log up to `index` responds. `index` is a log index plus the token base, so you can pass
+    /// a token. With 0, any node responds.
     ///
     /// # Errors
     ///

@@ -88,7 +88,8 @@ impl SegmentFile {
         Ok(Self { path, handle: file, direct, bytes })
     }
 
-    /// Creates a file that is filled with zeros. It gets its final name when it is complete.
+    /// Creates a file that is filled with zeros. It gets its final name when it is complete. `name` is the number in that
+    /// name, and `bytes` is the size.
     pub(super) fn create(dir: &Path, name: u64, bytes: u64) -> io::Result<Self> {
         let path = dir.join(format!("{NAME_PREFIX}{name:06}"));
         let temporary = path.with_extension("tmp");

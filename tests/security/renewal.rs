@@ -16,7 +16,7 @@ async fn renew(root: &Client, overlap: Duration) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewed_context_fails_no_call_and_no_watch() {
+async fn calls_and_watches_survive_a_renewed_access_token() {
     let (live, root, mut token) = start_with_worker(3, &[]).await;
     let file = live.context_file(&token);
     let client = client_with_long_timeout(ClientConfig::from_context_file(&file).unwrap());
@@ -110,7 +110,7 @@ async fn a_watch_without_the_right_fails_until_it_is_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_without_access_say_why_and_exit_with_4() {
+async fn commands_without_access_fail_and_say_why() {
     let (live, _root, token) = start_with_worker(1, &[]).await;
     assert_all_refused(live.context("wrong"), "UNAUTHENTICATED").await;
     let (wrong, worker) = (live.context_file("wrong"), live.context_file(&token));

@@ -19,7 +19,7 @@ RESPONSES = {
     "WRONG_LOCK": (403, "wrong_lock"),
     "WRONG_SLOT": (403, "wrong_slot"),
     "WRONG_MODE": (403, "wrong_mode"),
-    "CONTENDED": (409, "undecided"),
+    "CONTENDED": (409, "undecided"),  # Another transaction wrote at the same time.
     "CANNOT_DECIDE": (500, "undecided"),
 }
 

@@ -268,7 +268,7 @@ pub fn ended_hold(hold: &EndedHold, base: TokenBase) -> v1::EndedHold {
     }
 }
 
-/// Returns a part of a lock's history in the state at the log index `applied`.
+/// Returns one page of a lock's history. `applied` is the index of the last log entry that `history` includes.
 pub fn history_page(
     history: &History,
     query: &HistoryQuery,

@@ -15,7 +15,7 @@ import javax.net.ssl.SSLException;
 
 /** An HTTP/1.1 response and its parser. All sizes have limits, because a server at a wrong endpoint can send anything. */
 record HttpMessage(int status, String body, boolean keepsConnection) {
-    /** The largest response describes a lock. It has up to 1 MiB each of holders, metadata and checkpoints, before escaping. */
+    /** Fits the largest response, the description of a lock: a few MiB, which escaping for JSON can multiply. */
     private static final int BODY_BYTES_MAX = 16 << 20;
     private static final int LINE_BYTES_MAX = 8 << 10;
     private static final int HEADERS_MAX = 100;
@@ -34,7 +34,7 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
             while (copy(input, body, parseLength(readLine(input).split(";", 2)[0], 16)) > 0) {
                 readLine(input);
             }
-            readHeaders(input);
+            readHeaders(input); // Skips the trailers after the last chunk.
         } else {
             copy(input, body, parseLength(headers.get("content-length"), 10));
         }

@@ -1,5 +1,5 @@
-//! Has the sample of `RecordReports`, the command that stores which writes the resources have accepted and rejected. Also
-//! checks that the largest such command fits into a log entry.
+//! Builds a sample `RecordReports` command for the format tests. This command stores which writes the resources have accepted
+//! and rejected. The test here checks that the largest such command fits into a log entry.
 
 use palisade_core::command::{Command, RecordReports};
 use palisade_core::ids::{ClientName, LockName, LogIndex, ResourceName, Slot, WallTime};
@@ -18,8 +18,8 @@ pub(super) fn command() -> Command {
 /// Returns a command that records rejected and accepted writes under the locks. `name` is the name of both the client and the
 /// resource. The numbers are large, because large numbers need the most bytes.
 fn record(locks: impl IntoIterator<Item = String>, name: &str) -> Command {
-    let large = |less| TOKEN_MAX - less;
-    let [presented, token] = [2, 1].map(|less| Token::new(large(less)).unwrap());
+    let large = |below_max| TOKEN_MAX - below_max;
+    let [presented, token] = [2, 1].map(|below_max| Token::new(large(below_max)).unwrap());
     let mut reports = Reports::default();
     for lock in locks {
         let (lock, slot, client) =

@@ -1,4 +1,5 @@
-//! The commands of admins and resources in the reference implementation (`docs/spec.md`, sections 4 and 5).
+//! Applies the commands of admins and resources (`docs/spec.md`, sections 4 and 5) to the reference implementation, a simple
+//! model with which the tests compare the real lock table.
 
 use palisade_core::command::{
     BreakLock, ClusterVersion, ConfirmFloor, EndSession, SetCapacity, SetDelayRule, SetLimits, SetVersion,
@@ -183,7 +184,7 @@ impl Reference {
         if set.version < self.version {
             return Err(Refusal::Version { present: self.version, newest: ClusterVersion::CURRENT });
         }
-        // The random steps contain no version above the current one, so there is nothing to change.
+        // The tests never generate a command with a version above the current one, so there is nothing to change.
         Ok(Reply::Done)
     }
 
@@ -196,7 +197,8 @@ impl Reference {
             .filter(|delay| delay.resources.contains(&confirm.resource))
             .filter(|delay| !delay.confirmed.contains(&confirm.resource));
         let Some(delay) = unconfirmed else { return Ok(Reply::Done) };
-        // The resource must reject the last holder's token. Only a floor from the start of the lock-delay or later proves that.
+        // The resource must reject the last holder's token. That token is lower than the token of the log entry that began the
+        // lock-delay, so the confirmed floor must be at least that high.
         if confirm.floor < base.token(delay.began) {
             return Err(Refusal::BadArgument(BadArgument::Floor));
         }

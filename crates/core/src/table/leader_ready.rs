@@ -9,8 +9,8 @@ impl LockTable {
     /// Starts the lease epoch of a new leader. Expiries and timeouts that earlier leaders measured have no effect from
     /// now on (docs/spec.md, section 3).
     ///
-    /// Repeating the command in the same term and process changes nothing, so a leader can retry it. A late
-    /// copy from an older term changes nothing either.
+    /// A repeated command from the same term and process (`nonce` identifies the process) changes nothing, so a leader
+    /// can retry it. A late copy from an older term changes nothing either.
     pub(super) fn leader_ready(&mut self, ctx: &mut ApplyContext, ready: &LeaderReady) -> Reply {
         if let Some(lease) = self.header.lease {
             let same = (lease.term, lease.node, lease.nonce) == (ready.term, ready.node, ready.nonce);

@@ -12,8 +12,8 @@ use crate::session::{HeldPart, OutcomeKind};
 impl LockTable {
     /// Releases locks that the acquisition holds under this token.
     ///
-    /// A repeated release returns the first result. A release by a stale holder has no effect, and the error
-    /// says which client holds the lock now (docs/spec.md, section 4).
+    /// A repeated release returns the first result. A release by a stale holder has no effect. If it names a
+    /// lock, the error says which client holds that lock now (docs/spec.md, section 4).
     pub(super) fn release(&mut self, ctx: &mut ApplyContext, release: &Release) -> Reply {
         let id = release.acquisition;
         let Some(session) = self.sessions.get(&id.session) else {
@@ -74,7 +74,7 @@ impl LockTable {
             return self.earlier_result(*ended, lock, *slot);
         }
         // `held` lists only what the acquisition held at its end. It may have released or lost the requested slot
-        // earlier. Then the slot may still remember it as its last holder.
+        // earlier. Then the table may still remember the acquisition as the last holder of that slot.
         let ended = self.named_slots(release).into_iter().find_map(|(lock, slot)| {
             let ended = self.remembered_end(release.acquisition, lock, slot, release.token)?;
             Some(self.earlier_result(ended, lock, slot))
@@ -82,8 +82,8 @@ impl LockTable {
         ended.unwrap_or_else(stale)
     }
 
-    /// Returns the slots that the request names. If it names a lock but no slot, these are all slots of that lock about
-    /// which something is remembered. The result is empty if it names no lock.
+    /// Returns the slots that the request names. If it names a lock but no slot, these are the slots of that lock whose
+    /// last holder or checkpoint the table remembers. The result is empty if the request names no lock.
     fn named_slots<'a>(&self, release: &'a Release) -> Vec<(&'a LockName, Slot)> {
         match &release.part {
             None => Vec::new(),

@@ -106,8 +106,8 @@ impl ClusterKey {
         };
     }
 
-    /// Returns only the oldest key of the file. Its authority and access tokens work with all nodes, also with those that are
-    /// still one step behind in a rotation.
+    /// Returns a copy that has only the oldest secret. Its authority and access tokens work with all nodes, also with those that
+    /// are still one step behind in a rotation.
     pub fn oldest(&self) -> Self {
         Self { issuing: self.replaced().unwrap_or(&self.issuing).clone(), other: None, ..self.clone() }
     }

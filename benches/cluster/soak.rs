@@ -29,13 +29,13 @@ const DOWNTIME: Duration = Duration::from_secs(5);
 const PAUSED_MIN: Duration = Duration::from_secs(6);
 /// Interval of the samples of memory and disk.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// After this time, the nodes have *settled*: their caches and unused log files have reached their final size. A short run
-/// allows only a third of its duration for this.
+/// After this time, the nodes have *settled*: their caches and the log files that they keep for reuse have reached
+/// their final size. A short run allows only a third of its duration for this.
 const SETTLED_MAX: Duration = Duration::from_secs(120);
 /// After the nodes have settled, their memory may still grow by a quarter plus this size. They need some of it to copy the
 /// lock table for a snapshot.
 const GROWTH_BYTES: u64 = 64 << 20;
-/// Maximum size of a data directory. Unused log files, the stored entries and three snapshots need less.
+/// Maximum size of a data directory. The log files kept for reuse, the stored entries and three snapshots need less.
 const DISK_MAX: u64 = 256 << 20;
 
 #[derive(Args)]
@@ -202,7 +202,7 @@ impl Soak {
     }
 
     async fn finish(self, term: u64) -> Result<()> {
-        let Self { nodes, load, kept, memory: [settled, since], disk, .. } = self;
+        let Self { nodes, load, kept, memory: [early, late], disk, .. } = self;
         let cycles = load.cycles();
         for guard in kept {
             let name = guard.lock().clone();
@@ -219,8 +219,8 @@ impl Soak {
             2 * cycles,
             status.term - term
         );
-        let limit = settled + settled / 4 + GROWTH_BYTES;
-        ensure!(since <= limit, "memory grew from {} to {}", mib(settled), mib(since));
+        let limit = early + early / 4 + GROWTH_BYTES;
+        ensure!(late <= limit, "memory grew from {} to {}", mib(early), mib(late));
         ensure!(disk <= DISK_MAX, "a node used {} of disk", mib(disk));
         Ok(())
     }

@@ -103,11 +103,12 @@ class Events(ConsoleTest):
         self.cluster.call("acquire", key=key, number=number, locks=[{"lock": name} for name in names])
 
     def churn(self, stop):
-        """Causes up to 100 events per second at the top of the list, and returns the actual rate."""
+        """Acquires and releases locks that sort first in the list, at up to 100 events per second. Returns the actual rate."""
         key, begin, rounds = scenes.open_session(self.cluster, "churn")["key"], time.monotonic(), 0
         while not stop.wait(begin + rounds / 5 - time.monotonic()):
             rounds += 1
             self.acquire(key, rounds, [f"load/busy-{rounds}-{i}" for i in range(10)])
+            # Canceling the previous round's request releases its locks.
             if rounds > 1:
                 self.cluster.call("cancel", key=key, number=rounds - 1)
         # Each round causes 10 grants and 10 releases.
@@ -146,5 +147,5 @@ class Events(ConsoleTest):
         expect(self.page.locator("tbody th")).to_have_text([f"load/shard-{i}" for i in range(100)])
         print(
             f"\n10,000 locks: first rows after {loading:.1f} s; at {rate.result():.0f} events/s the main thread uses "
-            f"{used['TaskDuration'] / used['Timestamp']:.0%} of a core, and keys take {typing} ms"
+            f"{used['TaskDuration'] / used['Timestamp']:.0%} of a core, and keystrokes take {typing} ms"
         )

@@ -118,10 +118,10 @@ impl Past {
                 Command::CloseSession(CloseSession { session: session(pick), if_unused })
             }
             Step::Expire { sessions, old_epoch, unnotified } => {
-                let mut named = sessions.into_iter().map(|(pick, right)| {
+                let mut named = sessions.into_iter().map(|(pick, is_correct)| {
                     let last =
                         model.session(session(pick)).map_or(LogIndex(0), |session| session.last_command);
-                    let last_command = if right { last } else { LogIndex(last.0.wrapping_sub(1)) };
+                    let last_command = if is_correct { last } else { LogIndex(last.0.wrapping_sub(1)) };
                     // The table only copies this time into its history. So any value will do that varies and is sometimes `None`.
                     let silence = (!last.0.is_multiple_of(3)).then_some(Millis(last.0));
                     Expiry { session: session(pick), last_command, silence }
@@ -312,7 +312,8 @@ fn invalidate(mut acquire: Acquire, invalid: u8) -> Acquire {
     acquire
 }
 
-/// Returns the lock, slot and first entry of a current lock-delay. Invents them if there is none, or for the highest pick, 5.
+/// Returns the lock and slot of a current lock-delay, and the log index at which it began. Invents them if there is no
+/// lock-delay, or for the highest pick, 5.
 fn delay(model: &Reference, pick: Pick) -> (LockName, Slot, LogIndex) {
     match recent(&model.delays, pick).filter(|_| pick < 5) {
         Some(delay) => (delay.lock.clone(), delay.slot, delay.began),

@@ -1,6 +1,6 @@
 """Acquires, renews and releases one lock, with the HTTP calls `lock`, `renew` and `unlock` (docs/http.md).
 
-A random session key identifies the acquisition in all three calls. The work runs in the client's background event loop
+A random session key identifies the acquisition in all three calls. The calls run in the client's background event loop
 (_engine.py). `start` and `end` can be called from any thread, and the futures `granted` and `ended` deliver their results.
 
 The caller (_lock.py) has the `Acquisition` before anything is sent, and calls `end` in every case. So the lock is released even
@@ -43,7 +43,7 @@ class Acquisition:
         self.engine.loop.call_soon_threadsafe(self._start)
 
     def end(self) -> None:
-        """Leaves the queue, or releases the lock. The work must have stopped, because a release skips the lock-delay."""
+        """Leaves the queue, or releases the lock. Stop the work under the lock first: a release skips the lock-delay."""
         self.engine.loop.call_soon_threadsafe(self._end)
 
     def _start(self) -> None:

@@ -13,10 +13,13 @@ from ._sequencer import Sequencer, claims_of
 
 
 class Fence:
-    """Says which holders may use a resource. Threads can share it. Use this class itself only for a store of your own.
+    """Says which holders may use a resource. Threads can share it.
+
+    Use this base class directly only if there is no subclass for your kind of storage.
 
     Args:
-        lock: The lock that protects the resource. With several locks, each one has its own high-water mark.
+        lock: The lock that protects the resource.
+        more_locks: Other locks whose holders may use the resource. Each lock has its own high-water mark.
         cluster: The cluster ID, from `Client.cluster_id` or `palisade status -o json`.
         capacity: The number of slots, if the lock is a semaphore.
         shared_writers: Let shared holders write. By default they can only claim.

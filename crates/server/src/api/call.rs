@@ -41,7 +41,7 @@ impl Api {
     ) -> Result<CallResponse, v1::Error> {
         let limit = if matches!(op, Op::KeepAlive(_)) { &self.keepalives } else { &self.calls };
         let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
-        // `true` means a unary call. It gets only the events of its own acquisition.
+        // `true` opens the stream for a unary call, so it gets only the events of its own acquisition.
         let stream = self.router.open(&self.coordinator, caller.clone(), true);
         let return_queued_at = return_queued_after.map(|wait| Instant::now() + wait);
         let mut call =

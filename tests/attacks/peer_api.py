@@ -30,7 +30,7 @@ if lab.INSIDE:  # the Python packages are installed only there
 
 HUGE_INDEX = 1 << 40  # higher than every real log index
 # The ways in which an intruder connects to a peer port. The last two present a certificate that is signed by the
-# intruder's own CA, or by the cluster's CA for the client port. The further way "member" presents a valid certificate.
+# intruder's own CA, or by the cluster's CA for the client port. A fifth way, "member", presents a valid certificate.
 INTRUDERS = "no TLS", "no certificate", "own authority", "client authority"
 
 
@@ -143,7 +143,7 @@ class Peer:
         return attempt(lambda: list(self.stub.Append(iter([peer_pb2.Body(body=body)]), **self.sender)))
 
     def install_snapshot(self, state, term, index):
-        """Installs a state as the leader of a new term, as if it was from this log index."""
+        """Poses as the leader of a new term, and sends `state` (from `snapshot_state`) as the snapshot at this log index."""
         state = state[:6] + pack_u64(term, index) + state[22:]
         head = b"\x01" + pack_u64(term) + b"\x01" + pack_u64(self.id) + b"\x01" + pack_u64(len(state))
         chunks = [b"\x01\x01" + state[start : start + 262144] for start in range(0, len(state), 262144)]

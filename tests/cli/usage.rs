@@ -15,7 +15,7 @@ fn usage_errors_of_lock_and_elect_return_125() {
 }
 
 #[test]
-fn unreachable_cluster_returns_3_and_125_for_lock() {
+fn without_a_cluster_queries_return_3_and_lock_125() {
     // Nothing listens on port 1.
     let run = |arguments: &[&str]| {
         palisade()

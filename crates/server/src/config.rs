@@ -86,7 +86,7 @@ pub struct ApiLimits {
     pub frame_requests_max: usize,
     /// Sequencers in one `Check` request.
     pub check_items_max: usize,
-    /// Sequencers that are verified, plus floors that are signed, at the same time.
+    /// Signature operations in progress: verifications of sequencers, and the signing of token floors.
     pub verifications_max: usize,
     /// Size of an HTTP body, in bytes.
     pub body_bytes_max: usize,

@@ -29,7 +29,7 @@ pub enum AccessChange {
     Revoke { end_sessions: bool },
     /// Deletes the principal and ends its sessions.
     Remove,
-    /// Ends all sessions of the principal, as `EndSession` does.
+    /// Ends all sessions of the principal, as `EndSession` does for one session. `lock_delay` has the same meaning.
     EndSessions { lock_delay: Option<Millis> },
 }
 
@@ -37,11 +37,13 @@ pub enum AccessChange {
 /// log entry, so the lock table adds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCredential {
+    /// The cluster key that issues the access token. `None` for client certificates.
     pub key: Option<KeyId>,
+    /// Identifies the admin's request, so that a retry doesn't issue a second credential. 0 means unknown.
     pub request_id: u64,
 }
 
-/// The limits of a principal. `None` keeps the current value.
+/// The most sessions, locks and bytes of memory that a principal may use (see `Usage`). `None` keeps the current value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewLimits {
     pub sessions: Option<u64>,

@@ -1,7 +1,8 @@
 //! Protects data in PostgreSQL. The high-water marks are in a table of the same database.
 //!
-//! The SQL functions in [`SCHEMA`] compare the tokens, so programs in any language can use them. Trigger functions reject writes of
-//! transactions that haven't called `palisade_admit`. This module calls the functions and translates their errors.
+//! The SQL functions in [`SCHEMA`] compare the tokens, so programs in any language can use them. This module calls the
+//! functions and translates their errors. `SCHEMA` also has functions for triggers that you can add to your tables. Such a
+//! trigger rejects the writes of a transaction that hasn't called `palisade_admit`.
 
 use palisade_core::token::Token;
 use serde::Deserialize;
@@ -18,7 +19,7 @@ pub const SCHEMA: &str = include_str!("postgres.sql");
 /// The name of the store in errors.
 const STORE: &str = "the table palisade_marks of the PostgreSQL database";
 
-/// The high-water marks of a database, for transactions of your own.
+/// The high-water marks of a database. You pass in your own transaction, so the token check commits together with your writes.
 // The private field ensures that only `create` and `open` make this value, so the marks exist.
 #[derive(Debug)]
 pub struct PostgresMarks(());
@@ -36,7 +37,7 @@ impl PostgresMarks {
         Ok(Self(()))
     }
 
-    /// Opens a database that was fenced before. Fails if its high-water marks are missing, because they may be lost.
+    /// Opens a database that was fenced before. Fails if its high-water marks are missing, because they may have been lost.
     pub async fn open(client: &impl GenericClient) -> Result<Self, FenceError> {
         if exists(client).await? { Ok(Self(())) } else { Err(no_marks()) }
     }

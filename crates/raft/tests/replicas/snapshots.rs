@@ -73,8 +73,8 @@ async fn send<T: Send + 'static>(message: impl Future<Output = T> + Send + 'stat
 
 /// Sends the first snapshot, the entries after it, and heartbeats of the next term.
 ///
-/// The heartbeats are necessary because openraft applies only entries that the current leader has confirmed. The first
-/// one confirms some of the entries, and the second one the rest.
+/// The heartbeats are necessary because openraft applies only entries that the current leader has confirmed. A heartbeat
+/// confirms the entries up to the index that it names: the first heartbeat covers 5 entries, and the second one the rest.
 async fn send_snapshot_and_entries(leader: &FakeLeader) {
     send(leader.snapshot(1, FIRST_SNAPSHOT)).await;
     send(leader.entries(FIRST_SNAPSHOT, LAST_ENTRY)).await;

@@ -53,8 +53,11 @@ impl LockGuard {
         }
     }
 
-    /// Saves a text for the next holder of this slot, for example how far the work got: up to 4 KiB. It stays until a later
-    /// holder replaces it. An empty text removes it.
+    /// Saves a text for the next holder of this slot, for example how far the work got: up to 4 KiB. It replaces the
+    /// previous checkpoint, and an empty text removes it.
+    ///
+    /// The cluster drops the oldest checkpoints to make room. By default, it keeps at most 16 MiB of them, and only for the
+    /// 10,000 most recently used slots.
     ///
     /// # Errors
     ///

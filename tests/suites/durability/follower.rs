@@ -9,8 +9,8 @@ use super::trace::{Trace, contains, run_under_strace};
 use super::{log_file, prepare_cluster, with_flags};
 
 /// Flags for the traced node, which must stay a follower. strace slows it down, so with short election timeouts it could miss
-/// heartbeats and start an election. Longer timeouts than these are not allowed, because three elections must fit into the
-/// shortest TTL.
+/// heartbeats and start an election. These are close to the limit: a node accepts at most 333 ms for `--election-max`, so
+/// that three elections fit into the shortest TTL.
 const LONG_ELECTION_TIMEOUTS: [&str; 6] =
     ["--heartbeat", "50ms", "--election-min", "320ms", "--election-max", "330ms"];
 
@@ -24,9 +24,9 @@ async fn an_append_is_on_disk_before_it_is_acknowledged() {
 async fn check_appends(kind: EngineKind) {
     let mut cluster = prepare_cluster(kind, 3);
     let file = run_under_strace(&mut cluster, 2, &[]);
-    // Flags apply from the next start on, so only the traced node gets the long timeouts.
     cluster.start_node(0).expect("the node starts");
     cluster.start_node(1).expect("the node starts");
+    // The flags apply only to nodes that start later, so only the traced node gets the long timeouts.
     let mut cluster = with_flags(cluster, kind, &LONG_ELECTION_TIMEOUTS);
     cluster.start_node(2).expect("the node starts");
     let held = Holder::open(&cluster, 0).await.acquire_many("appended-after-the-flush", 40).await;

@@ -172,7 +172,7 @@ impl Subject for FencedLines {
     }
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
-        // With many concurrent writers, a write can fail repeatedly. Then it has to be repeated, as the error says.
+        // The adapter gives up with `Contended` if other writers keep changing the object. The caller must then try again.
         loop {
             match block_on(self.fence.update(held, |data| Ok(with_line(data, line)))) {
                 Err(FenceError::Contended { .. }) => (),

@@ -130,7 +130,7 @@ impl Leadership {
         self.guard.check()
     }
 
-    /// Waits until the lock is lost: see [`LockGuard::lost`].
+    /// Waits until the lock is lost: see [`LockGuard::lost`]. To stop your work in time, use `suspended` instead.
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         self.guard.lost()
     }

@@ -13,10 +13,12 @@ fn retire(test: &mut TestTable, key: KeyHash) -> Reply {
     test.apply(Command::RetireKey(RetireKey { key, principal: Principal::anonymous() }))
 }
 
+/// Tries to open a session with the key in `opening`, and returns the reply.
 fn reopen(test: &mut TestTable, opening: &OpenSession) -> Reply {
     test.apply(Command::OpenSession(opening.clone()))
 }
 
+/// Opens a session with the key in `opening`, and returns its ID. Panics if the table refuses.
 fn opened(test: &mut TestTable, opening: &OpenSession) -> SessionId {
     match reopen(test, opening) {
         Reply::SessionOpened { session, .. } => session,
@@ -69,6 +71,7 @@ fn retiring_a_key_releases_its_lock() {
     let (holder, unknown) = (test.open_command("a"), test.open_command("b"));
     let a = opened(&mut test, &holder);
     test.hold(a, 1, "l");
+    // The table has never seen the key of `unknown`. Each key is retired twice, because a client may repeat the request.
     for opening in [&holder, &unknown] {
         for _ in 0..2 {
             assert_eq!(retire(&mut test, opening.key), Reply::SessionClosed);
@@ -138,6 +141,6 @@ fn client_cannot_push_out_keys_of_others() {
     }
     assert_eq!(refusal(reopen(&mut test, &other)), session_ended(EndReason::Closed));
     let known: Vec<_> = flood.iter().map(|key| test.table.ended_key(key).is_some()).collect();
-    // The limit is 3: the session of the other client, and the last two keys of this one.
+    // The limit is 3: the session of the principal "other", and the last two keys of the flood.
     assert_eq!(known, [false, false, false, true, true]);
 }

@@ -143,7 +143,7 @@ def test_block_can_end_in_another_thread(cluster, client, name):
 
 def test_end_of_the_block_reveals_a_broken_lock(cluster, client, name):
     with pytest.raises(LockLost):
-        # If a slow node makes the client repeat its `unlock`, the second response may not mention the loss.
+        # Try several times. If a slow node makes the client repeat its `unlock`, the second response may not mention the loss.
         for _ in range(20):
             with client.lock(name) as held:
                 break_lock(cluster, held)

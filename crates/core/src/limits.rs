@@ -15,9 +15,10 @@ pub const CLIENT_NAME_BYTES_MAX: usize = 128;
 pub const LABEL_BYTES_MAX: usize = 128;
 /// Maximum number of locks in one acquire request.
 pub const PARTS_MAX: usize = 64;
-/// Maximum number of resources that a holder can name for one lock.
+/// Maximum number of resources that a holder can name for early fencing of one lock.
 pub const RESOURCES_MAX: usize = 16;
-/// Maximum number of resources that a lock-delay waits for. If lost shared holders name more, it can't end early.
+/// Maximum number of resources whose confirmations can end a lock-delay early. If the lost holders of a shared lock have
+/// named more in total, the lock-delay lasts its full time.
 pub const DELAY_RESOURCES_MAX: usize = 64;
 /// Maximum number of stale holders in one report of a resource. Rejections of further holders are reported as
 /// one sum.
@@ -48,7 +49,8 @@ pub const DEADLINE_MAX: Millis = Millis(30 * 24 * 3_600 * 1_000);
 /// A session with a longer TTL than this has a *long lease*. Its keepalives go through the log, and its lease is
 /// measured in ticks, which are minutes counted by the leader (docs/spec.md, section 3).
 pub const LONG_LEASE: Millis = Millis(60_000);
-/// Maximum lock-delay after an admin command: the longest TTL plus the longest normal lock-delay.
+/// Maximum lock-delay that an admin can set when breaking a lock or ending sessions: the longest TTL plus the longest
+/// normal lock-delay.
 pub const ADMIN_LOCK_DELAY_MAX: Millis = Millis(TTL_MAX.0 + LOCK_DELAY_MAX.0);
 /// Maximum number of sessions in one `ExpireSessions` command, so that applying it doesn't block others for
 /// long.
@@ -119,7 +121,7 @@ pub struct Limits {
     pub checkpoint_bytes_max: u64,
     /// Maximum number of principals, without the built-in ones.
     pub principals_max: u32,
-    /// Maximum number of prefixes with their own range of lock-delays.
+    /// Maximum number of lock-delay rules.
     pub delay_rules_max: u32,
     /// Maximum number of acquisitions that the deadlock searches of one log entry visit. Beyond it, a request
     /// waits without a check.

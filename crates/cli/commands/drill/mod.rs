@@ -78,7 +78,7 @@ pub(crate) struct DrillArgs {
 const DRILL_HELP: &str = "\
 Steps:
   1. The first holder acquires the lock and runs COMMAND.
-  2. The drill stops COMMAND and freezes its holder, so the lease expires.
+  2. The drill freezes COMMAND (SIGSTOP) and its holder, so the lease expires.
   3. A second holder acquires the lock and runs COMMAND to its end.
   4. The first run continues. It doesn't know that it lost the lock.
 
@@ -92,8 +92,8 @@ this line of a shell script stops the first run at the right moment:
 
   [ \"$PALISADE_DRILL\" != first ] || kill -STOP 0
 
-By default, any failure of the first run counts as a rejection. --rejected-exit-code and --rejected-output distinguish \
-it from other failures. If the first run ends with 0, its late write counts as accepted.
+By default, any exit code but 0 of the first run counts as a rejection. --rejected-exit-code and --rejected-output \
+distinguish it from other failures. If the first run ends with 0, its late write counts as accepted.
 
 The command of --verify gets both tokens in PALISADE_DRILL_FIRST and PALISADE_DRILL_SECOND. Only --verify finds \
 a resource that reports a rejection, but has written the data anyway.

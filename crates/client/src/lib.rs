@@ -4,7 +4,7 @@
 //! # async fn work() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = palisade_client::connect_default()?;
 //! let guard = client.lock("orders/shard-7").await?;
-//! guard.check()?; // before each write, which also sends guard.token() to the resource
+//! guard.check()?; // Check before each write, and send guard.token() with the write.
 //! guard.release().await?;
 //! # Ok(())
 //! # }

@@ -39,7 +39,7 @@ pub fn open_session(open: &v1::OpenSessionRequest) -> Result<(Millis, ClientName
     Ok((ttl, ClientName::new(&open.client)?))
 }
 
-/// Converts the lock table's reply to a command to the result in a response.
+/// Converts a reply of the lock table to the `result` field of the client's response.
 ///
 /// Returns `None` if the reply alone doesn't determine the response. For example, many commands get `Reply::Done`, and
 /// each has its own response type. The caller then builds the response from the request.
@@ -125,8 +125,8 @@ pub fn event(event: &Event, index: u64) -> Option<v1::Event> {
     Some(v1::Event { session: session.0, index, event: Some(event) })
 }
 
-/// Returns the response to a bind request. Acquisitions that hold have a grant, and those that wait have
-/// none.
+/// Returns the response to a bind request, which lists the session's acquisitions. The grant is `None` for an
+/// acquisition that still waits.
 pub fn bound(acquisitions: impl IntoIterator<Item = (RequestNumber, Option<Grant>)>) -> v1::BindResponse {
     let acquisitions = acquisitions.into_iter().map(|(number, grant)| v1::BoundAcquisition {
         number: number.0,

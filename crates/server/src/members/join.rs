@@ -34,7 +34,7 @@ const JOIN_WAIT: Duration = Duration::from_secs(6);
 const NEW_NODE_RETRY: Duration = Duration::from_millis(200);
 /// Time between two checks whether this node has lost contact.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// This node has lost contact with the cluster, or a leader with a follower, after this time without a message.
+/// After this time without a message, a node has lost contact with the cluster, and a leader regards a follower as silent.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Sets what the replica responds to `Identify`, and keeps a node with data out of elections for now (see `VOTING_PAUSE_MAX`).
@@ -239,7 +239,7 @@ fn is_same_cluster(
     other: &IdentifyResponse,
 ) -> Result<bool, JoinError> {
     let (own, peer) = (coordinator.replica.describe(coordinator.node), other.node_name.clone());
-    // During a rotation, nodes share only one of their keys.
+    // During a rotation of the cluster key, two nodes may have only one of their keys in common.
     let shares_key = own.key_ids == other.key_ids || own.key_ids.iter().any(|id| other.key_ids.contains(id));
     if own.pristine && !shares_key {
         return Err(JoinError::OtherKey { peer });

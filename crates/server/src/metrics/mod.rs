@@ -86,7 +86,7 @@ metrics! {
         => deadlock_searches_aborted: Counter;
     "palisade_session_expirations_total", "Sessions that expired while this node led"
         => session_expirations: Counter;
-    "palisade_session_expirations_with_locks_total", "Expired sessions whose holder last reported that it was working"
+    "palisade_session_expirations_with_locks_total", "Expired sessions whose client last reported working with locks"
         => session_expirations_with_locks: Counter;
     "palisade_unknown_session_keys_total", "Requests with a key that belongs to no session"
         => unknown_session_keys: Counter;
@@ -115,7 +115,7 @@ metrics! {
         => leadership_check: Histogram = Histogram::new(exponential_buckets(0.000_5, 2.0, 15));
     "palisade_leader_pause_seconds", "Pauses of this process"
         => leader_pause: Histogram = pause_histogram();
-    "palisade_lease_extension_seconds_total", "Longest extension of a lease for each pause of the leader"
+    "palisade_lease_extension_seconds_total", "Time by which the leader extended leases after its own pauses"
         => lease_extension: SecondsCounter;
     "palisade_problems", "Problems of the cluster, as this node sees it"
         => problems: Labeled<Gauge> = Labeled::new("code", Code::NAMES.iter().copied());
@@ -135,7 +135,7 @@ metrics! {
         => snapshots_installed: Counter;
     "palisade_log_restarts_total", "Restarts of the node within this process after the replicated log panicked"
         => log_restarts: Counter;
-    "palisade_log_fsync_seconds", "Time of an fsync of the log, over the last 1024"
+    "palisade_log_fsync_seconds", "Duration of an fsync of the log, over the last 1024 fsyncs"
         => log_fsync: Labeled<SecondsGauge> = Labeled::new("quantile", ["0.5", "0.99"]);
     "palisade_proposals_failed_total", "Commands of this node that were not committed, or whose outcome is unknown"
         => proposals_failed: Counters = Labeled::new("reason", failure::VALUES.iter().copied());
@@ -156,7 +156,7 @@ metrics! {
         => watch_streams: Gauge;
     "palisade_watch_streams_dropped_total", "Watches closed because their client didn't read them"
         => watch_streams_dropped: Counter;
-    "palisade_watch_resyncs_total", "Gaps in watches after which this node sent a snapshot"
+    "palisade_watch_resyncs_total", "Times that a watch missed events and got the current state instead"
         => watch_resyncs: Counter;
     "palisade_authentication_failures_total", "Requests without a valid access token or client certificate"
         => authentication_failures: Counters = Labeled::new("reason", ["missing", "invalid", "revoked"]);

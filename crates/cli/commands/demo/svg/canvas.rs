@@ -36,7 +36,7 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    /// Returns the common scale of all panels, with some space after the last event.
+    /// Returns one scale for all rounds of the demo (with and without a token check), with some space after the last event.
     pub(super) fn of(recording: &Recording) -> Self {
         let ends = recording.rounds.iter().filter_map(|round| round.events.last());
         let end = ends.map(|event| event.at).max().unwrap_or_default();

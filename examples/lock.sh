@@ -2,7 +2,6 @@
 # Runs a command under the lock "nightly", and passes it the fencing token as $TOKEN. Usage: lock.sh COMMAND...
 # The script never renews its lease of 10 minutes. Instead, it kills the command after safe_ms, the time for which the response
 # guarantees the lock (docs/http.md). If the script gets SIGKILL, the lock stays locked for ttl_ms and its lock-delay.
-# On SIGTERM, the script releases the lock immediately, although the command continues to run.
 # Needs curl 7.82, jq, openssl and timeout.
 # It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
 context() { jq -r "$1" "${PALISADE_CONTEXT:-${XDG_CONFIG_HOME:-$HOME/.config}/palisade/current.json}"; }
@@ -15,6 +14,8 @@ call() {
         -H @<(context '"Authorization: Bearer " + .token') --json @- "$URL/v1/$1" <<<"$2"
 }
 trap 'call unlock "{\"key\":\"$KEY\"}" >/dev/null; rm "$AUTHORITY"' EXIT
+# With this trap, bash waits for the command before it exits. Otherwise a signal would release the lock while the command runs.
+trap 'exit 143' TERM HUP
 grant=$(call lock "{\"key\":\"$KEY\",\"lock\":\"nightly\",\"wait_ms\":60000,\"ttl_ms\":600000}") || { echo "$grant" >&2; exit 1; }
 # safe_ms counts from when the request was sent, so subtract the time since then. Bash's SECONDS is rounded, so subtract 1 s more.
 TOKEN=$(jq .token <<<"$grant") timeout -s KILL "$(jq ".safe_ms / 1000 - $SECONDS - 1 | floor" <<<"$grant")" "$@"

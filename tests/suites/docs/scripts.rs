@@ -5,7 +5,8 @@ use crate::{DEFAULT_SETUP, page};
 
 /// The commands and their expected output, written like an example in the docs.
 ///
-/// The first command creates `short.py`, a copy of `lock.py` with a lease of 6 s. So a job of 9 s needs renewals. In the last
+/// The first command creates `short.py`, a copy of `lock.py` with a lease of 6 s. So a job of 9 s needs renewals. One job sends SIGTERM to its script, which must keep the lock
+/// until the job has ended. In the last
 /// command, an admin breaks the lock while the job runs. The next renewal notices it.
 const PAGE: &str = r#"
 ```console
@@ -19,6 +20,8 @@ $ test "$second" -gt "$first" && echo the token has risen
 the token has risen
 $ bash examples/lock.sh sh -c 'exit 7'; echo "exit code $?"
 exit code 7
+$ (SCRIPT=$BASHPID exec bash examples/lock.sh sh -c 'kill $SCRIPT; sleep 2; palisade who nightly > /dev/null && echo still held')
+still held
 $ python3 short.py sh -c 'exit 7'; echo "exit code $?"
 exit code 7
 $ python3 short.py sh -c 'palisade admin break nightly --yes --lock-delay 0s > /dev/null; sleep 60'; echo "exit code $?"

@@ -70,7 +70,7 @@ pub enum AcquireError {
         waiting: u32,
     },
     /// No effect: the lock is in lock-delay, and the request doesn't wait.
-    #[error("{lock} is in lock-delay for {lock_delay:?}, because its last holder disappeared")]
+    #[error("{lock} is in lock-delay for {lock_delay:?}, because its last holder lost it")]
     InLockDelay {
         /// The requested locks.
         lock: RequestedLocks,

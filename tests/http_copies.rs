@@ -1,5 +1,5 @@
-//! Tests identical `lock` calls of the HTTP API that run at the same time. A client repeats its call with the same key if a
-//! node responds slowly, so several copies of the call can be in flight. Together, they must act as one request.
+//! Tests identical `lock` calls of the HTTP API that run at the same time. A client repeats its call with the same session key
+//! (`key`) if a node responds slowly, so several copies of the call can be in flight. Together, they must act as one request.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -7,11 +7,11 @@ use tokio::task::JoinHandle;
 
 use crate::live::{Http, Live, eventually, get, merged, new_key, post};
 
-/// The TTL is so long that no lease ends during a test. A call with `poll` returns after a third of the TTL, which is also too
-/// late.
+/// The TTL is so long that no lease ends during a test. With the option `poll`, a call that is still waiting returns status 202
+/// after a third of the TTL. That doesn't happen during a test either.
 const TTL_MS: u64 = 3_600_000;
 
-/// Repeats a call until its result is final.
+/// Repeats a call until it gets a response that isn't a temporary error (429 or 5xx).
 async fn call(address: &str, operation: &str, body: &Value) -> Http {
     eventually("a final response", async || {
         let response = post(address, &format!("/v1/{operation}"), body).await?;

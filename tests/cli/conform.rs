@@ -85,7 +85,7 @@ const GRPC: Api = Api {
     read: "orders.v1.Orders/List",
 };
 
-/// Runs the command on another thread, because the test must read the output of the service at the same time.
+/// Runs `palisade conform` against `service`, and waits for its end. `more` are further flags.
 async fn conform(live: &Live, service: &Service, api: &Api, more: &[&str]) -> Output {
     let mut command = live.palisade();
     let url = format!("{}://{}", api.scheme, service.address);
@@ -122,7 +122,7 @@ async fn check_all_faults(api: &Api) {
         let flags = fault.map_or_else(Vec::new, |fault| vec!["--wrong", fault]);
         let data = folder.path().join(fault.unwrap_or("right"));
         let service = Service::start(&live, LOCK, &data, &flags).await;
-        let restart = service.restart();
+        let restart = service.restart_command();
         let flags = ["--claim", api.claim, "--read", api.read, "--restart", &restart, "-o", "json"];
         let output = conform(&live, &service, api, &flags).await;
         let message = String::from_utf8_lossy(&output.stderr);
@@ -156,7 +156,7 @@ async fn scenarios_without_their_option_are_skipped() {
     assert!(tokens.len() > 12 && tokens.is_sorted(), "{tokens:?}");
 
     let output = conform(&live, &service, &HTTP, &["--lock", "another"]).await;
-    assert_eq!(output.status.code(), Some(2), "the option is given twice");
+    assert_eq!(output.status.code(), Some(2), "--lock must not be given twice");
     // A service for another lock rejects every write. That must not count as correct.
     drop(service);
     let service = Service::start(&live, "another", &folder.path().join("another"), &[]).await;

@@ -1,4 +1,5 @@
-//! Runs the example `fenced_service` as a process. This HTTP service stores orders, and rejects writes with a stale token.
+//! Runs the example `fenced_service` as a process. This HTTP and gRPC service stores orders, and rejects writes with a stale
+//! token.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -50,7 +51,7 @@ impl Service {
 
     /// Returns a shell command that ends the current process of the service, and waits for its end. The shell loop then
     /// starts a new process.
-    pub(crate) fn restart(&self) -> String {
+    pub(crate) fn restart_command(&self) -> String {
         let pid = self.pid.display();
         format!("p=$(cat {pid}) && kill $p && while kill -0 $p 2> /dev/null; do sleep 0.02; done")
     }

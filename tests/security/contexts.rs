@@ -162,6 +162,8 @@ fn contexts_are_found_in_the_documented_order() {
     for name in ["flag", "variable", "selected"] {
         user.run(&format!("context new {name} --key cluster.key --endpoints {name}:1"));
     }
+    // The endpoint shows which setting was chosen. Each row has the flags, the environment variables, the expected endpoint,
+    // and whether TLS is used.
     let both = [("PALISADE_ENDPOINTS", "plain:1"), ("PALISADE_CONTEXT", "variable")];
     for (flags, variables, endpoint, tls) in [
         ("--context flag", &both[..], "flag:1", true),

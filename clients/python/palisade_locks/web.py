@@ -1,7 +1,8 @@
 """Verifies the sequencers of requests to Flask, FastAPI and Django views. This module needs the package `cryptography`.
 
-A decorated view gets the argument `held`. The signature only proves that the cluster granted this token at some time. So the view
-must pass `held` to the fence when it writes. If the view raises a `FenceError`, the caller gets a problem document.
+A decorated view gets the verified sequencer as its argument `held`. The sequencer only proves that the cluster granted its token
+at some time. So the view must pass `held` to the fence when it writes. If the view raises a `FenceError`, the caller gets a JSON
+error response (a problem document of RFC 9457).
 """
 
 import asyncio

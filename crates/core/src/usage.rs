@@ -13,7 +13,8 @@ pub struct Usage {
     pub sessions: u64,
     /// One for each lock of each acquisition, and one for each lock-delay that the principal's lost holds have caused.
     pub locks: u64,
-    /// The estimated memory of the principal's sessions, acquisitions, remembered results, lock-delays and checkpoints.
+    /// The estimated memory of the principal's sessions, acquisitions, lock-delays and checkpoints, and of the results
+    /// that are kept to answer retried requests.
     pub bytes: u64,
 }
 

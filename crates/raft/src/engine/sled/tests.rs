@@ -1,4 +1,5 @@
-//! Tests that sled's store is durable, and that missing or damaged data in its files is detected.
+//! Tests that sled's store is durable, and that missing or damaged data in its files is detected. A *row* is one
+//! value in sled, and contains several consecutive log entries.
 
 use std::fs::{self, File};
 use std::thread;

@@ -1,5 +1,5 @@
 //! Tests that opening a log fails if *confirmed* data is damaged, which is data that the engine has reported as
-//! durable.
+//! durable. The log is stored in *segment* files, which contain *frames*: blocks of data with a checksum.
 
 use super::*;
 

@@ -1,4 +1,8 @@
-"""Tests report.py. Run them with `python3 -m unittest` in this folder, or with `just peers`."""
+"""Tests report.py, which explains the words *round*, *peer*, *void* and `floor`.
+
+Run the tests with `python3 -m unittest` in this folder, or with `just peers`.
+An expected text like `10.0 (10.0–12.0; 3, 1 void)` means: median (lowest–highest; valid rounds, void rounds).
+"""
 import pathlib
 import tempfile
 import unittest
@@ -7,7 +11,7 @@ import report
 
 
 def line(backend, rate, round_=1, **more):
-    """Returns a line of the results for W1 with 64 tasks and 1,000 operations."""
+    """Returns a line of the results for the workload W1 (acquire and release) with 64 tasks and 1,000 operations."""
     return {"workload": "w1", "tasks": 64, "backend": backend, "round": round_, "m": {"rate": rate, "units": 1000}, **more}
 
 

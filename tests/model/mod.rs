@@ -1,5 +1,5 @@
-//! Compares the lock table with the *reference*, a second, simple implementation of `docs/spec.md`. The code also calls it
-//! `model`.
+//! Compares the lock table with the *reference*, a second, simple implementation of `docs/spec.md`. The code also calls the
+//! reference `model`.
 //!
 //! The reference uses only lists and linear searches, so it is slow but easy to check against the specification. For most limits,
 //! it has its own numbers instead of the lock table's constants. So the test notices a wrong constant.

@@ -15,10 +15,10 @@ pub(crate) struct LocksArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Maximum number of locks to list
+    /// Maximum number of locks to list, from 1 to 1000
     #[arg(long, default_value_t = 1_000)]
     pub(crate) limit: u32,
-    /// Show only locks after this name, which the previous page printed
+    /// Show only locks whose names sort after NAME, to get the next page
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub(crate) after: String,
     #[command(flatten)]

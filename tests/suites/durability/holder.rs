@@ -1,4 +1,5 @@
-//! A client that sends one unary call at a time. So the system calls between a request and its response belong to that request.
+//! A test client that sends one unary call at a time. So the system calls that a node makes between a request and its response
+//! belong to that request.
 
 use std::time::Duration;
 

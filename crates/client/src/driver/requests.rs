@@ -111,8 +111,8 @@ impl Driver {
     ) {
         let Some(record) = self.sessions.get_mut(&id.0) else { return };
         // Don't close a session of `Client::lock` after its local lease has ended. That would free its lock immediately,
-        // although a write of the interrupted work may still be on its way. The next tick forgets the session, so it expires on
-        // the cluster, and the lock-delay follows.
+        // although a write of the interrupted work may still be on its way. Instead, the driver forgets the session at its next
+        // timer tick. The session then expires on the cluster, and the lock-delay follows.
         if record.shared.lose_if_lease_ended() {
             return;
         }
@@ -209,8 +209,8 @@ impl Driver {
             }
         }
         let renew = if self.renew_wanted { self.next_renewal(sent) } else { None };
-        // If the leader has changed in the meantime, the node drops the frame and reports the new leader. With a
-        // generation of 0, it accepts the frame in any case.
+        // The generation is the node's count of leader changes, as this client last saw it. If it is outdated, the node drops the
+        // frame and reports the new leader. With a generation of 0, the node accepts the frame in any case.
         let generation = self.leader_generation.unwrap_or_default();
         (!requests.is_empty() || renew.is_some()).then_some(v1::ClientFrame { requests, renew, generation })
     }

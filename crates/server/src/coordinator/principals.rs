@@ -22,8 +22,10 @@ const PAGE_BYTES: usize = 128 << 10;
 const PRINCIPAL_BYTES: usize = 256;
 
 impl Coordinator {
-    /// Returns the caller's principal, its rights, and the verbs that they allow for `request.lock`, or for at least one lock
-    /// if that is empty. The response doesn't depend on whether the lock is in use, so it reveals nothing about other clients.
+    /// Returns the caller's principal, its rights, and the verbs that they allow for `request.lock`. If `request.lock` is
+    /// empty, it returns the verbs that are allowed for at least one lock.
+    ///
+    /// The response doesn't depend on whether the lock is in use, so it reveals nothing about other clients.
     pub(crate) fn me(&self, caller: &Caller, request: &v1::MeRequest) -> v1::MeResponse {
         let rights = self.rights_of(caller);
         let is_allowed = |verb: &Verb| match request.lock.as_str() {
@@ -78,6 +80,7 @@ impl Call<'_> {
         };
         let principal = change.principal.clone();
         let authority = keyring.client_authority().unwrap_or_default();
+        // With the admin's own certificates, the name is empty. Clients then expect the host of the endpoint in the certificate.
         let server_name = if config.tls.is_some() { "" } else { NODE_NAME }.to_owned();
         self.command(Ok(Command::ChangeAccess(change)), move |reply| {
             let Reply::Issued { generation } = reply else { return convert::session::reply(reply) };

@@ -76,7 +76,7 @@ fn breaking_one_lock_keeps_the_others() {
     );
     break_slot(&mut test, "l", 0, held, Some(0));
     test.hold(b, 1, "l");
-    // When all locks have been lost, the error for the first one stays the same.
+    // Now a has lost l as well. A checkpoint for m still gets the same error as before.
     let late = refusal(save_checkpoint(&mut test, id(a, 1), "m", 0, held, "x"));
     assert_eq!(late, Refusal::AlreadyEnded { ended: EndReason::Broken, superseded: None });
     let late = refusal(test.report(a, 1, held, 0));

@@ -69,8 +69,8 @@ func start(t *testing.T, program string) process {
 	return process{command, input, bufio.NewScanner(output)}
 }
 
-// prints reads the output up to a line that contains want. It fails the test if the output ends first.
-func (p process) prints(t *testing.T, want string) {
+// waitForLine reads the output up to a line that contains want. It fails the test if the output ends first.
+func (p process) waitForLine(t *testing.T, want string) {
 	t.Helper()
 	for p.output.Scan() {
 		t.Log(p.output.Text())
@@ -93,7 +93,7 @@ func TestCodeOfThePagesRuns(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "main.go")
 	must(t, os.WriteFile(source, []byte(fmt.Sprintf(snippetProgram, functions, statements)), 0o600))
 	program := start(t, build(t, source))
-	program.prints(t, "the leader is at 10.0.0.5:8080")
+	program.waitForLine(t, "the leader is at 10.0.0.5:8080")
 	must(t, program.Wait())
 }
 
@@ -102,23 +102,23 @@ func TestCodeOfThePagesRuns(t *testing.T) {
 func TestDatabaseRejectsTheStaleJob(t *testing.T) {
 	program := build(t, "./examples/fenced")
 	first := start(t, program)
-	first.prints(t, "read 0")
+	first.waitForLine(t, "read 0")
 	breakLock(t, connect(t), "counter")
 	second := start(t, program)
-	second.prints(t, "read 0")
+	second.waitForLine(t, "read 0")
 	must(t, first.input.Close())
-	first.prints(t, "rejected")
+	first.waitForLine(t, "rejected")
 	must(t, second.input.Close())
-	second.prints(t, "wrote 1")
+	second.waitForLine(t, "wrote 1")
 	must(t, second.Wait())
 }
 
 func TestLeaderQueuesAgainAndResigns(t *testing.T) {
 	client, leader := connect(t), start(t, build(t, "./examples/leader"))
-	leader.prints(t, "leading with token")
+	leader.waitForLine(t, "leading with token")
 	breakLock(t, client, "scheduler/leader")
-	leader.prints(t, "no longer leading")
-	leader.prints(t, "leading with token")
+	leader.waitForLine(t, "no longer leading")
+	leader.waitForLine(t, "leading with token")
 	must(t, leader.Process.Signal(os.Interrupt))
 	must(t, leader.Wait())
 	holder, err := client.Holder(background, "scheduler/leader")

@@ -27,7 +27,7 @@ pub(crate) struct LockArgs {
     pub(crate) names: Vec<String>,
     /// Acquire the lock in shared mode
     ///
-    /// All shared holders have the same token, so use it for reads only.
+    /// Shared holders that overlap in time have the same token, so use this mode for reads only.
     #[arg(short, long, conflicts_with_all = ["capacity", "slots"])]
     pub(crate) shared: bool,
     /// Number of slots of the semaphore; must be the same for all its users
@@ -74,12 +74,12 @@ palisade lock nightly -- git log -- README.md
 Several locks are acquired together or not at all. While palisade waits for them, it holds none. With --capacity, the
 lock is a semaphore with this number of slots. Each slot has its own tokens.
 
-The command runs without a shell in its own process group. It gets the terminal and all signals. When the lock is lost, the
-group gets SIGTERM and, after --kill-after, SIGKILL. Processes that the command leaves behind are stopped before the lock is
-released. Stopping the command can't stop writes that were already on their way. Send PALISADE_TOKEN or the sequencer to
-the resource with each write, so that it can reject them.
+The command runs without a shell in its own process group. It gets the terminal, and palisade forwards signals such as
+SIGTERM and SIGINT to it. When the lock is lost, the group gets SIGTERM and, after --kill-after, SIGKILL. Processes that
+the command leaves behind in its group are stopped before the lock is released. Stopping the command can't stop writes that
+were already on their way. Send PALISADE_TOKEN or the sequencer to the resource with each write, so that it can reject them.
 
-If palisade can't reach the cluster, it sends SIGTERM when its lease ends. The command can then run on for --kill-after,
+If palisade can't reach the cluster, it sends SIGTERM when its local lease ends. The command can run on for --kill-after,
 while the next holder only waits for the lock-delay. So --lock-delay should be at least --kill-after.
 
 Environment of the command:
@@ -92,7 +92,7 @@ Environment of the command:
   PALISADE_SESSION                 ID of the session that holds the lock
   PALISADE_CONTEXT                 path of the context, if one is in use
   PALISADE_ENDPOINTS               addresses of the nodes
-  PALISADE_SAFE_UNTIL_BOOTTIME_NS  end of the local lease when the command started, by CLOCK_BOOTTIME
+  PALISADE_SAFE_UNTIL_BOOTTIME_NS  end of the local lease, by CLOCK_BOOTTIME; set once, when the command starts
   PALISADE_PREVIOUS_TOKEN          token of the previous holder, if the cluster remembers it
   PALISADE_PREVIOUS_ENDED          how the previous hold ended: released, expired, ...
   PALISADE_CHECKPOINT_FILE         with --checkpoint: the previous holder's checkpoint; write a new one to this file

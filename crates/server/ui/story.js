@@ -25,7 +25,7 @@ export const holdersOf = (lock) =>
  * `writes` accepted ones. `events` are those of a watch, each with the `index` and the time `at` of its log entry.
  * The result has these lists:
  *   holds      ordered by their grants
- *   waits      waits that ended without a grant, or still last
+ *   waits      waits that ended without a grant, or haven't ended yet
  *   delays     lock-delays
  *   accepted   the writes of one holder that one resource accepted
  *   late       the writes of one stale holder at one resource, which were rejected (`isRejected`) or accepted
@@ -121,6 +121,7 @@ export function takeLateWrites(accepted, lostHolds) {
     if (!newer) return [];
     // A report has only the times of the first and the last write, so only the last one is known to be late.
     const late = { ...write, from: write.to, isRejected: false, newer: newer.token };
+    // Shrink the accepted span to its first write. If that was late too, `to` is before `from`, and spansOf() drops it.
     Object.assign(write, { to: Math.min(write.from, newer.from), count: null });
     return [late];
   });

@@ -24,7 +24,7 @@ const KEEPALIVES_MAX: u32 = 64;
 const ENDED_SESSIONS_KEPT: usize = 256;
 
 pub(crate) struct ClientStream {
-    /// Takes the messages for the client: its queue at this node, or the relay to its follower.
+    /// Where messages for the client go: into its queue at this node, or to the follower that the client is connected to.
     output: Arc<dyn Deliver>,
     pub(crate) caller: Caller,
     /// The part of this node's limits that the caller's principal may use.
@@ -129,7 +129,7 @@ impl ClientStream {
         self.state.lock().open.insert(tag, OpenRequest { session, received }).is_none()
     }
 
-    /// Sends the response to an open request. Does nothing if the request already has one, for example `OUTCOME_UNKNOWN`.
+    /// Sends the response to an open request. Does nothing if it was already answered, for example with `OUTCOME_UNKNOWN`.
     pub(crate) fn answer(&self, response: v1::Response) {
         {
             let mut state = self.state.lock();

@@ -55,6 +55,7 @@ pub(crate) fn fit_connections(config: &mut ServerConfig, open_files_max: usize) 
 /// `--insecure`, every caller is trusted.
 pub(crate) fn trust_peer<B>(request: http::Request<B>) -> http::Request<B> {
     if let Some(remote) = request.extensions().get::<Remote>() {
+        // Peers have no share, so there is no permit to keep.
         remote.connection.trust(());
     }
     request
@@ -91,7 +92,7 @@ async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, 
     response.map(|body| exchange.count_response(body))
 }
 
-/// Returns the limit that a request with this path counts against.
+/// Returns the kind of limit that a request with this path counts against.
 fn classify(path: &str) -> Counted {
     match path.strip_prefix("/palisade.v1.LockService/").unwrap_or(path) {
         "Stream" => Counted::Stream,

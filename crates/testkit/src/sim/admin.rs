@@ -63,7 +63,7 @@ pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes) {
         let mut admin = Admin { world, nodes, client, voters, next_unused: scenario.nodes, draws: 0 };
         timeout(scenario.fault_time + CHANGE_TIMEOUT, admin.run()).await.unwrap_or_else(|_| {
             let wanted: Vec<_> = admin.voters.iter().copied().map(nodes::name).collect();
-            Err(format!("the last change didn't end with grants and the voters {wanted:?}").into())
+            Err(format!("timed out waiting for the voters to be {wanted:?}, or for a grant").into())
         })
     });
 }
@@ -179,6 +179,7 @@ impl Admin {
         }
     }
 
+    /// Waits until the wanted nodes are exactly the voters, and no other node is in service.
     async fn wait_until_complete(&self) {
         loop {
             sleep(POLL).await;

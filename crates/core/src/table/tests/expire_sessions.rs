@@ -1,6 +1,6 @@
 //! Tests of the commands with which the leader ends sessions whose leases have run out.
 //!
-//! An `Expiry` names a session and the last command of that session that the leader knew. It has no effect if the
+//! An `Expiry` names a session and the log index of its last command, as the leader saw it. It has no effect if the
 //! session has sent another command since then.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
@@ -162,7 +162,7 @@ fn new_session_of_a_client_waits_for_the_old_delay() {
 }
 
 #[test]
-fn previous_holder_is_remembered_without_the_lock() {
+fn previous_holder_of_an_idle_lock_is_remembered() {
     let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 1);
     let a = test.open("a");
     let held = test.hold(a, 1, "l");

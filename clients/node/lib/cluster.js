@@ -1,18 +1,19 @@
 // Chooses the nodes for each call, and decides when a call gives up. Start with `Cluster.call`. All times are milliseconds.
 //
 // A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the node that
-// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
-// response wins. This is safe, because a request takes effect only once, however often it is sent.
+// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first "final"
+// response wins: a success, or an error that every node would return. Sending several copies is safe, because a request takes
+// effect only once, however often it is sent.
 //
-// A node "refuses" a call if it is unreachable, or if TLS or the authentication fails. Temporary errors of the cluster, such as
-// NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
+// A node "refuses" a call if it is unreachable, or if it "denies" access: TLS or the authentication fails. Temporary errors of
+// the cluster, such as NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
 
 import { setMaxListeners } from "node:events";
 import { isDenial, LockTimeout, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { Transport } from "./transport.js";
 
-/** Limits the calls that don't wait in a queue. It leaves time for several elections of a Raft leader. */
+/** The timeout of calls that don't wait in a lock's queue. It leaves time for several elections of a Raft leader. */
 export const CALL_TIMEOUT_MS = 15_000;
 export const HEDGE_DELAY_MAX_MS = 2_000;
 /**
@@ -69,7 +70,7 @@ export class Cluster {
    * Sends copies of a request to one node after the other, and returns the first success or throws the first final error.
    * Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
    *
-   * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other limits are optional.
+   * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other options can be omitted.
    * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` is called for each failed copy.
    */
   async call(operation, request, { hedgeDelay, timeout, signal, outlastsOutages, onFailure }) {

@@ -32,12 +32,13 @@ pub(super) struct Changes {
     /// The items of `by_name` that were removed, the oldest first. At most [`REMOVALS_MAX`].
     removals: BTreeSet<(Change, ItemName)>,
     /// The `Change::number` of the newest removal that was dropped because of that limit. 0 if none was dropped.
+    /// A restore needs it, because an item that is missing in `by_name` may then have been removed.
     pub(super) forgotten: u64,
 }
 
 impl LockTable {
-    /// Returns the first `limit` items after a name, in the order of their names. This is slow, because it reads every
-    /// slot whose last holder or checkpoint is remembered.
+    /// Returns the first `limit` items whose names sort after `after`, in the order of their names. This is slow, because
+    /// it reads every slot whose last holder or checkpoint is remembered.
     pub fn backup_items(&self, after: Option<&ItemName>, limit: usize) -> Vec<BackupItem> {
         let slots =
             self.slot_memories.iter().filter(|(_, _, (_, memory))| memory.checkpoint_changed.number > 0);

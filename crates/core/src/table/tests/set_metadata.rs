@@ -1,7 +1,7 @@
 //! Tests of the command `SetMetadata`, with which a holder publishes data about itself.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
-//! a lock.
+//! a lock. `hold` returns the token of the grant.
 
 use crate::command::{Command, SetMetadata};
 use crate::event::{Event, LockEvent};
@@ -94,7 +94,7 @@ fn metadata_of_an_ended_hold_returns_the_end_reason() {
     assert_eq!(holder.acquisition, id(b, 1));
     let never = Token::new(1).unwrap();
     assert_eq!(refusal(set(&mut test, a, never, 0, "x")), Refusal::NotHeld { superseded: None });
-    // This makes the session forget the result of request 1.
+    // The client declares that it won't retry requests below 5, so the session forgets the result of request 1.
     test.acquire(request(a, 9, "m").first_incomplete(5));
     let late = refusal(set(&mut test, a, held, 0, "x"));
     assert_eq!(late, Refusal::AlreadyEnded { ended: EndReason::Forgotten, superseded: None });

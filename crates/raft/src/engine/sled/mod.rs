@@ -1,7 +1,7 @@
 //! Stores the log in sled, an embedded key-value database. By default, new nodes use the `segments` engine instead.
 //!
 //! Several consecutive log entries are stored together as one value, a *row*. Its key contains the index of the first
-//! entry. `open` checks the rows at startup, `store` writes them, and this file reads them.
+//! entry. `open.rs` checks the rows at startup, `store.rs` writes them, and this file reads them.
 //!
 //! sled alone isn't durable enough for a Raft log, so this engine works around three gaps:
 //!
@@ -10,7 +10,8 @@
 //! - sled stores large values in separate files, which that `fdatasync` doesn't cover. The threshold grows with sled's
 //!   setting `segment_size`. So that setting is 8 MiB, and rows stay small (see `codec::log`).
 //! - sled can't detect that the end of its file is missing. So each row has a checksum and its index, gaps are errors,
-//!   and the number of the last fsync is also stored outside of sled (see `engine/flushed`).
+//!   and fsyncs are numbered. The latest number is stored both in sled and in a separate file, and the two are compared
+//!   at startup (see `engine/flushed.rs`).
 //!
 //! One problem remains if a disk ignores fsync: sled can overwrite an old part of its file before the newer copy of that
 //! data is durable.

@@ -75,7 +75,7 @@ impl Exit {
 pub(crate) const fn meaning(code: u8) -> Option<&'static str> {
     Some(match code {
         0 => "success, or the answer is yes: serving, held, current",
-        1 => "the answer is no: no quorum, not held, not current; or a node failed",
+        1 => "the answer is no: no quorum, not held, not current; or another failure",
         2 => "invalid arguments or settings",
         3 => "no node responded in time, or an address is in use; try again",
         4 => "permission denied",

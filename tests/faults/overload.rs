@@ -18,7 +18,8 @@ const CYCLES: usize = 3;
 /// Number of sessions at each node that only send keepalives. They must survive the flood.
 const IDLE_SESSIONS: usize = 20;
 const IDLE_TTL: Duration = Duration::from_secs(10);
-/// The longest time for one request. It may be rejected many times, and the machine may be busy with other tests.
+/// The longest time for one request, and the TTL of the flooding clients. A request may be refused many times, and the
+/// machine may be busy with other tests.
 const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 /// At some point, at least this many bytes (about 200 commands) must wait for the log. Otherwise, the flood was too weak to
 /// prove anything.

@@ -49,7 +49,7 @@ enum Command {
         #[arg(long)]
         command: String,
     },
-    /// Run one node of the bare log
+    /// Run one node of the bare log, a minimal replicated log that serves as a baseline
     #[command(hide = true)]
     BareLogNode {
         node: usize,

@@ -16,7 +16,7 @@ use crate::usage::Usage;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     pub principal: Principal,
-    /// The generation of the access token. `None` for a client certificate, and for `anonymous`.
+    /// The generation of the access token. `None` for a client certificate, and on a node with `--insecure`.
     pub generation: Option<u64>,
     /// Used for rate limits and the audit log. `None` if a node makes the request itself.
     pub address: Option<IpAddr>,
@@ -63,8 +63,8 @@ impl Account {
         self.credential.iter().chain(self.overlap.iter().map(|overlap| &overlap.credential))
     }
 
-    /// Returns whether the caller has one of the valid credentials. A caller with an access token must have its
-    /// generation. A caller with a client certificate has no generation, and matches a credential without a key.
+    /// Returns whether the caller has one of the valid credentials. An access token matches the credential with the same
+    /// generation. A client certificate has no generation, and matches a credential whose `key` is `None`.
     pub(crate) fn accepts(&self, caller: &Caller) -> bool {
         self.credentials().any(|valid| valid.key.is_some().then_some(valid.generation) == caller.generation)
     }

@@ -114,8 +114,8 @@ impl ClusterKey {
     }
 }
 
-/// Reads a file with a secret. Fails if all users have access to it. The file's group may have access, because Kubernetes mounts
-/// secrets that way.
+/// Reads a file with a secret. Fails if users other than the owner and the group have access to it. The group may have
+/// access, because Kubernetes mounts secrets that way.
 pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let text = Zeroizing::new(read_public(path)?);
     let metadata = fs::metadata(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;

@@ -41,8 +41,8 @@ pub(super) fn open(dir: &Path) -> Result<OpenedDb, OpenError> {
         // The number of the last fsync is stored both in sled and in the separate file `flushed`. If that file has a
         // higher number, sled has lost its latest writes, and `Flushed::open` fails.
         let stored = read_metadata(dir, &tree, FLUSHED, "the number of the last fsync")?;
-        let ends = format!("fsync {}", stored.unwrap_or(0));
-        let flushed = Flushed::open(dir, &dir.join("db"), stored, &ends)?;
+        let readable_end = format!("fsync {}", stored.unwrap_or(0));
+        let flushed = Flushed::open(dir, &dir.join("db"), stored, &readable_end)?;
         Ok((flushed, recover(dir, &tree)?))
     }));
     let (flushed, (recovered, rows, identity)) =

@@ -14,9 +14,10 @@ from peer_api import INTRUDERS, Peer
 
 
 def intrude(c, call):
-    """Runs `call(peer)` against each node, in each way of `INTRUDERS`. The node must refuse each connection.
+    """Runs `call(peer)` against each node without a member's certificate. The node must refuse each connection.
 
-    A call with a member's certificate comes first, to prove that the peer port is reachable at all.
+    `INTRUDERS` lists the ways to connect, such as without TLS or with a certificate of the attacker's own authority. A call
+    with a member's certificate comes first, to prove that the peer port is reachable at all.
     """
     for node in NODES:
         member = Peer(c, node, "member").node_status()
@@ -113,7 +114,7 @@ def requests_of_others():
 
 @case("A13-log")
 def log_flood():
-    """Failed handshakes, invalid messages of a member, and refused calls of clients, to fill the log of a node."""
+    """Tries to fill a node's log file with failed handshakes, invalid messages of a member, and refused calls of clients."""
 
     def refused_calls(port):
         connection, request = api.connect(port), api.encode_request(port, "who", name="billing/" + "x" * 200)

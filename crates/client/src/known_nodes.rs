@@ -22,7 +22,7 @@ const MEMBERS_MAX: usize = 32;
 /// Whether a client also connects to members of the cluster that aren't among its configured endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Discovery {
-    /// The client only uses its endpoints, and the leader if it follows leaders.
+    /// The client only uses its endpoints. If `ClientConfig::follow_leader` is set, it also connects to the leader.
     Off,
     /// The client also uses the members that it learns from the nodes. So it keeps working even after all its endpoints were
     /// replaced.
@@ -70,8 +70,8 @@ impl KnownNodes {
     /// Returns the addresses to try, given the number of attempts that have failed in a row.
     ///
     /// An endpoint that isn't a member may be a removed machine, and connecting to it could hang until a timeout. So once the
-    /// members are known to be reachable, such endpoints are left out until there were as many failures as there are other
-    /// addresses.
+    /// members are known to be reachable, such endpoints are left out at first. They are added when `failures` reaches the
+    /// number of the remaining addresses.
     pub(crate) fn candidates(&self, failures: usize) -> Vec<String> {
         let members = self.members.lock();
         // A single endpoint always comes first, because it is a load balancer or the one node that the user wants to ask.

@@ -118,9 +118,9 @@ async fn lead(ports: [u16; 3], folder: PathBuf) -> Result<()> {
         // the numbers.
         let mut copies = 0;
         while copies < MAJORITY {
-            let batch =
+            let written =
                 acknowledged.recv().await.ok_or_else(|| anyhow!("the disk and all followers have failed"))?;
-            copies += usize::from(batch == number);
+            copies += usize::from(written == number);
         }
         let mut state = leader.state.lock();
         batch.into_iter().for_each(|pending| state.apply(pending));

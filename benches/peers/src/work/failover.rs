@@ -1,5 +1,6 @@
-//! W4: sends the leader a signal that kills, pauses or terminates it, while tasks acquire and release locks. Measures the time
-//! until the first request that began after the signal is granted, and the longest time without any grant.
+//! The failover workload (`w4`): sends the leader a signal that kills, pauses or terminates it, while tasks acquire and release
+//! locks. Measures the time until the first request that began after the signal is granted, and the longest time without any
+//! grant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -195,7 +195,7 @@ impl Demo<'_> {
         let (leader, term) = (status.leader, status.term);
         ensure!(!leader.is_empty(), "the cluster has no leader");
         self.log(&format!("leader {leader} (term {term})"));
-        let lock = LockName::new(LOCK).context("the name of the lock")?;
+        let lock = LockName::new(LOCK).context("the lock name of the demo is invalid")?;
         let mut recording = Recording {
             lock: lock.to_string(),
             leader,

@@ -24,9 +24,11 @@ impl Driver {
         self.queue.push(Op::Open { number });
     }
 
-    /// Builds the request that opens a session. Returns `None` if it is no longer needed, for example because it was never sent
-    /// and its caller no longer waits. A request that was sent before is repeated even without a caller. The cluster may have
-    /// opened the session, and the client needs the ID from the response to close it.
+    /// Builds the request that opens a session. Returns `None` if the opening was removed, or if the request was never sent and
+    /// its caller no longer waits.
+    ///
+    /// A request that was sent before may have opened a session, and the client needs the ID from the response to close it. So
+    /// such a request is repeated even without a caller, but only until `time_out_openings` removes the opening at the next tick.
     pub(super) fn open_message(&mut self, number: u64, sent: Moment) -> Option<Message> {
         let opening = self.openings.get_mut(&number)?;
         if opening.reply.is_closed() && opening.first_sent.is_none() {
@@ -74,11 +76,11 @@ impl Driver {
         let _ = reply.send(Ok(Arc::new(SessionHandle { shared, client })));
     }
 
-    /// Returns `Unavailable` to callers whose request has no response at the deadline.
+    /// Removes the openings whose deadline has passed or whose caller no longer waits. A waiting caller gets `Unavailable`.
     pub(super) fn time_out_openings(&mut self, now: Instant) {
         let last = &self.last_error;
         let has_timed_out = |opening: &Opening| opening.deadline <= now || opening.reply.is_closed();
-        // If a later response says that such a session was opened, `handle_opened` closes it.
+        // If a later response says that such a session was opened, `handle_opened` closes it. Otherwise its lease expires.
         for (_, opening) in self.openings.extract_if(.., |_, opening| has_timed_out(opening)) {
             let _ = opening.reply.send(Err(OpenError::Unavailable { last: last.clone() }));
         }

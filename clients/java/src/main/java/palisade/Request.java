@@ -29,7 +29,8 @@ record Request(String operation, Map<String, Object> fields, long hedgeDelayMill
         var waiting = new HashMap<>(fields);
         waiting.put("poll", true);
         waiting.putAll(waitMillis > WAIT_MILLIS_MAX ? Map.of("wait", true) : Map.of("wait_ms", waitMillis));
-        // For a short wait, ask the next node after about half of it. Otherwise a frozen node could use up the whole wait.
+        // For a short wait, ask the next node after half of the wait plus 1 s. If the first node is frozen and the wait is
+        // longer than 2 s, the next node then gets the request before the wait ends.
         return new Request("lock", waiting, Math.min(ttlMillis / 3, waitMillis / 2) + 1_000);
     }
 

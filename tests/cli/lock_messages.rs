@@ -19,7 +19,7 @@ async fn nested_request_for_the_same_lock_fails() {
         let script = format!("\"$0\" lock {inner}");
         code_and_stderr(&live, &[&["lock"], outer, &["--", "sh", "-c", &script, program]].concat()).await
     };
-    // The inner command would wait for its own parent forever, so it fails instead.
+    // The inner command would wait for its own parent forever, so it fails instead. 125 means that `palisade lock` itself failed.
     let (code, errors) = nested(&["jobs"], "jobs true").await;
     assert_eq!(code, Some(125), "{errors}");
     assert!(
@@ -58,7 +58,8 @@ async fn short_lock_delay_causes_a_warning() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_without_a_cluster_says_that_the_lock_stays_held() {
     let mut live = Live::start(1).await;
-    // With these times, a wait for the cluster or for the lease would exceed the timeout of the test.
+    // After SIGTERM, `palisade lock` must exit promptly. If it waited for `--timeout` or for the lease (5 minutes each), the
+    // test would time out.
     let mut command = palisade();
     command.args(["--endpoints", live.address(0), "--timeout", "5m", "lock", "jobs", "--ttl", "5m"]);
     command.args(["--", "sh", "-c", "echo ready; exec sleep 1000"]).stderr(Stdio::piped());

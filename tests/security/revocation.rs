@@ -1,4 +1,6 @@
 //! Tests that only valid access tokens are accepted: after renewals, revocations and restarts, and at nodes that are behind.
+//!
+//! A *renewal* here replaces the access token of a principal. The HTTP call `renew` is unrelated: it renews a session's lease.
 
 use std::time::Duration;
 
@@ -125,7 +127,7 @@ async fn the_previous_token_is_valid_until_the_overlap_ends() {
     let key = lock_as(&live, &first, "orders/1").await;
     let second = renew(&root, HOUR).await;
     assert_eq!(call(&live, 0, Some(&first), "renew", json!({ "key": key })).await.status, 200);
-    // `key_ids` has one item for each valid access token.
+    // For each valid access token, `key_ids` has the ID of the cluster key that issued it.
     assert_eq!(root.principals().await.unwrap()[0].key_ids, vec![live.cluster.key().key_ids().remove(0); 2]);
 
     let leader = live.leader().await;

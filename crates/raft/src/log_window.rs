@@ -25,7 +25,7 @@ pub(crate) struct LogWindow {
 }
 
 impl LogWindow {
-    /// Creates the window from the data that the engine found at the start. Takes the entries out of `recovered.tail`.
+    /// Creates the window from the data that the engine found at startup. Takes the entries out of `recovered.tail`.
     pub(crate) fn new(recovered: &mut Recovered) -> Self {
         let Some((log_first, last)) = recovered.log else {
             let next = recovered.purged.map_or(0, |point| point.index + 1);

@@ -1,7 +1,8 @@
 //! Counts the bytes that a request and its response keep in memory, and closes connections that keep too many.
 //!
 //! The bytes also count against the caller's share of the node's memory (`shares.rs`). All strangers (callers that haven't
-//! authenticated) have one share together.
+//! authenticated) have one share together. A *trusted* connection has presented a valid credential, so it is exempt from the
+//! limits for strangers.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
@@ -70,8 +71,8 @@ impl Exchange {
         self.permit.get().map_or(&self.strangers, |permit| &permit.share)
     }
 
-    /// Counts bytes until the result is dropped. Closes the connection if it already buffers too much, or if it would buffer more
-    /// than `CONNECTION_BYTES_MIN` while the caller's share is used up.
+    /// Counts `bytes` until the returned `Charge` is dropped. Closes the connection if it already buffers too much, or if it
+    /// would buffer more than `CONNECTION_BYTES_MIN` while the caller's share is used up.
     pub(super) fn charge(&self, bytes: usize) -> Charge {
         let before = self.connection.buffered_bytes.load(Relaxed);
         let is_large = before + bytes > CONNECTION_BYTES_MIN;

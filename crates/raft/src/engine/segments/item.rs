@@ -1,5 +1,5 @@
 //! Encodes items. An item records one operation on the log, such as an append, a truncation or a vote. Items are packed
-//! into frames (`frame`), and the recovery replays them in order.
+//! into frames (`frame.rs`), which are written to the files of the log (*segments*). The recovery replays the items in order.
 //!
 //! An item is `[name, 4 letters][size of the body u32][body]`. Appended entries are stored as a *run* of consecutive
 //! entries, whose body is `[first index u64][count u32][entries]`.

@@ -107,7 +107,7 @@ pub(crate) async fn failover(arguments: &FailoverArgs) -> Result<()> {
     Ok(())
 }
 
-/// Rotates the key under the same load as in `soak`. Fails if a call fails, a session is lost or a node restarts.
+/// Rotates the key under the load of the `soak` workload. Fails if a call fails, a session is lost or a node restarts.
 pub(crate) async fn rotate(tasks: usize) -> Result<()> {
     let mut nodes = Nodes::start(&[]).await?.with_worker().await?;
     let (old_key_ids, term) = (nodes.cluster.key().key_ids(), nodes.ready().await?.term);
@@ -120,7 +120,7 @@ pub(crate) async fn rotate(tasks: usize) -> Result<()> {
             .until("all nodes have the key", |status| status.nodes.iter().all(|node| node.key_ids == ids))
             .await?;
         if step == 2 {
-            // Step 3 invalidates the contexts that were made with the old key, so both principals need new ones first.
+            // Step 3 invalidates the contexts that were made with the old key, so `root` and `worker` need new ones first.
             nodes.write_root_context()?;
             nodes.issue_worker_context(&["access", "renew", "worker", "--overlap=5s"]).await?;
         }

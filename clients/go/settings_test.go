@@ -25,7 +25,7 @@ func TestClusterIsFoundInTheDocumentedOrder(t *testing.T) {
 	t.Setenv("PALISADE_ENDPOINTS", "")
 	finds(Config{}, "127.0.0.1:7170")
 	must(t, os.Symlink("selected.json", filepath.Join(folder, "current.json")))
-	expect(t, "the file that is read again", filepath.Base(finds(Config{}, "selected:1").path), "selected.json")
+	expect(t, "the context file, with the link resolved", filepath.Base(finds(Config{}, "selected:1").path), "selected.json")
 	t.Setenv("PALISADE_ENDPOINTS", "a:1, [::1]:2")
 	finds(Config{}, "a:1 [::1]:2")
 	t.Setenv("PALISADE_CONTEXT", "variable")
@@ -47,6 +47,7 @@ func TestInvalidContextIsExplainedWithoutItsToken(t *testing.T) {
 		`{"endpoints": ["https://a:1"]}`:         "host:port",
 	} {
 		must(t, os.WriteFile(path, []byte(content), 0o600))
+		// Context is first the file's path, and then, by mistake, the JSON itself. Neither error may show the access token.
 		for named, want := range map[string]string{path: want, content: "instead of its content"} {
 			_, err := Connect(Config{Context: named})
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {

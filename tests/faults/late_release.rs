@@ -30,10 +30,10 @@ async fn a_late_release_fails_and_names_the_new_holder() {
     assert_eq!(named.token, guard.token().get());
     assert_eq!(named.session, session.id().0);
 
-    // A release also fails if a live session uses a token that belongs to another one.
-    let live_one = open_session(live.channel(node), Duration::from_secs(60), "live").await;
-    raw.bind(&live_one).await;
-    let response = raw.ask(live_one.id, Op::Release(release(&grant))).await;
+    // A release also fails if a live session uses the token of another session.
+    let other = open_session(live.channel(node), Duration::from_secs(60), "live").await;
+    raw.bind(&other).await;
+    let response = raw.ask(other.id, Op::Release(release(&grant))).await;
     assert_eq!(error_name(&response), "NOT_HELD", "{response:?}");
 
     let view = client.get_lock(guard.lock()).await.unwrap();

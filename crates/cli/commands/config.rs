@@ -23,7 +23,7 @@ pub(crate) enum ConfigCommand {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   palisade config show --origin                                options that all commands have
-  palisade config show --origin -- serve --name n1             and those of this command
+  palisade config show --origin -- serve --name n1             also the options of serve
 
 Exit codes: 0 shown, 2 invalid command line.")]
 pub(crate) struct ShowArgs {
@@ -47,7 +47,7 @@ struct Setting {
 
 pub(crate) fn run(globals: &Globals, command: &ConfigCommand, program: Command) -> Result<Exit, Failure> {
     let ConfigCommand::Show(arguments) = command;
-    // By default, show the options of this command itself.
+    // If no command line follows `--`, parse that of `config show` itself, and show only its global options.
     let typed = if arguments.line.is_empty() {
         std::env::args_os().skip(1).collect()
     } else {

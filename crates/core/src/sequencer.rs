@@ -98,7 +98,7 @@ impl From<&Sequencer> for SequencerClaims {
     }
 }
 
-/// A claim that is missing or invalid.
+/// A JWT claim has an invalid value. The field is the name of the claim.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the claim {0:?} is invalid")]
 pub struct ClaimError(pub &'static str);

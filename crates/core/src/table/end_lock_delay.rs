@@ -23,8 +23,8 @@ impl LockTable {
         Reply::Done
     }
 
-    /// Frees a slot that is in lock-delay. `grant_waiters` grants it at the end of the entry, because the lock is added
-    /// to `ctx.touched`.
+    /// Frees a slot that is in lock-delay. Adds the lock to `ctx.touched`, so that `grant_waiters` offers the slot to
+    /// the waiters as the last step of this log entry.
     pub(super) fn end_delay(&mut self, ctx: &mut ApplyContext, name: &LockName, slot: Slot) {
         let Some(began) = self.delay(name, slot).map(|delay| delay.began) else { return };
         let Some(lock) = self.locks.get_mut(name) else { return };

@@ -1,7 +1,7 @@
 //! Encodes messages between nodes.
 //!
-//! Requests to append entries have their own layout, so that the encoded entries are only copied. All other
-//! messages are small or rare, and use bincode.
+//! Requests to append entries and the parts of a snapshot have their own layouts, so that their contents, which are
+//! already encoded, are only copied. All other messages are small or rare, and use bincode.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use palisade_core::limits::TOKEN_MAX;
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_request_can_have_no_entries() {
+    fn append_requests_with_0_1_and_100_entries_are_decoded() {
         for entries in [0, 1, 100] {
             let sent = request(entries);
             let got = decode_append(encode_append(&sent)).expect("the request is valid");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn all_parts_of_a_snapshot_can_be_decoded() {
+    fn chunk_and_end_are_decoded_and_invalid_parts_rejected() {
         let chunk = encode_part(&SnapshotPart::Chunk(Bytes::from_static(b"abc")));
         assert!(matches!(decode_part(chunk), Ok(SnapshotPart::Chunk(bytes)) if &bytes[..] == b"abc"));
         let end = encode_part(&SnapshotPart::End(7));

@@ -106,7 +106,10 @@ def worker(cluster, client, ttl_ms):
 
 
 def frozen_holder(cluster, pause=0):
-    """Freezes billing-1 until billing-2 has its lock, and lets it write again. Writes are `pause` seconds apart."""
+    """Freezes billing-1 until billing-2 has taken over the lock. Then billing-1 continues, and its writes are rejected.
+
+    Writes are `pause` seconds apart.
+    """
 
     def write(process, times, outcome):
         for _ in range(times):
@@ -127,6 +130,8 @@ def frozen_holder(cluster, pause=0):
 
 def drill(cluster, lock, *, is_fenced):
     """Runs `palisade drill` with a file as the resource, and returns the path of the console page that it links to."""
+    # Each run writes its token to the file `$0`. The first run then freezes itself. If `is_fenced`, it fails after waking
+    # up, because the file has the higher token of the second run.
     script = 'echo $PALISADE_TOKEN > "$0"; [ $PALISADE_DRILL != first ] || kill -STOP 0'
     if is_fenced:
         script += '; [ $PALISADE_TOKEN -ge $(cat "$0") ]'

@@ -35,6 +35,7 @@ impl Reference {
         request.parts.iter().all(fits)
     }
 
+    /// Grants all parts of the request `self.requests[at]`.
     pub(super) fn grant(&mut self, at: usize) {
         let token = self.base.token(self.now);
         let parts = self.requests[at].parts.clone();
@@ -73,8 +74,8 @@ impl Reference {
         let held = request.held().map(|hold| (hold.lock.clone(), hold.slot, hold.mode, hold.token)).collect();
         let id = request.id;
         if let Some(session) = self.session_mut(id.session) {
-            // From now on, the key can't open another session. Otherwise a delayed duplicate of the client's request could open
-            // one after this session has ended, and get a lock that nobody uses.
+            // From now on, the session key can't open another session. Otherwise a delayed duplicate of the client's request
+            // could open one after this session has ended, and get a lock that nobody uses.
             session.key_is_retired = true;
         }
         self.events.push(ModelEvent::Granted(id, held));

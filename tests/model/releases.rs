@@ -11,8 +11,8 @@ use super::reference::{Reference, Request, State};
 impl Reference {
     pub(super) fn release(&mut self, release: &Release) -> Result<Reply, Refusal> {
         let id = release.acquisition;
-        // The random steps never name a lock without a slot. `crates/core/src/table/tests/release.rs` tests
-        // such releases.
+        // The releases that this test generates never name a lock without a slot.
+        // `crates/core/src/table/tests/release.rs` tests such releases.
         let part = release.part.clone().and_then(|(lock, slot)| Some((lock, slot?)));
         let session = self.record_command(id.session, part.as_ref())?;
         let (first_incomplete, highest) = (session.first_incomplete, session.highest);
@@ -29,10 +29,11 @@ impl Reference {
             .collect();
         let freed: Vec<usize> =
             named.iter().copied().filter(|hold| request.holds[*hold].end.is_none()).collect();
-        let is_held = |hold: &usize| request.holds[*hold].token == release.token;
+        let has_token = |hold: &usize| request.holds[*hold].token == release.token;
         // A request that has joined shared locks can have several tokens. Each of them is enough to release all its
         // locks.
-        let is_current = if part.is_some() { freed.iter().all(is_held) } else { freed.iter().any(is_held) };
+        let is_current =
+            if part.is_some() { freed.iter().all(has_token) } else { freed.iter().any(has_token) };
         if !freed.is_empty() && is_current {
             for hold in freed {
                 self.end_hold(at, hold, EndReason::Released, DelayChoice::Normal);
@@ -105,13 +106,13 @@ impl Reference {
             let superseded = self.other_holder(request.id, part);
             return Err(Refusal::NotHeld { superseded });
         };
-        let was = request.holds.iter().find(|hold| {
+        let ended_with_request = request.holds.iter().find(|hold| {
             hold.token == token
                 && hold.end.is_some_and(|(_, at)| at == end)
                 && part.is_none_or(|part| (&part.0, part.1) == (&hold.lock, hold.slot))
         });
         let stale = Refusal::NotHeld { superseded: self.other_holder(request.id, part) };
-        match (was, part) {
+        match (ended_with_request, part) {
             (Some(hold), _) => self.reply_for_ended_part(how, &hold.lock, hold.slot),
             (None, None) => Err(stale),
             (None, Some((lock, slot))) => match self.last_end(request.id, lock, *slot, token) {

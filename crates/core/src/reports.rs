@@ -28,7 +28,7 @@ pub struct Reports {
     pub accepted: Sums<Writer, ()>,
 }
 
-/// The changed sums that the leader's copy of [`Reports`] has, and the lock table doesn't have yet.
+/// The sums that have changed in the leader's copy of [`Reports`], but not yet in the lock table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportChanges(Reports);
 
@@ -59,7 +59,7 @@ pub struct Sum<D> {
 /// How far a stale holder was behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staleness {
-    /// The lowest token that the resource accepted, according to its latest report.
+    /// The lowest token that the resource would have accepted, according to its latest report.
     pub lowest_accepted: Token,
     /// Whether `lowest_accepted` was the high-water mark or the token floor.
     pub above: RejectedBy,

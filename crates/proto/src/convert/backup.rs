@@ -95,8 +95,8 @@ pub struct SavedAccount {
     overlap_until_us: u64,
 }
 
-/// A credential. The ID of the request that issued it is left out on purpose. Repeating a request with this ID returns
-/// the same access token, so an admin who reads the backup could get the principal's token.
+/// A credential. The ID of the request that issued it is left out on purpose. Otherwise an admin who reads the backup
+/// could repeat the request with this ID, and would get the principal's access token in the response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedCredential {

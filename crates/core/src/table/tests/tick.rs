@@ -37,7 +37,8 @@ fn ticks_of_all_leaders_add_up() {
         let epoch = test.new_leader(term);
         assert_eq!(test.table.ticks().last, None);
         assert!(!tick(&mut test, old, last), "ticks of an earlier leader don't count");
-        assert!(!tick(&mut test, epoch, Some(LogIndex(1))));
+        assert!(!tick(&mut test, epoch, Some(LogIndex(1))), "entry 1 isn't the previous tick");
+        // The same term again repeats the leader's `LeaderReady` entry, so the epoch stays valid.
         test.new_leader(term);
         assert!(tick(&mut test, epoch, None));
         let last = Some(LogIndex(test.index));

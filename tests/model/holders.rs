@@ -37,19 +37,20 @@ impl Reference {
             return Ok((at, hold));
         }
         if let State::Ended { how: ended, at } = request.state {
-            let last = |hold: &&Hold| is_wanted(hold) && hold.end.is_some_and(|(_, end)| end == at);
-            if let Some(hold) = request.holds.iter().find(last) {
+            let ended_with_request =
+                |hold: &&Hold| is_wanted(hold) && hold.end.is_some_and(|(_, end)| end == at);
+            if let Some(hold) = request.holds.iter().find(ended_with_request) {
                 let superseded = self.first_holder(&hold.lock, hold.slot);
                 return Err(Refusal::AlreadyEnded { ended, superseded });
             }
         }
         // This part may have ended before the other parts of the request.
-        let before = part.and_then(|(lock, slot)| match request.state {
+        let earlier_end = part.and_then(|(lock, slot)| match request.state {
             State::Refused(_) => None,
             State::Ended { .. } => self.last_end(id, &lock, slot, token),
             _ => self.end_reason_of_part(request, &lock, slot, token),
         });
-        if let Some(ended) = before {
+        if let Some(ended) = earlier_end {
             return Err(Refusal::AlreadyEnded { ended, superseded });
         }
         Err(Refusal::NotHeld { superseded })
@@ -73,7 +74,7 @@ impl Reference {
         let (at, hold) = self.named_hold(set.acquisition, Some((&set.lock, set.slot)), set.token)?;
         let hold = &mut self.requests[at].holds[hold];
         let revision = if set.revision == 0 { hold.checkpoint_revision + 1 } else { set.revision };
-        let present = hold.checkpoint_revision.max(revision);
+        let newest_revision = hold.checkpoint_revision.max(revision);
         if revision > hold.checkpoint_revision {
             hold.checkpoint_revision = revision;
             let owner = self.session(set.acquisition.session).expect("the holder is live").principal.clone();
@@ -86,7 +87,7 @@ impl Reference {
             );
             self.trim_slot_memories();
         }
-        Ok(Reply::Written { revision: present })
+        Ok(Reply::Written { revision: newest_revision })
     }
 
     pub(super) fn report(&mut self, report: &ReportProgress) -> Result<Reply, Refusal> {

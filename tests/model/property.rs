@@ -29,7 +29,7 @@ pub(super) struct Run {
     pub(super) past: Past,
     /// The index of the last log entry.
     index: u64,
-    /// The token and the mode of each slot's last tenure, and whether that has ended.
+    /// For the last tenure of each slot: its token, its mode, and whether it has ended.
     pub(super) tenures: BTreeMap<(LockName, Slot), (Token, Mode, bool)>,
 }
 
@@ -58,6 +58,7 @@ impl Run {
         Ok(run)
     }
 
+    /// Applies the command of a step. With `gap`, one log index is skipped first.
     fn step(&mut self, step: &Step, gap: bool) -> Checked {
         // Some log entries aren't commands, for example changes of the membership.
         self.index += u64::from(gap);

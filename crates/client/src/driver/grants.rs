@@ -57,8 +57,8 @@ impl Driver {
                 }
             },
             Stage::Holding(mut parts) => {
-                // After each binding, the node lists the grants of the session again. Parts that it no longer lists
-                // have ended.
+                // Whenever the client binds the session to a stream, the node lists the session's grants again. Parts that
+                // it no longer lists have ended.
                 if let Ok(grant) = common::grant_from(&grant) {
                     parts.lose_missing(&grant.parts);
                 }
@@ -69,8 +69,8 @@ impl Driver {
         self.forget_if_ended(session, number);
     }
 
-    /// Handles an error for an acquire request, or the end of its wait. For a lock that this process holds, it is the response
-    /// to a request that was repeated after a reconnect, and it says how the hold ended.
+    /// Handles an error for an acquire request, or the end of its wait. An error can also arrive after the grant, because the
+    /// client repeats the request after a reconnect. The error then says how the hold ended.
     pub(super) fn handle_refused(&mut self, session: u64, number: u64, error: v1::Error) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         let Some(Acquisition { spec, copies, stage }) = record.acquisitions.remove(&number) else {
@@ -100,7 +100,7 @@ impl Driver {
     }
 }
 
-/// Converts a grant into the state that the task keeps, and the parts for the caller. Returns `None` if the grant is invalid.
+/// Converts a grant into the state that the `Driver` keeps, and the parts for the caller. Returns `None` if it is invalid.
 fn convert(caller: &Caller, mut grant: v1::Grant) -> Option<(GrantedParts, Vec<Arc<HeldPart>>)> {
     let sequencers = grant.parts.iter_mut().map(|part| std::mem::take(&mut part.sequencer)).collect();
     GrantedParts::new(caller.session.clone(), common::grant_from(&grant).ok()?, sequencers)

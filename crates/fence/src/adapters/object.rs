@@ -3,11 +3,11 @@
 //! Each claim or write reads the object, compares the token, and replaces the object with a conditional write. The condition is
 //! that the entity tag (ETag) is still the one that was read. If another write came in between, the adapter starts over.
 //!
-//! Some stores use a hash of the content as the ETag, so a write of the same content doesn't change it. The condition of a stale
-//! holder would then still be true after such a write. To prevent this, the object also contains a count of its writes, so that
-//! each write changes the content.
+//! Some stores use a hash of the content as the ETag, so the ETag changes only if the content does. A newer holder's claim
+//! changes the content, because it raises a mark. The object also contains a count of its writes, so that the ETag changes even
+//! if a write leaves the marks and the data as they were.
 //!
-//! Each step reads and writes the whole object. Keep it small, and put large data into other objects: see
+//! Each claim or write transfers the whole object. Keep it small, and put large data into other objects: see
 //! [`Fence::data_path`]. [`ObjectResource::create`] rejects stores that ignore conditions.
 
 mod body;

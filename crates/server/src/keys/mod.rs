@@ -8,8 +8,8 @@
 //! - the key for the MACs of access tokens
 //! - a key with which nodes prove to each other that they have the file
 //!
-//! A running node keeps the cluster key and its certificates in a `Keyring` (`keyring.rs`), which reloads them when their files
-//! change.
+//! A running node keeps the cluster key and its certificates in a `Keyring` (`../keyring.rs`), which reloads them when their
+//! files change.
 
 mod authority;
 mod cluster_key;

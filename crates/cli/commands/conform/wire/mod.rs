@@ -102,7 +102,7 @@ impl Url {
             Some("grpc") => Protocol::Grpc,
             Some(_) | None => {
                 return Err(
-                    "the URL must start with http:// or grpc://. For TLS, use the address of the service behind the proxy"
+                    "the URL must start with http:// or grpc://. If a proxy adds TLS, use the address of the service behind it"
                         .to_owned(),
                 );
             }

@@ -328,7 +328,7 @@ impl TestTable {
         assert_eq!(self.apply(Command::EndWait(EndWait { epoch, acquisition })), Reply::Done);
     }
 
-    /// Counts one minute of the leader's time.
+    /// Applies a `Tick`, with which the leader records in the log that one minute has passed.
     pub(crate) fn tick(&mut self) {
         let (epoch, previous) = (self.epoch(), self.table.ticks().last);
         self.apply(Command::Tick(Tick { epoch, previous }));

@@ -18,7 +18,7 @@ from urllib.parse import quote, urlencode
 
 import lab
 
-if lab.INSIDE:  # the Python packages are installed only there
+if lab.INSIDE:  # only the inner process that `lab` starts has these packages
     import grpc
     from palisade.v1 import admin_pb2, lock_pb2, lock_service_pb2, lock_service_pb2_grpc, session_pb2
 
@@ -143,7 +143,7 @@ def exchange(connection, method, path, body=None, headers=None, from_api=dict):
     try:
         if not connection.sock:
             connection.connect()
-        with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a node may answer before the end
+        with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a node may answer and close early
             connection.request(method, path, body, headers or {})
         response = connection.getresponse()
         return Answer(response.status, response.read().decode(errors="replace"), from_api=from_api)
@@ -254,8 +254,9 @@ def messages_of_empty_items(size):
 class Stream:
     """A gRPC stream to a node, without the client library. It sends requests in large batches.
 
-    The node announces `generation`, which identifies the current leader and is repeated in each frame, and `window`, its
-    limit for open requests. `tag` is the number of the last request; each response has the tag of its request.
+    The node announces two numbers. `generation` identifies the current leader, and the client repeats it in each frame.
+    `window` is the node's limit for open requests. `tag` is the number of the last request; each response has the tag of its
+    request.
     """
 
     def __init__(self, port):
@@ -297,7 +298,7 @@ class Stream:
         return self.open([secrets.token_hex(32) for _ in range(count)], ttl_ms)
 
     def open_with_hashes(self, secret_hashes):
-        """Tries to use sessions by the hashes of their secrets, which nodes store."""
+        """Tries to take over sessions: sends the hash of each secret, as nodes store it, in place of the secret."""
         return self.open([hash_.hex() for hash_ in secret_hashes], 60000)
 
     def open(self, keys, ttl_ms):

@@ -27,7 +27,7 @@ async fn post_json(live: &Live, node: usize, operation: &str, body: Value) -> (u
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn breaking_a_lock_starts_a_lock_delay_of_one_ttl() {
+async fn breaking_a_lock_adds_a_ttl_to_the_lock_delay() {
     let live = Live::start(3).await;
     let node = live.followers().await[0];
     let session = open_session(live.channel(node), TTL, "stuck").await;
@@ -41,7 +41,8 @@ async fn breaking_a_lock_starts_a_lock_delay_of_one_ttl() {
     let (status, broken) =
         post_json(&live, node, "break_lock", json!({ "lock": "orders/7", "token": token })).await;
     assert_eq!((status, &broken["holders"][0]["client"]), (200, &json!("stuck")), "{broken}");
-    assert_eq!(broken["lock_delay_ms"], 60_000, "the lock-delay must be the TTL of the holder");
+    // After a break, the lock-delay is the holder's TTL (60 s) plus the lock-delay that the holder asked for (0 in `part`).
+    assert_eq!(broken["lock_delay_ms"], 60_000);
     let ended = stream
         .find("the holder gets the event HoldEnded", |seen| match seen {
             Received::Event(v1::Event { event: Some(Kind::HoldEnded(ended)), .. }) => Some(ended.clone()),
@@ -162,7 +163,8 @@ async fn a_confirmed_floor_ends_the_lock_delay() {
         let body = json!({ "resource": resource, "lock": "orders/7", "floor": floor });
         post(live.address(node), "/v1/confirm_floor", &body).await.unwrap()
     };
-    // The floor must be at least the index at which the lock-delay began, because all earlier tokens are below that index.
+    // `began` is the token base plus the log index at which the lock-delay began. All earlier tokens are below it, so the floor
+    // must be at least `began`.
     assert_eq!(
         confirm("orders-db", began - 1).await.status,
         400,

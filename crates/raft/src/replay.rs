@@ -26,7 +26,7 @@ pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<Lock
         snapshot.map_err(|source| OpenError::decode(snapshots.path(), source))?.unwrap_or_default();
     let covered = meta.last_log_id.map(|id| LogPoint::from(id).index);
     if recovered.purged.map(|purged| purged.index) > covered {
-        return Err(OpenError::damaged(snapshots.path(), "the snapshot that the log continues is missing"));
+        return Err(OpenError::damaged(snapshots.path(), "the snapshot that precedes the log is missing"));
     }
     let Some((first, last)) = recovered.log else { return Ok(table) };
     let unreadable = |source| OpenError::decode(engine.path(), source);

@@ -16,8 +16,8 @@ use crate::known_nodes::KnownNodes;
 
 /// Maximum time for the connection, the stream and its first frame.
 const OPEN_TIMEOUT_MAX: Duration = Duration::from_secs(3);
-/// Maximum number of frames that wait to be written. It is small, because a keepalive or a binding can't overtake the frames
-/// before it.
+/// Maximum number of frames that wait to be written. It is small, because a keepalive or a request to bind a session can't
+/// overtake the frames before it.
 const FRAMES_MAX: usize = 4;
 /// Maximum bytes of a received frame. It can contain many responses.
 const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -157,8 +157,8 @@ impl Route {
         Some(others.swap_remove(number.checked_rem(others.len())?))
     }
 
-    /// Makes `address` the current node, because the client has taken over the stream that `leader_probe` opened to it. The old
-    /// node doesn't respond, so the client avoids it for some time.
+    /// Makes `address` the current node, and avoids the old node for some time. The old node didn't respond, so `leader_probe`
+    /// opened a second stream to `address`. The client now uses that stream for its requests.
     pub(super) fn switch_to(&mut self, address: &str, now: Instant) {
         self.avoided = Some((self.address().to_owned(), now + AVOID_FOR));
         self.leader = None;
@@ -170,7 +170,7 @@ impl Route {
     /// `random` is between 0 and 1.
     pub(super) fn record_failure(&mut self, now: Instant, random: f64) -> Link {
         let failures = self.failures as usize;
-        // After a failed leader, the client returns to the node that named it, unless that node was removed since.
+        // If the leader failed, the client returns to the node that named it, unless that node was removed since.
         if self.leader.is_none() || !self.nodes.candidates(failures).contains(&self.endpoint) {
             self.endpoint = self.nodes.after(self.address(), failures);
         }

@@ -22,7 +22,7 @@ fn set(test: &mut TestTable, text: &str, rule: Option<DelayRule>) -> Reply {
     test.apply(Command::SetDelayRule(SetDelayRule { prefix: prefix(text), rule }))
 }
 
-/// Acquires a lock with this delay. Returns the delay and the resources of the hold.
+/// Acquires a lock with this delay. Returns the hold's lock-delay, and the resources that can end it early (`fenced_by`).
 fn granted(
     test: &mut TestTable,
     session: SessionId,
@@ -115,6 +115,7 @@ fn new_rule_does_not_affect_earlier_requests() {
     test.acquire(request(b, 1, "l").delay(default));
     set(&mut test, "l", Some(rule(1, 2)));
     assert!(matches!(test.acquire(first), Reply::Granted(_)));
+    // Cancelling a granted request releases the lock, so `b` gets it.
     test.cancel(a, 1);
     let Some((session, ..)) = test.holder("l") else { panic!("b must hold the lock") };
     let tenure = test.table.lock(&lock("l")).unwrap().slots[&crate::ids::Slot(0)].tenure().unwrap();

@@ -2,7 +2,7 @@
 //! is killed, and an observer keeps switching to another node.
 //!
 //! There must be at most one elected leader at a time, and the observer must return each of them once and in order. In this
-//! file, "leader" and "term" refer to the elected candidate, unless they are called those of the cluster.
+//! file, "leader" and "term" refer to the elected candidate, and "the cluster's leader" is the Raft leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

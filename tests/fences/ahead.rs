@@ -73,7 +73,7 @@ async fn acquire_and_crash(live: &Live, node: usize, delay: Duration) -> (u64, I
     let mut request = acquire(1, LOCK, WAIT);
     request.locks[0].lock_delay_ms = Some(u64::try_from(delay.as_millis()).unwrap());
     request.locks[0].fenced_by = vec!["orders-db".to_owned()];
-    // The lease counts from the arrival of the request. The response can be much later.
+    // Measure from before the request: it renews the lease when it arrives, which can be long before the response.
     let sent = Instant::now();
     (raw.granted(session.id, request).await.parts[0].token, sent)
 }

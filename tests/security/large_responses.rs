@@ -161,6 +161,7 @@ async fn floods_of_large_responses_are_refused() {
     }
 }
 
+/// The worker floods the leader with requests that take long to handle, because each covers 10,000 slots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_slow_requests_are_refused() {
     let (live, _root, token) = start_with_worker(1, &[]).await;
@@ -173,8 +174,8 @@ async fn floods_of_slow_requests_are_refused() {
     worker.flood(Op::GetSequencer(v1::GetSequencerRequest { number: 1, ..Default::default() })).await;
 }
 
-/// A watch must get the events of 20 grants with 64 locks each. The last grant has 2,000 slots with 4 KiB of metadata each, which
-/// is too much for one message. So the watch must get a snapshot instead.
+/// A watch must get the events of 20 grants with 64 locks each. One more grant follows, which has 2,000 slots with 4 KiB of
+/// metadata each. That is too much for one message, so the watch must get a snapshot instead of this grant's events.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn huge_locks_keep_watches_and_reads_small() {
     let (live, root, token) = start_with_worker(1, &[]).await;

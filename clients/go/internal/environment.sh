@@ -1,5 +1,5 @@
-# The scripts build-actor, check and package source this file. It sets $here (clients/go), $root (the repository) and $work (a
-# temporary folder). It also keeps Go offline, and makes it write only to Cargo's target folder and to $work.
+# Shared setup for the scripts `build-actor`, `check` and `package`. It sets $here (clients/go), $root (the repository) and $work
+# (a temporary folder). It also keeps Go offline, and makes it write only to Cargo's target folder and to $work.
 here=$(dirname "$(realpath "$0")")
 root=$(realpath "$here/../..")
 work=$(mktemp -d)

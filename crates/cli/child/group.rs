@@ -1,8 +1,8 @@
 //! Sends signals to the processes of the command that `palisade lock` runs, counts them, and ends them.
 //!
 //! The command's first process is the *leader* of its process group, and its PID is the ID of the group. (This has nothing to
-//! do with a Raft leader.) When the leader exits, it stays a zombie until the other processes of the group have ended. That
-//! keeps its PID reserved, so a signal can't reach an unrelated group that has been given the same ID.
+//! do with a Raft leader.) When the leader exits, `palisade` doesn't reap it until the other processes of the group have ended.
+//! The zombie keeps its PID reserved, so a signal can't reach an unrelated group that has been given the same ID.
 
 use std::fmt;
 use std::io;

@@ -21,8 +21,8 @@ impl LeaseClock {
     /// Starts all timers when this node begins to lead. A timer may end late, but never early. So each one is shortened only by
     /// time that has certainly passed (`docs/spec.md`, section 3):
     ///
-    /// - Lock-delays, waits with a timeout and `hold_max` count from the time at which this node applied the entry that started
-    ///   them.
+    /// - Lock-delays, waits with a timeout and maximum hold times (`hold_max`) count from the time at which this node applied the
+    ///   entry that started them.
     /// - Short leases (up to 60 s) start again in full, because earlier leaders may have renewed them without a log entry.
     /// - Long leases lose one minute for each `Tick` in the log since the session's last entry (see `leader_minutes`). The first
     ///   of these ticks doesn't count, because most of its minute may have passed before that entry.

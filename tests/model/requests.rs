@@ -48,7 +48,7 @@ impl Reference {
             }
         }
         let at = self.requests.len() - 1;
-        // A request that fits is granted immediately.
+        // Grant the request immediately if it is first in all its queues and its slots are free.
         if self.fits(&self.requests[at]) {
             self.grant(at);
         } else {
@@ -109,6 +109,7 @@ impl Reference {
             }
             State::Holds => Ok(Reply::Granted(self.grant_of(known))),
             State::Ended { how, at } => {
+                // Find a hold that lasted until the request ended. The error names the current holder of its slot.
                 let last = known.holds.iter().find(|hold| hold.end.is_some_and(|(_, end)| end == *at));
                 let superseded = last.and_then(|hold| self.first_holder(&hold.lock, hold.slot));
                 Err(Refusal::AlreadyEnded { ended: *how, superseded })

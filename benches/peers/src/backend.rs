@@ -22,8 +22,8 @@ pub(crate) struct Grant {
     pub(crate) lock: String,
     /// Identifies the holder in the release request. Empty if the service doesn't need it.
     pub(crate) key: Vec<u8>,
-    /// A number that increases with each holder: Palisade's token, etcd's revision, ZooKeeper's czxid or the bare log's
-    /// index. 0 if the service has none.
+    /// A number that increases with each holder: Palisade's token, etcd's revision, ZooKeeper's czxid or the index in the
+    /// bare log (the baseline in `bare_log`, which only replicates entries). 0 if the service has none.
     pub(crate) token: u64,
     /// Only set by the Rust client of Palisade.
     pub(crate) guard: Option<LockGuard>,

@@ -24,8 +24,8 @@ use crate::token::Token;
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The command was applied, and there is nothing else to report. An outdated command has no effect, but gets
-    /// the same reply.
+    /// The command was applied, and there is nothing else to report. An outdated command, such as one that ends a
+    /// lock-delay that is already over, has no effect but gets the same reply.
     Done,
     /// The session is open. If the request was repeated, this is the session that it opened the first time.
     SessionOpened {
@@ -39,7 +39,8 @@ pub enum Reply {
         /// 1 for the next waiter.
         queue_position: u32,
     },
-    /// The locks are released. If the hold had ended before this request, this is the earlier reason.
+    /// The locks are released. The value is `Released`, `Cancelled` if an earlier cancellation released them, or
+    /// `Forgotten` if the table no longer remembers the acquisition. The release of a lost hold gets `Refused`.
     Released(EndReason),
     /// The acquisition has ended. The value is its state before this request.
     Cancelled(StateBeforeCancel),

@@ -60,8 +60,8 @@ impl Credentials {
     }
 
     /// Saves that the leader has accepted this node as a member. `record` would notice that only after this node has
-    /// copied the log. An admin may remove the node before then. With `has_joined` set, the leader refuses to add it
-    /// again.
+    /// copied the log. An admin may remove the node before then. The node sends `has_joined` with each request to
+    /// join, so the leader can tell a removed node from a new one, and refuses to add it again.
     pub fn record_join(&self) {
         self.update(|identity| identity.has_joined = true);
     }

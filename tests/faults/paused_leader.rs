@@ -19,7 +19,8 @@ const SHORT_TTL: Duration = Duration::from_secs(4);
 async fn a_suspended_leader_neither_renews_nor_expires() {
     let live = Live::start(3).await;
     let (leader, term) = live.leader_and_term().await;
-    // This session uses a raw stream, so it stays with the old leader. The session of `client` moves to the new one.
+    // The session `pinned` uses a raw gRPC stream without the client library, so its requests always go to the old leader.
+    // The session of `client` moves to the new one.
     let pinned = open_session(live.channel(leader), Duration::from_secs(60), "pinned").await;
     let mut raw = live.raw(leader).await;
     raw.bind(&pinned).await;

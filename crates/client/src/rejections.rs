@@ -2,7 +2,7 @@
 //!
 //! Reports are sent in the background, so they never delay a write. The resource (the storage or service that checks tokens)
 //! counts its writes, and a `RejectionReporter` collects the counts once a second. If the cluster is unavailable, the counts
-//! are added to the next report. So they count twice if the first report arrived and only its response was lost.
+//! are added to the next report. If the failed report did arrive and only its response was lost, its writes are counted twice.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::wire::call;
 
 /// Shortest time between two reports of one reporter.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Shortest time before a report that has only accepted writes. A node limits the reports per second from one IP address. With
-/// a shorter interval, resources that share an address could use up that limit while nothing is wrong.
+/// A report that has only accepted writes is sent at least this long after the previous report. A node limits the reports per
+/// second from one IP address. With a shorter interval, resources that share an address could use up that limit in normal use.
 const ACCEPTED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports the rejected writes of one resource, until it is dropped.

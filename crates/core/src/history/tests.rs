@@ -1,3 +1,5 @@
+//! Tests the history of ended holds. It has two lists with separate limits: `expired` for lost holds, and `others` for the rest.
+
 use super::*;
 use crate::command::{Command, SetLimits};
 use crate::reply::{BadArgument, Refusal, Reply};
@@ -63,7 +65,7 @@ fn releases_do_not_push_out_expired_holds() {
         (EndReason::Expired, expired),
     ];
     assert_eq!(ends(&test, "l"), expected);
-    // Only the last 2 releases are remembered, so the list is complete after the third one.
+    // Only the last 2 of the 5 releases are remembered. So the list is complete only after the index of the third release.
     assert_eq!(test.table.history().others_known_after(), LogIndex(released[2]));
     assert_eq!(test.table.history().expired_known_after(), LogIndex(0));
 }

@@ -35,14 +35,15 @@ const MESSAGES_MAX: usize = 2;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// A lock watch ends if its node has had no leader for more than this many progress notifications in a row.
+/// A watch of locks (unlike a floor watch) ends if its node has no leader for more than this many progress notifications in
+/// a row.
 const WITHOUT_LEADER_MAX: u32 = 3;
 /// Maximum number of log entries that are read at once.
 const ENTRIES_MAX: usize = 256;
-/// A message takes no further log entry or lock once it has this many bytes.
+/// Once a message has this many bytes, further events or lock states go into the next message.
 const MESSAGE_BYTES: usize = 16 << 10;
-/// A larger message counts against its principal's memory limit (`shares.rs`). Smaller ones aren't counted, because only a few
-/// can wait for each watch, and the number of watches is limited.
+/// A message above this size counts against its principal's memory limit (`shares.rs`). Smaller ones aren't counted, because
+/// only a few can wait for each watch, and the number of watches is limited.
 const UNCOUNTED_BYTES_MAX: usize = 2 * MESSAGE_BYTES;
 
 /// Number of locks that a snapshot reads before other tasks can run.
@@ -88,8 +89,8 @@ enum End {
     Error(v1::Error),
 }
 
-/// The client needs a snapshot, because events after its position are missing or its rights have changed. `Unspecified` means
-/// that it requested one.
+/// The client needs a snapshot, because events after its position are missing or its rights have changed. This is called a
+/// *resync*. The reason `Unspecified` means that the client requested the snapshot.
 struct NeedsSnapshot(Reason);
 
 struct Stream<T: StreamFormat> {
@@ -149,7 +150,7 @@ impl<T: StreamFormat> Stream<T> {
     /// Finds the position to begin at, and sends it to the client. Returns `Some` if the watch must begin with a snapshot.
     async fn begin(&mut self, from: From) -> Result<Option<NeedsSnapshot>, End> {
         let after = match from {
-            // `caught_up` waits until this node has the identity of the cluster.
+            // `caught_up` waits until this node knows the incarnation of the cluster.
             From::Snapshot if self.watches.caught_up(0).await => {
                 return Ok(Some(NeedsSnapshot(Reason::Unspecified)));
             }
@@ -274,7 +275,8 @@ impl<T: StreamFormat> Stream<T> {
         self.router.reaches_leader(&self.coordinator)
     }
 
-    /// Sends the selected events of these entries, without those that were sent before. Stops at an entry that is too large.
+    /// Sends the events of these entries that match the filter and weren't sent before. If the events of an entry are too large
+    /// for a message, it stops there and returns `NeedsSnapshot`.
     async fn send_entries(&mut self, entries: &[Arc<EntryEvents>]) -> Result<Option<NeedsSnapshot>, End> {
         let mut rest = &entries[entries.partition_point(|entry| entry.index <= self.position)..];
         let mut resync = None;
@@ -323,7 +325,7 @@ impl<T: StreamFormat> Stream<T> {
         }
     }
 
-    /// Sends a snapshot, and before it the reason, unless the client requested the snapshot. The watch continues from there.
+    /// Sends a snapshot, from which the watch then continues. If the client didn't request it, the reason is sent first.
     async fn send_current_state(&mut self, reason: Reason) -> Result<(), End> {
         if reason != Reason::Unspecified {
             self.coordinator.metrics.watch_resyncs.inc();

@@ -84,7 +84,7 @@ fn a_decoded_line_equals_the_encoded_one() {
 }
 
 #[test]
-fn the_document_has_verdicts_tokens_and_times() {
+fn json_output_has_verdicts_tokens_and_times() {
     let value = recording().json();
     assert_eq!(value["ok"], true);
     assert_eq!(value["rounds"][0]["verdict"], "corrupt");

@@ -1,6 +1,6 @@
 //! Tests of the command `RecordReports`, which copies the fence statistics from the leader's memory to the table.
 //!
-//! The variable `leader` is the leader's own copy of the statistics.
+//! The variable `leader` is the leader's own copy of the statistics. A *sum* adds up the writes of one holder at one resource.
 
 use crate::command::{Command, RecordReports};
 use crate::ids::{ResourceName, Slot, WallTime};

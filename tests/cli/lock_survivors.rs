@@ -1,5 +1,6 @@
 //! Tests that `palisade lock` and `palisade elect` leave nothing behind. After a signal or a lost lease, they end the command's
-//! whole process group. After SIGKILL, the kernel kills the command, and the next run removes the sequencer file.
+//! whole process group. If they get SIGKILL, the kernel kills the command. The next run then removes the temporary file in which
+//! they had passed the sequencer to the command.
 //!
 //! The exit code 123 means that the lock was lost.
 #![cfg(target_os = "linux")]
@@ -99,7 +100,7 @@ async fn next_palisade_removes_the_file_of_a_killed_one() {
         (count_processes(|pid, _| pid == command) == 0).then_some(())
     })
     .await;
-    assert!(file.exists(), "the killed process could not remove its file");
+    assert!(file.exists(), "a killed process leaves its sequencer file behind");
 
     // Files younger than a minute aren't removed, because their owner may not have taken its file lock yet. That file lock
     // is what shows that a sequencer file is still in use.

@@ -40,8 +40,9 @@ class Lease(NamedTuple):
 def renewal_due(response: dict[str, int]) -> float:
     """Returns the time from sending a call until the next renewal.
 
-    This is normally `renew_ms`. But before the first renewal, `safe_ms` is computed from a TTL of at most 60 s. With a long TTL,
-    the local lease would then end before `renew_ms`, so the result is at most half of `safe_ms`.
+    The response says when to renew (`renew_ms`) and how long the local lease lasts (`safe_ms`). Until its first renewal, a
+    session lives for at most 60 s, even if its TTL is longer. The local lease could then end before `renew_ms`, so the result
+    is at most half of `safe_ms`.
     """
     return min(response["renew_ms"], response["safe_ms"] / 2) / 1000
 
@@ -57,7 +58,7 @@ def poll_hedge_delay(ttl: float) -> float:
 
 
 def classify(status: int, title: str | None) -> Action:
-    """Returns what the client does with a response."""
+    """Returns what the client does with a response, given its HTTP status and the name of its error (`title`)."""
     if status == 200:
         return "done"
     if status == 202:

@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 pub(crate) struct SessionReport {
     pub(crate) session: SessionId,
     pub(crate) ttl: Millis,
-    /// True if the client holds locks and works with them.
+    /// True if the client reported that it holds a lock in this session.
     pub(crate) working: bool,
     /// The local lease that the client had left when it sent the keepalive, if it reported this.
     pub(crate) left_ms: Option<u64>,
@@ -69,7 +69,7 @@ impl ProcessHealth {
         Some(v1::ProcessHealth { reported_ago_ms: ago, ..summary.health })
     }
 
-    /// Removes an ended session. Returns whether its last report said that the client was working.
+    /// Removes an ended session. Returns whether its last report said that the client held a lock in it.
     pub(crate) fn forget(&self, session: SessionId) -> bool {
         self.sessions.lock().remove(&session).is_some_and(|summary| summary.health.working)
     }
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!((seen.pause_longest_ms, seen.pause_last_ms, seen.throttled_ms), (900, 0, 80));
         assert_eq!((seen.remaining_min_ms, seen.reported_ago_ms, seen.working), (Some(5_000), 1_000, true));
         assert_eq!(health.of(SessionId(8), start), None);
-        assert!(health.forget(SessionId(7)), "the last report said that the client was working");
+        assert!(health.forget(SessionId(7)), "the last report said that the client held a lock");
         assert!(!health.forget(SessionId(7)));
     }
 }

@@ -208,8 +208,8 @@ async fn publish(
     held: &impl HeldLock,
     segment: &str,
 ) -> Result<(), FenceError> {
-    let named = |data: &Bytes| Ok(Bytes::from([data, segment.as_bytes(), b"\n"].concat()));
-    manifest.update(held, named).await // fails if a newer holder has claimed or written
+    let append = |data: &Bytes| Ok(Bytes::from([data, segment.as_bytes(), b"\n"].concat()));
+    manifest.update(held, append).await // fails if a newer holder has claimed or written
 }
 
 #[test]

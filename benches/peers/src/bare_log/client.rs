@@ -1,4 +1,5 @@
-//! The client of the bare log. Responses can arrive in any order, so each request has an ID that its response repeats.
+//! The client of the bare log, a minimal replicated log that shows how fast a lock service could be. `mod.rs` describes
+//! the messages. Responses can arrive in any order, so each request has an ID that its response repeats.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ impl Connection {
         Ok(Self { requests, pending })
     }
 
-    /// Sends a request. Returns the status and the token of the response.
+    /// Sends a request. Returns the status (0 means success) and the token of the response.
     async fn call(&self, operation: u8, holder: u64, token: u64, lock: &str) -> Result<(u64, u64)> {
         let id = next_id();
         let mut request = [0; REQUEST_BYTES];

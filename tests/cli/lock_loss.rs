@@ -10,8 +10,8 @@ use super::wrapper::{Wrapper, count_processes};
 use crate::live::{Live, eventually, name};
 
 /// A command with a child process. Both ignore SIGTERM. The command prints its process ID, which is also the ID of its group, and
-/// creates the file `$0` when the lock is lost. `cat` ends at that moment, because the pipe `PALISADE_LOST_FD`
-/// is closed.
+/// takes a path as its argument `$0`. When the lock is lost, the pipe `PALISADE_LOST_FD` is closed. Then `cat` ends, and the
+/// child creates a file at that path.
 const IGNORES_SIGTERM: &str =
     "trap '' TERM; (cat /dev/fd/$PALISADE_LOST_FD; : > \"$0\"; sleep 1000) & echo $$; wait";
 

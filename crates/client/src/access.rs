@@ -16,7 +16,7 @@ use crate::wire::call;
 pub enum CredentialKind {
     /// With an access token that the cluster issues.
     AccessToken,
-    /// With a client certificate whose URI is the name of the principal.
+    /// With a client certificate. The URI among its subject alternative names is the name of the principal.
     Certificate,
 }
 

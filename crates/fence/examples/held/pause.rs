@@ -20,7 +20,8 @@ impl Pause {
 
     /// Stops the process here, if a pause is pending. SIGCONT continues it.
     ///
-    /// Call this on the main thread. The signal stops that thread immediately, but another thread could continue for a moment.
+    /// Call this on the main thread. The signal stops the main thread immediately. On another thread, this function could
+    /// return, and the write could happen, before the process stops.
     pub(crate) fn here(&self) {
         if self.pending.swap(false, Ordering::Relaxed) {
             let me = getpid();

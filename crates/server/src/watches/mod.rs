@@ -10,7 +10,7 @@
 //!
 //! All indexes in these modules are log indexes plus the token base, as in the API.
 //!
-//! Lock order: the lock table, then `registry`, then `log`.
+//! To avoid deadlocks between threads, lock in this order: the lock table, then `Watches::registry`, then `Watches::log`.
 
 mod frames;
 mod lock_events;

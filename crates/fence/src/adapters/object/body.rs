@@ -14,7 +14,8 @@ const HEADER_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Body {
     /// The number of writes so far. It makes each write change the content, and so the ETag, even if the data stays the same.
     pub(super) writes: u64,
-    /// A random number below 2^53 that identifies the last write, or 0 if its writer set none.
+    /// A random number that identifies the last write, or 0 if its writer set none. A writer whose response was lost uses it to
+    /// recognize its own write. It is below 2^53, so that all JSON parsers read it exactly.
     #[serde(default)]
     pub(super) write_id: u64,
     pub(super) marks: Marks,

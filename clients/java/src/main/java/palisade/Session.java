@@ -52,12 +52,14 @@ final class Session {
         return new PalisadeException("CANCELLED", "the client was closed, or the JVM is shutting down", "");
     }
 
+    /** Waits for the lock, and returns nothing if it wasn't free in time. With a timeout of 0, it doesn't join the queue. */
     Optional<Lock> acquire(Map<String, Object> options, long timeoutMillis) throws InterruptedException {
         try {
             return awaitGrant(options, timeoutMillis).map(this::hold);
         } finally {
             if (held == null) {
-                // A copy of the request may be in the queue or on its way. It would take the lock with nobody to release it.
+                // The lock request may still be in the queue, or on its way to a node. If it were granted later, nobody would
+                // release the lock.
                 release();
                 awaitEnd(CLEANUP_MILLIS_MAX);
             }
@@ -74,7 +76,7 @@ final class Session {
         return new Call(nodes, Request.immediate("renew", Map.of("key", key), ttlMillis), Persistence.ALWAYS);
     }
 
-    /** Starts the release. It skips the lock-delay, so the application's work must have ended. */
+    /** Starts the release. The next holder gets the lock without a lock-delay, so the application's work must have ended. */
     void release() {
         // If the lock was never granted, the caller already knows that it failed. A failed release then needs no warning.
         Level level = held == null ? Level.DEBUG : Level.WARNING;

@@ -6,7 +6,7 @@
 //! 2. `stream` passes it to the leader, through `forward` if another node leads.
 //! 3. On the leader, `coordinator` proposes it to the Raft log.
 //! 4. The *apply loop* applies the committed entry to the *lock table*, which is the replicated state machine. It sends the
-//! response and any events to the clients (`observer`, `event_routes`).
+//!    response and any events to the clients (`observer`, `event_routes`).
 //!
 //! Other important modules:
 //!

@@ -1,7 +1,7 @@
 //! Tests the hidden command `palisade exec-child`, through which `palisade lock` starts the user's command.
 //!
-//! `exec-child` asks the kernel to kill it when its parent dies, and then replaces itself with the user's command. So that
-//! command can't continue without the lock if `palisade lock` is killed.
+//! `exec-child` asks the kernel to kill it when its parent dies, and then replaces itself with the user's command. If
+//! `palisade lock` is killed, the user's command therefore dies too, instead of continuing without the lock.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -1,6 +1,6 @@
 """Runs the blocks of docs/kubernetes.md in their order, and checks the outcome of each section.
 
-`run` starts this script in an empty folder, with a kubeconfig for its own Kubernetes.
+The script tests/kubernetes/run starts this one in an empty folder, with a kubeconfig for its own Kubernetes.
 """
 
 import base64
@@ -140,7 +140,7 @@ class Reader:
         expect_voters(5)
 
     def check_config_map(self):
-        # The manifest reads this key. tests/deploy checks that empty pods then create no cluster.
+        # The pods read `address` from this ConfigMap. tests/deploy checks that pods without data then create no new cluster.
         expect("kubectl -n locks get configmap palisade-join -o jsonpath={.data.address}", ":7171$")
 
     def check_application(self):
@@ -153,10 +153,11 @@ class Reader:
 
     def check_scaled_back(self):
         expect_voters(3)
-        assert len(read_ids("pvc")) == 3, "the claims of the removed nodes must be gone"
+        assert len(read_ids("pvc")) == 3, "the volume claims of the removed nodes must be gone"
 
     def check_backup(self):
         expect("cat backup.jsonl", "reports")
+        # Stop the `kubectl port-forward` that the block has left in the background.
         os.killpg(self.last_block, signal.SIGTERM)
         # The next section tells you to stop the holders.
         self.holder.check()

@@ -245,7 +245,7 @@ impl Reference {
             Command::SetLimits(set) => self.set_limits(set),
             Command::SetVersion(set) => self.set_version(set),
             Command::ConfirmFloor(confirm) => self.confirm(confirm),
-            // `Reference::new` replaces the bootstrap. The reference doesn't implement the other three commands.
+            // `Reference::new` already does the work of `Bootstrap`. The reference doesn't implement the other three.
             Command::Bootstrap(_)
             | Command::ChangeAccess(_)
             | Command::Restore(_)
@@ -315,7 +315,7 @@ impl Reference {
 
     fn leader_ready(&mut self, ready: &LeaderReady) -> Reply {
         match &self.leader {
-            // A repeated or older announcement must not start a new lease epoch.
+            // A repeated or older `LeaderReady` must not start a new lease epoch.
             Some((known, _)) if known == ready || ready.term < known.term => {}
             _ => {
                 self.leader = Some((ready.clone(), self.now));

@@ -51,6 +51,7 @@ def test_claim_rejects_the_earlier_holder(store, client, name):
         store.fence.admit(store.db, old)
     assert (caught.value.presented, caught.value.lowest_accepted) == (old.token, new.token)
     store.db.rollback()
+    # `old` remembers its rejection, so a second attempt fails with another error.
     with pytest.raises(FenceError, match="NOT_HOLDING"):
         store.fence.admit(store.db, old)
     store.fence.admit(store.db, new)
@@ -63,7 +64,7 @@ def test_writer_with_plain_sql_makes_a_holder_lose_its_lock(store, cluster, clie
         with pytest.raises(StaleToken):
             store.fence.admit(store.db, held)
         assert held.remaining == 0
-    assert cluster.lock(name)["held"], "a release would skip the lock-delay"
+    assert cluster.lock(name)["held"], "the client must not release a lost lock, which would skip the lock-delay"
 
 
 def test_admit_excludes_others_until_the_transaction_ends(store, client, name):

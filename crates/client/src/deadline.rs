@@ -10,8 +10,8 @@ use std::time::Duration;
 use palisade_core::lease;
 use palisade_host::Moment;
 
-/// The time for which the client itself treats a session as valid after each keepalive. It always ends before the cluster's
-/// lease.
+/// The time for which the client itself treats a session as valid after each keepalive. It ends before the cluster's lease if
+/// the speeds of the two clocks differ by at most `drift`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LocalLease {
     ttl: Duration,
@@ -56,7 +56,8 @@ impl LocalLease {
 /// The deadlines that a holder has set for itself: the maximum hold time and the progress timeout (`docs/spec.md`, section 4).
 ///
 /// The maximum hold time counts from the first progress report, and the progress timeout from the last one. The client counts
-/// from sending a report. The leader counts from its arrival, which is later, so the client always stops first.
+/// from sending a report. The leader counts from its arrival, which is later, so the client stops first, as long as the
+/// speeds of the two clocks differ by at most `drift`.
 #[derive(Debug)]
 pub(crate) struct HoldDeadlines {
     /// `None` means no limit.

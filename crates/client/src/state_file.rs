@@ -2,8 +2,8 @@
 //! the file, those locks would stay unavailable until their lease and lock-delay have passed.
 //!
 //! The file contains the secret key of the last session that was opened with it. The next process uses the key to close that
-//! session. A process writes the key before it asks the cluster to open the session, so the next process finds the key no
-//! matter when this one dies.
+//! session, if the file proves that its writer is dead (`proves_death`). A process writes the key before it asks the cluster to
+//! open the session, so the next process finds the key no matter when this one dies.
 
 use std::path::{Path, PathBuf};
 

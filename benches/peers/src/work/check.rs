@@ -1,4 +1,4 @@
-//! W5: each task holds a lock, and checks repeatedly whether its token is still current.
+//! Measures token checks (workload W5): each task holds a lock, and checks repeatedly whether its token is still current.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

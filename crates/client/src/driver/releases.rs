@@ -16,7 +16,8 @@ use super::record::Stage;
 use super::request_queue::Op;
 use crate::error::CallError;
 
-/// Receives the cluster's response to a release, which can be an error. A `CallError` means that there is no response.
+/// Passes the cluster's response to the caller of a release. The response can be an error. A `CallError` means that there is
+/// no response.
 pub(crate) type ReleaseReply = oneshot::Sender<Result<Result<ResponseBody, v1::Error>, CallError>>;
 
 impl Driver {

@@ -1,3 +1,5 @@
+//! Tests that `Acquisitions` stores a plain hold (one lock, without options) in a compact form, and all others in full.
+
 use super::*;
 use crate::ids::{ResourceName, TaskName};
 

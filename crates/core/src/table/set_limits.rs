@@ -8,7 +8,8 @@ use crate::limits::{HISTORY_MAX, LOCK_DELAY_MAX, Limits, PAYLOAD_BYTES_MAX};
 use crate::reply::{BadArgument, Refusal, Reply};
 
 impl LockTable {
-    /// Replaces the limits that `apply` enforces. `changed` is their version in backups (`BackupItem::changed`).
+    /// Replaces the limits that the lock table enforces. `changed` gives them a version, with which a restore decides
+    /// whether the limits in a backup are newer (`BackupItem::changed`).
     ///
     /// A lower limit ends no session and no hold, but new requests are refused until the usage is below it. Ended
     /// sessions, ended holds and checkpoints that exceed the new limits are forgotten immediately, starting with the

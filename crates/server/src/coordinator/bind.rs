@@ -28,7 +28,8 @@ impl Call<'_> {
             Err(error) => return self.fail(error),
         };
         let answered = self.coordinator.read_for(self.stream, |table| {
-            // The client learns here what it holds. From now on, these locks need a lock-delay if the session expires.
+            // A grant that the client never learned of needs no lock-delay. This response lists all grants, so from now on
+            // they need one if the session expires.
             if let Err(error) = self.coordinator.note_client_learns_holds(table, id) {
                 return self.fail(error);
             }

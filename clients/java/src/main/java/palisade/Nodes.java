@@ -25,7 +25,7 @@ final class Nodes {
 
     private final List<Endpoint> endpoints;
     private final Map<Endpoint, Semaphore> handshakes = new ConcurrentHashMap<>();
-    /** The connection that was used last comes first. */
+    /** The most recently used connection comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
     private boolean isClosed;
     private volatile Endpoint preferred;
@@ -40,7 +40,7 @@ final class Nodes {
         tls = Tls.of(context);
     }
 
-    /** Returns all endpoints, starting with the one that responded last. */
+    /** Returns all endpoints, starting with the one that responded most recently. */
     List<Endpoint> endpoints() {
         var ordered = new ArrayList<>(endpoints);
         Collections.rotate(ordered, -endpoints.indexOf(preferred));

@@ -48,7 +48,7 @@ class BaseClient(Generic[L]):
             capacity: The number of slots of a semaphore. All its users must give the same number.
             shared: Hold the lock together with other shared holders.
             metadata: Text that others can read with `holder`, for example your address.
-            lock_delay: The seconds for which nobody gets the lock if you disappear. `None` means the cluster's setting.
+            lock_delay: The seconds for which nobody gets the lock after your lease expires. `None` is the cluster's setting.
         """
         request = {
             "lock": name,
@@ -111,8 +111,8 @@ def connect(
     """Returns a client. This reads the context, but sends nothing yet.
 
     Args:
-        endpoints: The nodes as "host:port". If `context` or PALISADE_CONTEXT names a context, they replace its endpoints.
-            Otherwise the client connects to them without TLS.
+        endpoints: The nodes as "host:port". If `context` or PALISADE_CONTEXT names a context, this list replaces its endpoints.
+            Otherwise the client connects to these nodes without TLS.
         context: The name or path of a context. The default is PALISADE_CONTEXT, and then the one that you have selected with
             `palisade context`.
         ttl: The seconds for which the cluster keeps a lock without a renewal. Choose at least twice the time of your longest

@@ -27,7 +27,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 # If acquiring fails or is interrupted, the caller waits this long for the `unlock` that takes it out of the queue. It can't leave
-# that to the exit handler, because the workers of a process pool don't run exit handlers.
+# that to the `atexit` handler, because the workers of a process pool don't run such handlers.
 CLEANUP_SECONDS = 0.5
 # If a fence rejects a write, the async block gets `StaleToken` and the lock is lost. The block is canceled only after this time,
 # because an immediate cancellation would interrupt its rollback.
@@ -111,6 +111,7 @@ class Lock(BaseLock):
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
         block = self._leave(threading.current_thread(), sys._getframe(1))
+        # A child process that was forked inside the block must not release the lock of its parent.
         if block.acquisition.engine.is_inherited:
             return
         block.held._release()
@@ -167,6 +168,7 @@ class AsyncLock(BaseLock):
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         task = _current_task()
         block = self._leave(task, sys._getframe(1))
+        # A child process that was forked inside the block must not release the lock of its parent.
         if block.acquisition.engine.is_inherited:
             return
         block.held._release()

@@ -63,7 +63,7 @@ pub enum SessionEvent {
     Opened { session: SessionId, ttl: Millis, client: ClientName },
     /// A session ended. The events for its holds and waits come first.
     Ended { session: SessionId, ended: EndReason },
-    /// Another client is waiting for a lock that this acquisition holds.
+    /// A request is waiting for a lock that this acquisition holds. The request can be from the same session.
     Contended { holder: AcquisitionId, lock: LockName },
     /// A new, valid acquire request was refused, and the session remembers the refusal. Invalid and repeated requests
     /// cause no event.
@@ -89,7 +89,8 @@ pub enum ClusterEvent {
     },
     /// The credentials, rights or limits of a principal may have changed.
     AccessChanged,
-    /// The leader counted another minute with a `Tick` command.
+    /// A `Tick` command recorded that another minute has passed. From this count, a new leader knows how much of a long
+    /// lease is left.
     Ticked,
     /// The cluster version changed.
     VersionSet {

@@ -52,9 +52,11 @@ pub(crate) struct Api {
     calls: Arc<Semaphore>,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
     keepalives: Arc<Semaphore>,
-    /// The latest query of all members for their status (see `health.rs`). It may still wait for its start.
+    /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts
+    /// share its result.
     survey: Arc<parking_lot::Mutex<Option<health::SharedSurvey>>>,
-    /// When the last successful `catch_up` sent its read to the leader. The mutex stays locked while a `catch_up` runs.
+    /// When the last successful `catch_up` sent its read to the leader. `catch_up` waits until this node has applied all
+    /// completed commands, and keeps the mutex locked while it runs.
     last_catch_up: Arc<Mutex<Option<Instant>>>,
     /// Limits the requests per second from each client address.
     request_rates: Arc<Rates>,

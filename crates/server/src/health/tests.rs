@@ -1,4 +1,4 @@
-//! Tests which state and which problems are derived from a survey.
+//! Tests which cluster state and which problems are derived from a `Survey`, the status of all members as one node sees it.
 
 use palisade_proto::raft::v1::Silence;
 
@@ -108,7 +108,7 @@ fn problems_of_machines_leave_the_cluster_healthy() {
 }
 
 #[test]
-fn an_upgrade_counts_from_the_last_start_of_any_member() {
+fn upgrade_delay_begins_when_the_last_member_starts() {
     let mut survey = cluster(3, 1);
     for (member, uptime_s) in survey.members.iter_mut().zip([90, 30, 70, 60]) {
         (member.node.newest_version, member.node.uptime_s) = (2, uptime_s);

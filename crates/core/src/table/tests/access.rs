@@ -181,7 +181,7 @@ fn a_repeated_renewal_keeps_the_overlap() {
 }
 
 #[test]
-fn certificates_work_only_for_their_own_principals() {
+fn only_principals_without_a_key_can_use_certificates() {
     let mut test = TestTable::new();
     test.add_principal("w", &[]);
     let add =

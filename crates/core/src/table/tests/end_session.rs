@@ -24,7 +24,7 @@ fn started_delays(test: &TestTable) -> Vec<(LockName, Millis)> {
 }
 
 #[test]
-fn session_ended_by_admin_leaves_ttl_plus_delay() {
+fn ending_a_session_delays_its_locks_by_ttl_and_lock_delay() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = test.hold(a, 1, "l");

@@ -103,7 +103,7 @@ fn single_requests_do_not_starve_a_multi_lock_waiter() {
 }
 
 #[test]
-fn granting_a_waiter_advances_all_its_queues() {
+fn canceling_a_waiter_advances_all_its_queues() {
     let mut test = TestTable::new();
     let (a, b, c, d) = (test.open("a"), test.open("b"), test.open("c"), test.open("d"));
     let held = test.hold(a, 1, "m");
@@ -206,7 +206,7 @@ fn expired_multi_lock_waiter_leaves_all_queues() {
 }
 
 #[test]
-fn lock_released_early_is_still_known_as_ended() {
+fn lock_released_early_is_ended_with_a_forgotten_reason() {
     let mut test = TestTable::new();
     let (a, b) = (test.open("a"), test.open("b"));
     let held = token(&test.acquire(both(a, 1)));

@@ -90,6 +90,7 @@ fn lower_limits_shrink_the_memories_immediately() {
     assert!(test.table.ended_session(sessions[1]).is_some());
     assert!(test.table.slot_memory(&lock("m"), Slot(0)).is_none());
     assert!(test.table.slot_memory(&lock("n"), Slot(0)).is_some());
+    // `others` is the history of the holds that ended normally.
     assert_eq!(test.table.history().others().count(), 3);
     set_with(&mut test, HistorySizes { expired_max: 5, others_max: 1 }, |_| {});
     assert_eq!(test.table.history().others().count(), 1);

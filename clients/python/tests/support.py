@@ -37,7 +37,10 @@ def run(*arguments, **options):
 
 
 def ended_hold(client, name, **options):
-    """Acquires and releases a lock, and returns its `Sequencer`. Unlike a `Held`, that doesn't know that the hold has ended."""
+    """Acquires and releases a lock, and returns its `Sequencer`.
+
+    A `Held` knows that its hold has ended. A `Sequencer` doesn't, so a test can use it to act as a stale holder.
+    """
     with client.lock(name, **options) as held:
         return Sequencer(held.name, held.token, held.slot, held.shared, held.client, held.sequencer)
 

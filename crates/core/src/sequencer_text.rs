@@ -61,12 +61,12 @@ impl Compact<'_> {
     }
 }
 
-/// Returns the text of a sequencer that has to be signed.
+/// Returns `header.claims` of a sequencer, which is the input for its signature.
 pub fn unsigned(header: &SequencerHeader, claims: &SequencerClaims) -> String {
     format!("{}.{}", encode_part(header), encode_part(claims))
 }
 
-/// Returns the text of a token floor that has to be signed.
+/// Returns `header.claims` of a token floor, which is the input for its signature.
 pub fn unsigned_floor(header: &SequencerHeader, claims: &FloorClaims) -> String {
     format!("{}.{}", encode_part(header), encode_part(claims))
 }
@@ -96,8 +96,8 @@ pub fn parse(text: &str) -> Result<Compact<'_>, TextError> {
     })
 }
 
-/// Returns the JSON text from which the ID of an Ed25519 key is computed: its SHA-256 in base64url (RFC 7638,
-/// and RFC 8037, appendix A.3).
+/// Returns the JSON text from which the ID of an Ed25519 key is computed. The ID is the SHA-256 of this
+/// text in base64url (RFC 7638, and RFC 8037, appendix A.3).
 pub fn thumbprint_input(public: &[u8; 32]) -> String {
     format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{}"}}"#, URL_SAFE_NO_PAD.encode(public))
 }

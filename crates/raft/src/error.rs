@@ -16,7 +16,8 @@ pub struct Stopped;
 /// The reason why a replica failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaFailure {
-    /// The storage failed, or contains an entry that can't be decoded. A restart doesn't help.
+    /// The storage failed, or contains an entry that can't be decoded. The data may be damaged, so the node exits
+    /// instead of restarting by itself.
     #[error("{0}")]
     Storage(String),
     #[error(transparent)]

@@ -1,5 +1,5 @@
-//! W3: sends a keepalive for each lease every third of its TTL. Then sends keepalives as fast as possible. In the
-//! results, the first part is called `steady` and the second one `flat` (flat out).
+//! The workload W3, which has two parts. The first, `steady`, renews each lease three times per TTL. The second, `flat`
+//! (flat out), sends keepalives as fast as possible.
 //!
 //! Some client libraries send the keepalives of the first part themselves. Then the result assumes three keepalives per
 //! lease and TTL, as for the other services, even if the library sends more.
@@ -133,7 +133,7 @@ impl Shared {
     }
 }
 
-/// Sends keepalives until the end. Returns their latencies and the number of failures in the first part.
+/// Sends the keepalives of both parts. Returns the latencies and the number of failures of the first part only.
 async fn send_keepalives(mut group: Box<dyn LeaseGroup>, shared: Arc<Shared>) -> (Latencies, u64) {
     let (mut latencies, mut lost) = (Latencies::default(), 0);
     let mut next = 0;

@@ -34,9 +34,9 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 This command writes to the service and takes the lock from its other users, so use a test environment. It \
-doesn't support TLS. Use the address of the service itself, not that of a TLS proxy. Each write has its own ID \
-in place of {id}. With --read, the command checks that the service stored the accepted writes in the order of \
-their tokens, and none of the rejected ones.
+doesn't support TLS. Use the address of the service itself, not that of a TLS proxy. Each write sends --body, with \
+{id} replaced by a new ID. With --read, the command checks that the service stored the accepted writes in the \
+order of their tokens, and none of the rejected ones.
 
 HTTP/1.1: A request is METHOD PATH, and the header Palisade-Sequencer contains the sequencer.
 
@@ -82,7 +82,7 @@ pub(crate) struct ConformArgs {
     /// HTTP header or gRPC metadata for every request; can be repeated
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header)]
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// Another lock, which doesn't protect the data
+    /// Unrelated lock, whose holder the service must reject
     #[arg(long, value_name = "NAME", value_parser = LockName::new, default_value = "palisade/conform")]
     other_lock: LockName,
     /// Shell command that restarts the service and then ends

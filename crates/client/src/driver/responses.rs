@@ -75,7 +75,8 @@ impl Driver {
     fn handle_not_bound(&mut self, op: Op, error: v1::Error) {
         match op {
             Op::Bind { session } => self.lose(session, LostReason::KeyRefused),
-            // The session was opened on an earlier stream. It expires soon, because the client never renews it.
+            // The client tried to close a session that nobody waits for, but had opened it on an earlier stream. No retry is
+            // needed: the client never renews this session, so it expires.
             Op::CloseUnwanted { .. } => {}
             Op::Open { .. } => self.handle_result(op, Err(error), Instant::now()),
             Op::Call(call) if call.session.is_none() => {

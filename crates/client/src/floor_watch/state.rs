@@ -13,8 +13,8 @@ use crate::error::CallError;
 /// The received floors. Only slots that are held or wait for confirmations are stored.
 ///
 /// The floor of a held slot is the token of its holder. The floor of any other slot is the lowest token that a future grant can
-/// have. A token is a log index plus the token base, and the indexes in a watch already include the token base. So that floor
-/// is simply the last applied index plus 1.
+/// have. A token is a log index plus the token base, and the indexes in a watch already include the token base. The floor of
+/// such a slot is therefore the last applied index plus 1.
 #[derive(Default)]
 pub(super) struct State {
     /// `None` before the first snapshot.

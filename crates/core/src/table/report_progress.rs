@@ -12,6 +12,7 @@ impl LockTable {
     ///
     /// The first report also starts the maximum hold time. Reports are numbered, and a report has no effect unless its
     /// number is higher than that of the last one. So a repeated or delayed report can't postpone the timeout.
+    /// The exception is the number 0: it stands for the next number, so such a report always counts.
     pub(super) fn report_progress(&mut self, ctx: &mut ApplyContext, report: &ReportProgress) -> Reply {
         let id = report.acquisition;
         let claim = TokenClaim { acquisition: id, token: report.token, slot: None };

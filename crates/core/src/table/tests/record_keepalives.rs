@@ -28,6 +28,7 @@ fn reply_lists_ended_and_unknown_sessions() {
     assert_eq!(test.table.session(a).unwrap().last_command, LogIndex(test.index));
 }
 
+/// The leader decides to expire a session, but a keepalive reaches the log first. The expiry then has no effect.
 #[test]
 fn recorded_keepalive_prevents_an_earlier_expiry() {
     let mut test = TestTable::new();

@@ -65,8 +65,8 @@ impl Store for SledStore {
             Write::Truncate { last } => self.truncate(last),
             Write::Purge { point } => self.purge(point),
             Write::Vote(vote) => {
-                // Write the collected entries first, because they were appended before this vote. A crash can keep only
-                // the first writes of a group, and must not keep a later operation without the earlier ones.
+                // Write the collected entries first, because they were appended before this vote. After a crash, the
+                // last writes of a group may be missing. The vote must not survive without the entries before it.
                 self.write_entries()?;
                 self.put(VOTE, seal(&vote))
             }

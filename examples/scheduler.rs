@@ -46,7 +46,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 struct Arguments {
     /// File for the runs; each line has the scheduled time, the token and the name of the process
     file: PathBuf,
-    /// Create the file
+    /// Create the file instead of opening an existing one
     #[arg(long)]
     new: bool,
     /// Name of this process

@@ -25,8 +25,8 @@ const (
 	// refusalMax is how long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not
 	// know a new access token yet.
 	refusalMax = 3 * time.Second
-	// maybeQueuedOutageMax replaces refusalMax during an outage if a failed copy may have reached a node. The caller may then
-	// be in the lock's queue, and giving up would lose its queue position.
+	// maybeQueuedOutageMax replaces refusalMax if a failed copy may have reached a node, unless most nodes deny access. The
+	// caller may then be in the lock's queue, and giving up would lose its queue position.
 	maybeQueuedOutageMax = time.Minute
 )
 

@@ -20,7 +20,7 @@ pub(crate) struct Globals {
         help_heading = "Global options"
     )]
     context: Option<OsString>,
-    /// Addresses of the nodes, host:port, separated by commas; TLS also needs --context
+    /// Addresses of the nodes, host:port, separated by commas; without --context, TLS is off
     #[arg(
         long,
         global = true,
@@ -39,7 +39,7 @@ pub(crate) struct Globals {
     /// When to use colors; auto respects NO_COLOR
     #[arg(long, global = true, value_enum, default_value_t = Color::Auto, hide_short_help = true, help_heading = "Global options")]
     pub(crate) color: Color,
-    /// Print only errors
+    /// Hide progress messages; results and errors are still printed
     #[arg(short, long, global = true, conflicts_with = "verbose", help_heading = "Global options")]
     pub(crate) quiet: bool,
     /// Print log messages as well; -vv prints debug messages
@@ -69,7 +69,7 @@ impl Globals {
 pub(crate) enum Format {
     /// Tables for people
     Table,
-    /// JSON, as the HTTP API returns it
+    /// JSON for programs; many commands print the response of the HTTP API
     Json,
 }
 

@@ -94,43 +94,43 @@ pub(crate) fn service(
     data: &Path,
     lock: LockName,
 ) -> axum::Router {
-    let wrong =
+    let faulty =
         FaultyService { fault, orders: Arc::clone(&orders), verifier, keys, data: data.to_owned(), lock };
     let writes = axum::Router::new()
         .route("/orders", post(append))
         .route("/claim", post(claim))
         .route("/orders.v1.Orders/Append", post(append_in_grpc))
         .route("/orders.v1.Orders/Claim", post(claim_in_grpc))
-        .with_state(wrong);
+        .with_state(faulty);
     let list = grpc::list(Arc::clone(&orders));
     axum::Router::new().route("/orders", get(all)).with_state(orders).merge(list).merge(writes)
 }
 
-async fn append(State(wrong): State<FaultyService>, headers: HeaderMap, order: String) -> Response {
-    match wrong.append(&headers, &order).await {
-        Some(written) => wrong.respond(written),
+async fn append(State(faulty): State<FaultyService>, headers: HeaderMap, order: String) -> Response {
+    match faulty.append(&headers, &order).await {
+        Some(written) => faulty.respond(written),
         None => not_a_line(),
     }
 }
 
-async fn claim(State(wrong): State<FaultyService>, headers: HeaderMap) -> Response {
-    let claimed = wrong.claim(&headers).await;
-    wrong.respond(claimed)
+async fn claim(State(faulty): State<FaultyService>, headers: HeaderMap) -> Response {
+    let claimed = faulty.claim(&headers).await;
+    faulty.respond(claimed)
 }
 
-async fn append_in_grpc(State(wrong): State<FaultyService>, request: Request) -> Response {
+async fn append_in_grpc(State(faulty): State<FaultyService>, request: Request) -> Response {
     unary(request, async move |request: tonic::Request<Order>| {
         let (metadata, _, Order { line }) = request.into_parts();
-        let written = wrong.append(&metadata.into_headers(), &line).await;
-        wrong.respond_in_grpc(written.ok_or_else(|| Status::invalid_argument(NOT_A_LINE))?)
+        let written = faulty.append(&metadata.into_headers(), &line).await;
+        faulty.respond_in_grpc(written.ok_or_else(|| Status::invalid_argument(NOT_A_LINE))?)
     })
     .await
 }
 
-async fn claim_in_grpc(State(wrong): State<FaultyService>, request: Request) -> Response {
+async fn claim_in_grpc(State(faulty): State<FaultyService>, request: Request) -> Response {
     unary(request, async move |request: tonic::Request<Nothing>| {
-        let claimed = wrong.claim(&request.into_parts().0.into_headers()).await;
-        wrong.respond_in_grpc(claimed)
+        let claimed = faulty.claim(&request.into_parts().0.into_headers()).await;
+        faulty.respond_in_grpc(claimed)
     })
     .await
 }

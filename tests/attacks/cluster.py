@@ -22,7 +22,7 @@ ATTACKERS = "stranger", "worker"  # one has no access token, and the other one m
 def require(condition, message):
     """Checks that an attack works as intended, for example that it is refused for the expected reason.
 
-    Otherwise the attack proves nothing, so its result is ERROR and not BROKEN.
+    Otherwise the attack proves nothing, and its result is ERROR. (The result BROKEN means that the attack harmed the cluster.)
     """
     if not condition:
         raise RuntimeError(message)
@@ -187,7 +187,10 @@ class Cluster:
         return result.stdout
 
     def assert_no_harm(self, summary):
-        """Fails if an ordinary client noticed the attack, or if there was an election. Returns the extended evidence."""
+        """Fails if a call of an ordinary client failed, or if there was an election.
+
+        Returns `summary`, followed by the clients' failures and slowest call, the Raft terms and the nodes' memory use.
+        """
         failures = sum((client.failures for client in self.clients), collections.Counter())
         slowest, term = max(client.slowest for client in self.clients), self.term()
         evidence = f"{summary}; ordinary clients: {dict(failures) or 'no failures'}, slowest call {slowest:.2f} s"

@@ -51,7 +51,8 @@ class Archive(unittest.TestCase):
             machine.shell(configure.replace("NODE=n1", f"NODE={machine.name}"))
             machine.shell(start)
             machine.shell("systemctl is-enabled palisade; systemctl is-active palisade")
-        # Each machine needs the context of this block for the upgrade. A second attempt must start without it.
+        # This block also creates a context in ~/.config, which each machine needs for the upgrade. Each attempt first deletes
+        # the context of the previous one.
         take_lock = page.pop("Take a lock")
         for machine in machines:
             retry(lambda: self.assertIn("it works", machine.shell(f"rm -rf ~/.config\n{take_lock}")))
@@ -67,7 +68,7 @@ class Archive(unittest.TestCase):
     def upgrade(self, machines, commands):
         invocation = "systemctl show --property=InvocationID palisade"
         for machine in machines:
-            # There is no newer release. A program still runs with text at its end, and the text identifies it.
+            # Simulate a newer release by appending text to the binary. It still runs, and the text shows that it was installed.
             machine.shell("printf newer >> palisade")
             before = machine.shell(invocation)
             machine.shell(commands)

@@ -50,7 +50,7 @@ impl Orders {
             WatchedFloor::Known(floor) | WatchedFloor::Lost(floor) => Floor::Known(floor),
             WatchedFloor::Unknown => Floor::Required,
         };
-        // A trusted token names no cluster, so any ID works here.
+        // `write` passes a `TrustedToken`, which has no cluster ID to compare. So any ID works here.
         let scope = Scope::new(ClusterId([1; 16]), name(lock));
         let fence = Fence::new(MemoryResource::new(Vec::new()), scope).with_floors(floor);
         Self { lock: lock.to_owned(), fence }

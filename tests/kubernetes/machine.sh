@@ -12,7 +12,8 @@ fi
 work=$1 cgroup=$2 plugins=$3
 shift 3
 address=10.88.0.1
-# The kubelet and its plugins have fixed paths below these folders. Memory also keeps other users of the disk from delaying flushes.
+# The kubelet and its plugins write to fixed paths below these folders. A tmpfs keeps these files off the host. It also keeps
+# flushes fast while other processes use the disk.
 for folder in /run /var/lib /var/log; do mount -t tmpfs tmpfs "$folder"; done
 cd /run
 
@@ -52,7 +53,7 @@ prepare_machine() {
     ip link set lo up
     ip link add pods address 02:00:00:00:00:01 up type bridge
     ip address add "$address/24" dev pods
-    # The holder runs outside of a pod, and must find the nodes as a pod does.
+    # The lock holder that page.py starts runs outside of a pod, but must resolve the names of the Palisade nodes as a pod does.
     cover /etc/resolv.conf "nameserver $address"$'\nsearch cluster.local\noptions ndots:5'
 }
 
@@ -141,7 +142,7 @@ kind: StorageClass
 metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
 provisioner: kubernetes.io/no-provisioner
 END
-    # Each volume serves only one claim, so a new claim always gets an empty one. The page makes 9 claims.
+    # Each volume serves only one claim, so a new claim always gets an empty one. docs/kubernetes.md makes 9 claims.
     for number in {1..20}; do
         mkdir -p "/var/lib/volumes/$number"
         cat <<END

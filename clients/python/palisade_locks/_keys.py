@@ -56,7 +56,8 @@ class Unverified:
         if not keys:
             raise FenceError("CANNOT_DECIDE", "could not fetch the public keys of the cluster yet", "Check the context.")
         if self.header["kid"] not in keys:
-            raise FenceError("UNKNOWN_KEY", "the sequencer was signed with an unknown key", "Fetch the sequencer again, once.")
+            advice = "Fetch a new sequencer, and retry once."
+            raise FenceError("UNKNOWN_KEY", "the sequencer was signed with an unknown key", advice)
         try:
             keys[self.header["kid"]].verify(self.signature, self.text.rpartition(".")[0].encode())
         except InvalidSignature:

@@ -1,5 +1,7 @@
 //! Writes the entries of the bare log to a file. The file is filled with zeros first, so that it never grows and a sync
 //! doesn't have to write its metadata. Nothing reads the entries, because the bare log can't recover after a crash.
+//!
+//! The *bare log* is a minimal replicated log, which shows how fast a lock service could be (see `mod.rs`).
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -194,5 +194,5 @@ pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
         .enumerate()
         .map(|(node, _)| node)
         .find(|node| status.leader == format!("n{}", node + 1))
-        .context("no node leads")
+        .context("none of the endpoints is the leader")
 }

@@ -11,8 +11,8 @@ const FLUSH_MAX_US: u64 = 100_000;
 const FLUSHES_MIN: u64 = 200;
 /// Less free disk space is reported. This leaves room for the log to grow, and for the next snapshot of a large table.
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
-/// A lower limit of open files is reported, such as the common defaults of 1,024 and 4,096. This limit is enough for about
-/// 7,000 client connections.
+/// A lower limit of open files is reported, such as the common defaults of 1,024 and 4,096. A limit of 8,192 is enough for
+/// about 7,000 client connections.
 const OPEN_FILES_MIN: u64 = 8_192;
 /// A larger offset between two clocks is reported. Clocks that are synchronized with NTP differ by far less.
 const CLOCK_OFFSET_MAX_US: i128 = 1_000_000;
@@ -79,7 +79,7 @@ fn slow_disk(member: &Member) -> Option<Problem> {
 fn disk_space(member: &Member) -> Option<Problem> {
     let free = member.report.disk_free_bytes.filter(|free| *free < DISK_FREE_MIN_BYTES)?;
     let text = format!(
-        "{}: only {} MiB of its disk are free, and a full disk ends the node.",
+        "{}: only {} MiB of its disk are free, and the node exits when it is full.",
         member.node.name,
         free >> 20
     );

@@ -90,9 +90,9 @@ fn checkpoints_count_until_another_holder_replaces_them() {
     assert_eq!(save(&mut test, second, 2, "n"), Reply::Written { revision: 1 });
 }
 
-/// While `a` keeps a shared lock, five other shared holders expire. Each adds 16 resources to the lock-delay that will
-/// start after the last holder, and these count as bytes of w. The fifth exceeds the limit of 64 resources. Then the
-/// list is dropped, and the delay can't end early.
+/// While `a` keeps a shared lock, five other shared holders expire. Each has named 16 resources in `fenced_by`. All of these
+/// must confirm before the later lock-delay can end early, so the table keeps their names, which count as bytes of `w`.
+/// The fifth holder exceeds the limit of 64 resources. Then the list is dropped, and the delay can't end early.
 #[test]
 fn lost_shared_holders_leave_a_counted_and_limited_delay() {
     let mut test = TestTable::new();

@@ -1,4 +1,7 @@
 //! Tests of leases that are longer than a minute. Their keepalives are in the log, and new leaders continue them.
+//!
+//! The leader writes a *tick* to the log once a minute. A new leader counts the ticks since a session's last keepalive, and
+//! subtracts these minutes from the lease. The first tick doesn't count, because it may have come right after the keepalive.
 
 use std::time::Duration;
 

@@ -84,7 +84,7 @@ fn endpoint_problem(
 
 fn lines(output: Output, status: &GetStatusResponse) -> String {
     let line = |tone, word, text: &str| columns::labeled(&format!("{}  ", output.paint(tone, word)), text);
-    // Print no "ok" lines without a quorum, because too few nodes were checked.
+    // Print "ok" lines only with a quorum. Without one, too few nodes were checked.
     let has_passed = |topic| status.serving && status.problems.iter().all(|problem| problem.topic() != topic);
     let passed = good_results(status).into_iter().filter(|(topic, _)| has_passed(*topic));
     let mut lines: Vec<_> = passed.map(|(_, text)| line(Tone::Good, "ok  ", &text)).collect();

@@ -62,7 +62,7 @@ impl ProcessCluster {
         Ok(cluster)
     }
 
-    /// Prepares one more node without starting it, and returns its position. It will join through the earlier nodes.
+    /// Prepares one more node without starting it, and returns its index. It will join through the earlier nodes.
     pub fn add_node(&mut self) -> io::Result<usize> {
         let name = format!("n{}", self.nodes.len() + 1);
         let (client_address, peer_address) = addresses(self.number, self.nodes.len() + 1)?;
@@ -104,7 +104,7 @@ impl ProcessCluster {
         Ok(cluster)
     }
 
-    /// Adds arguments for all nodes. They apply from the next start on.
+    /// Sets the extra arguments of all nodes, replacing those of an earlier call. They apply from the next start on.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Self {
         self.extra_arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
         self

@@ -43,8 +43,8 @@ impl LockTable {
             (None, true) => Arc::make_mut(&mut self.ended).retire(key),
             (None, false) => {
                 // The key has no session, so remember it as an ended session, which needs an ID. A session ID is the
-                // token base plus the index of the entry that opened the session. This entry opens none, so the ID for
-                // its index is unused.
+                // token base plus the index of the entry that opened the session. The current entry opens no session, so
+                // its index gives an unused ID.
                 let id = SessionId(self.header.token_base.at(ctx.at.index));
                 let session = EndedSession {
                     ended,

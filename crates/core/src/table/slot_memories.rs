@@ -51,7 +51,7 @@ impl SlotMemories {
         self.by_lock.get(lock)?.get(&slot).map(|(_, memory)| memory)
     }
 
-    /// Returns the stored name of a lock, so that the caller can share its memory.
+    /// Returns the stored name of a lock, so that the caller can share its allocation.
     pub(super) fn name(&self, lock: &LockName) -> Option<&LockName> {
         self.by_lock.key(lock)
     }
@@ -82,7 +82,7 @@ impl SlotMemories {
         });
     }
 
-    /// Fails if saving this checkpoint would push another slot's checkpoint out, or the record that one was deleted.
+    /// Fails if saving this checkpoint would exceed the size limit, or evict a slot whose checkpoint was saved or deleted.
     ///
     /// Only a restore checks this. If a holder saves a checkpoint, the oldest slots are forgotten to make room.
     pub(super) fn check_room(

@@ -104,7 +104,7 @@ impl LockTable {
     }
 }
 
-/// Returns the revision that metadata, a checkpoint or a progress report has after a write.
+/// Returns the new revision after a write of metadata, a checkpoint or a progress report.
 ///
 /// The client numbers its writes, and `requested` is that number. 0 stands for the next revision. Returns `None` if the
 /// number isn't higher than `current`: the write is a repeated or delayed one and must have no effect.

@@ -32,7 +32,7 @@ impl SigningCluster {
         Self { id, incarnation: Incarnation([seed; 16]), key, verifier: Verifier::new(id, keys) }
     }
 
-    /// Returns the cluster after a restore: with the same ID and a new incarnation.
+    /// Returns the cluster after it lost all data and was bootstrapped again: with the same ID and a new incarnation.
     #[must_use]
     pub fn restored(mut self) -> Self {
         self.incarnation = Incarnation(self.incarnation.0.map(|byte| byte.wrapping_add(1)));

@@ -77,7 +77,7 @@ pub fn ended(ended: EndReason) -> v1::EndReason {
 }
 
 /// Reads the number of a `v1::EndReason`. Returns `None` for an unspecified reason, and `Forgotten` for a number that
-/// only a later release knows.
+/// only a newer version of Palisade knows.
 pub fn ended_from(number: i32) -> Option<EndReason> {
     let Ok(known) = v1::EndReason::try_from(number) else { return Some(EndReason::Forgotten) };
     Some(match known {

@@ -15,8 +15,8 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 /// The bytes that are reserved for the other fields of a page, and for the protobuf tag and length of each element.
 const PAGE_HEAD_BYTES: usize = 256;
 const ELEMENT_HEAD_BYTES: usize = 4;
-/// Limits the list requests that wait to be read. Each principal may use its share of this number, which is less than half
-/// except for `anonymous`.
+/// Limits the list requests that wait to be read. Each principal may use less than half of this number, but `anonymous` may
+/// use all of it.
 const LISTS_MAX: usize = 256;
 /// If the table has more locks and sessions than this, reading a list takes longer than about a millisecond. The list is then
 /// read from a copy on another thread, so that grants and keepalives don't wait for it.

@@ -1,4 +1,4 @@
-//! Counts what happened: applied entries, failed proposals, checks, and the reports of holders and resources.
+//! Counts what happened: applied entries, failed proposals, sequencer checks, and the reports of holders and resources.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ impl Metrics {
         self.requests.add(op, 1);
     }
 
-    /// Counts a command that wasn't committed, by the name of the error that the client gets.
+    /// Counts a command that wasn't committed or whose outcome is unknown, by the name of the error that the client gets.
     pub(crate) fn proposal_failed(&self, error: &str) {
         self.proposals_failed.add(failure::of(ErrorName::parse(error)), 1);
     }

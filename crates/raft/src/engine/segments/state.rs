@@ -1,4 +1,4 @@
-//! Tracks everything about the log except the contents of its entries: the identity, the vote and the range of indexes.
+//! Tracks everything about the log except the contents of its entries: the node's identity, the vote and the index range.
 //!
 //! The writer updates this state with each operation, and writes a copy of it at the start of each segment (a file of
 //! the log). The recovery rebuilds the state from such a copy and the operations after it.
@@ -21,8 +21,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Returns the state as items, for the start of a segment. This copy lets an older segment be reused even if it
-    /// contains the last vote, for example.
+    /// Returns the state as items, for the start of a segment. Without this copy, reusing the file of an older
+    /// segment could erase the only record of the last vote, for example.
     pub(super) fn items(&self) -> Vec<Item> {
         let mut items = vec![Item::Span(self.log.start, self.log.end)];
         items.extend(self.identity.clone().map(|identity| Item::Identity(Box::new(identity))));

@@ -4,7 +4,7 @@
 #
 #   scripts/prove-simulation.sh [SEEDS]      [default: 20 seeds, each of which is one simulated run of a cluster]
 #
-# Builds in CARGO_TARGET_DIR [default: target/mutants]. Exits with 1 if no seed notices a patch.
+# Builds in CARGO_TARGET_DIR [default: target/mutants]. Exits with 1 if all seeds pass with one of the patches.
 set -euo pipefail
 
 cd "$(dirname "$0")/.."

@@ -130,7 +130,8 @@ impl Nodes {
         (0..NODES).filter_map(|node| self.cluster.pid(node)).map(|pid| sample(&[pid])).collect()
     }
 
-    /// Returns the highest memory use of any node, in bytes. Pages of files, such as the program itself, don't count.
+    /// Returns the current memory use of the node that uses the most, in bytes. Pages of files, such as the program
+    /// itself, don't count.
     pub(crate) fn memory(&self) -> u64 {
         self.usage().iter().map(|node| node.anon_kb << 10).max().unwrap_or(0)
     }

@@ -28,7 +28,7 @@ pub(super) enum Number {
     Known(u64),
     /// No number, so the cluster chooses one.
     Absent,
-    Largest,
+    Largest, // `u64::MAX`
 }
 
 /// One lock of an acquire request.
@@ -52,7 +52,7 @@ pub(super) struct HoldChoice {
     pub(super) off: i8,
 }
 
-/// Makes a command outdated that the leader writes when a timer fires. The table must ignore such a command.
+/// The leader writes a command when a timer fires. These flags make that command outdated, so the table must ignore it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stale {
     /// The command has the previous lease epoch.
@@ -70,6 +70,7 @@ pub(super) enum Step {
     },
     /// Closes a session. The flag is `if_unused` of `CloseSession`.
     Close(Pick, bool),
+    /// Closes the session of a key, and prevents the key from opening another one.
     Retire {
         key: u8,
         other_principal: bool,
@@ -82,7 +83,7 @@ pub(super) enum Step {
         unnotified: bool,
     },
     Keepalives(Vec<Pick>),
-    Tick(Stale),
+    Tick(Stale), // counts one minute of the leader's time
     Acquire {
         session: Pick,
         number: Number,
@@ -169,7 +170,7 @@ pub(super) enum Step {
     Confirm {
         delay: Pick,
         resource: ResourceName,
-        /// Added to the lowest floor that the table accepts.
+        /// Added to the lowest token floor with which the resource can end the lock-delay early.
         off: i64,
     },
     Version(u8),

@@ -26,7 +26,8 @@ impl Pki {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Returns a certificate and its key. The common name is always that of the worker, because nodes must ignore it.
+    /// Returns a certificate and its key. The common name is always that of the worker, so the tests fail if a node takes
+    /// the principal from the common name instead of the URI.
     fn issue(&self, host: &str, uris: &[&str]) -> (String, String) {
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, WORKER);

@@ -63,7 +63,7 @@ fn the_fence_library_has_few_dependencies() {
 }
 
 #[test]
-fn adapters_have_no_second_tls_or_sql_library() {
+fn the_workspace_has_no_second_tls_or_sql_library() {
     let packages = locked_packages(&fs::read_to_string(root().join("Cargo.lock")).unwrap());
     assert!(packages.iter().any(|package| package.starts_with("tokio-postgres v")), "{packages:#?}");
     assert_none(&check_forbidden(&packages));

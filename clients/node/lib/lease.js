@@ -18,8 +18,8 @@ export class Lease {
   constructor({ sent, body }) {
     this.sent = sent;
     this.safe = body.safe_ms ?? 0;
-    // The first lease of a session lasts at most a minute. With a long TTL, it would end before the usual time of the renewal.
-    // So a renewal is due after half of the lease at the latest.
+    // Until its first renewal, the cluster keeps a session for at most a minute, even if the TTL is longer. That lease could end
+    // before `renew_ms` has passed, so a renewal is due after half of the lease at the latest.
     this.renew = Math.min(body.renew_ms, this.safe / 2);
   }
 

@@ -28,7 +28,8 @@ pub enum Wait {
 pub enum LockDelay {
     /// Chosen by the client. The request is refused if the value is outside the range for its prefix.
     Explicit(Millis),
-    /// The cluster's default, filled in by the node that proposed the request.
+    /// The cluster's default, filled in by the node that proposed the request. If it is outside the range for the
+    /// lock's prefix, the nearest allowed value applies.
     Default(Millis),
 }
 
@@ -68,7 +69,8 @@ pub struct AcquirePart {
     /// The lock-delay that starts if the holder is lost.
     pub delay: LockDelay,
     /// All resources that the lock protects, if all of them check tokens. The lock-delay can end early when they
-    /// have confirmed that they reject the old token. If empty, it can't end early.
+    /// have confirmed that they reject the old token. If empty, the resources of the lock-delay rule apply. If
+    /// there are none either, the lock-delay can't end early.
     pub fenced_by: Vec<ResourceName>,
 }
 

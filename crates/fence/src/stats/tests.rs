@@ -112,7 +112,7 @@ fn labels_are_escaped_and_contain_no_lock_or_client() {
     let stats = FenceStats::for_resource(ResourceName::new("orders\"db\\").unwrap());
     stats.count(Some(&lock("orders/7")), Some(&client("vm/1")), stale("vm/1", 34, 41));
     stats.count(Some(&lock("orders/7")), Some(&client("vm/1")), stale("vm/1", 34, 40_000_000));
-    // The distances are 7 and 39,999,966 log entries.
+    // The stale token is 7 and 39,999,966 below the lowest accepted one. The `gap_entries` histogram counts these distances.
     let text = stats.metrics();
     for line in [
         r#"palisade_fence_decisions_total{resource="orders\"db\\",decision="stale"} 2"#,

@@ -12,7 +12,8 @@ use palisade_host::Moment;
 /// To save memory, entries that are applied within this time can share one sample. So an entry may count as applied up to this
 /// much later than it was. Its timers then end later, which is always safe.
 const PRECISION: Duration = Duration::from_millis(100);
-/// Maximum number of samples. They cover at least three minutes, which is longer than any lock-delay.
+/// Maximum number of samples. They cover at least three minutes, which is longer than a normal lock-delay. A timer
+/// that started before the oldest sample counts from that sample, so it ends later.
 const SAMPLES_MAX: usize = 4_096;
 
 /// Pairs of a log index and a time by which this node had applied it, from the oldest to the newest.

@@ -25,9 +25,9 @@ pub(crate) struct LogLimit {
 }
 
 impl<S> Filter<S> for LogLimit {
-    // Make `tracing` call `enabled` for every event. `tracing_subscriber` keeps a filter's last answer for each thread, and
-    // `tracing::enabled!` leaves its answer there. With `Interest::always`, the next event would skip `enabled`, find an old
-    // "no", and be dropped.
+    // Make `tracing` call `enabled` for every event. `tracing_subscriber` stores a filter's last answer for each thread, even
+    // if the question came from `tracing::enabled!` and no event follows. With `Interest::always`, the next event would skip
+    // `enabled` and use that stored answer, so it could be dropped by mistake.
     fn callsite_enabled(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::sometimes()
     }

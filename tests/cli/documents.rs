@@ -1,4 +1,4 @@
-//! Tests that every command that prints a result can also print it as a JSON document, with `-o json`.
+//! Tests that commands print their result as a JSON document with `-o json`. `LEFT_OUT` lists the commands that aren't tested.
 
 use std::collections::BTreeSet;
 use std::process::Output;

@@ -107,7 +107,7 @@ class Pods(unittest.TestCase):
             self.pods.wait_for("readinessProbe")
 
     def replace_volume(self):
-        # Pod 0 is the hardest case: it has created the cluster, and the address to join in the ConfigMap is its own.
+        # Pod 0 is the hardest case: it has created the cluster, and the ConfigMap tells it to join at its own address.
         self.delete_with_claims(0)
         self.pods.start(0)
 

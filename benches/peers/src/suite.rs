@@ -147,10 +147,10 @@ pub(crate) struct SuiteArgs {
     /// Number of leases for W3
     #[arg(long, default_value_t = 10_000)]
     leases: usize,
-    /// Round number for the results; the report compares only results of the same round
+    /// Number of this round, stored in the results; the report compares only results of the same round
     #[arg(long, default_value_t = 1)]
     round: u64,
-    /// Duration of each measurement in seconds
+    /// Duration of each measurement of W1, W2 and W5 in seconds; W5 takes at most 2 s
     #[arg(long, default_value_t = 3.0)]
     secs: f64,
     /// Duration of the warm-up in seconds [default: 1, and 25 for ZooKeeper]

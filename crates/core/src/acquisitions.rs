@@ -193,7 +193,8 @@ impl FromIterator<(RequestNumber, Acquisition)> for Acquisitions {
                 }
             }
         }
-        // A `BTreeMap` that is built in one step has full nodes, so it needs less memory than after single insertions.
+        // A `BTreeMap` that is built in one step packs its nodes tightly, so it needs less memory than after single
+        // insertions.
         Self { plain: plain.into_iter().collect(), full }
     }
 }

@@ -69,7 +69,7 @@ impl fmt::Display for AcquisitionId {
     }
 }
 
-/// One of the places of a lock, numbered from 0. Locks with a capacity of 1 have only slot 0.
+/// One of the permits of a semaphore, numbered from 0. Locks with a capacity of 1 have only slot 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Slot(pub u32);

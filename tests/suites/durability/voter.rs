@@ -22,13 +22,14 @@ use super::strace::Call;
 use super::trace::{Trace, contains, run_under_strace};
 use super::{log_file, prepare_cluster, with_flags, with_timeout};
 
-/// The traced node gets the longer timeouts, so that the other nodes ask for its vote.
+/// The traced node gets the longer timeouts, so that it isn't the first to start an election because of a timeout.
 const LONG_ELECTION_TIMEOUTS: [&str; 6] =
     ["--heartbeat", "50ms", "--election-min", "320ms", "--election-max", "330ms"];
 const SHORT_ELECTION_TIMEOUTS: [&str; 6] =
     ["--heartbeat", "40ms", "--election-min", "130ms", "--election-max", "160ms"];
-/// Maximum number of clusters that the test tries. After a leader was killed, the node with the lower ID becomes a candidate
-/// first. If that is the traced node, nobody asks for its vote. The IDs are random, so this happens in half of the clusters.
+/// Maximum number of clusters that the test tries. After a leader was killed, the followers don't wait for their timeouts: the
+/// one with the lower ID becomes a candidate first. If that is the traced node, nobody asks for its vote. The IDs are random, so
+/// this happens in half of the clusters.
 const CLUSTERS_MAX: usize = 20;
 /// The test fails when this many traces show a response before the write of the vote. A single one can be caused by a gap in
 /// the trace, see `check`.

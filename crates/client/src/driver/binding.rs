@@ -68,8 +68,8 @@ impl Driver {
         }
     }
 
-    /// Binds a session again after a pause. This is for a session that a keepalive didn't renew, although the node named no end
-    /// reason. Either the node no longer knows its binding, or the session is about to expire.
+    /// Binds a session again after a pause. This is needed if the response to a keepalive says that the session wasn't renewed,
+    /// but gives no end reason. Then either the node no longer knows the binding, or the session is about to expire.
     pub(super) fn bind_later(&mut self, session: u64, now: Instant) {
         let Some(record) = self.sessions.get_mut(&session) else { return };
         if std::mem::replace(&mut record.bound, false) {

@@ -157,7 +157,7 @@ async fn a_client_respects_the_window_of_its_node() {
     stream.confirm_renewal(renew.number).await;
     // So far the client has sent the request that opened the session, and only three acquire requests.
     assert_eq!(stream.frames.iter().sum::<usize>(), 1 + 3);
-    // A queued request has a response, so the client can send another one.
+    // The response "queued" frees a place in the window, so the client can send another request.
     for _ in 0..5 {
         let oldest = unanswered.remove(0);
         stream.queue(&oldest).await;

@@ -135,9 +135,9 @@ impl Deadlock {
 }
 
 impl Refusal {
-    /// Returns whether the refusal says that the session isn't live, or that the caller may not use it. Such a command
-    /// renews no lease. With any other refusal, the command still renews the lease of its session (docs/spec.md,
-    /// section 3).
+    /// Returns whether the refusal says that the session isn't live, or that the caller isn't authenticated as its
+    /// owner. Such a command renews no lease. With any other refusal, the command still renews the lease of its
+    /// session (docs/spec.md, section 3).
     pub fn is_for_session(&self) -> bool {
         match self {
             Self::SessionUnknown
@@ -191,7 +191,7 @@ pub enum BadArgument {
     Resources,
     /// `root` and `anonymous` can't be added or changed.
     BuiltInPrincipal,
-    /// A size of the history is more than `HISTORY_MAX`.
+    /// The requested number of ended holds to remember is more than `HISTORY_MAX`.
     HistorySize,
     /// Shared mode for a lock with a capacity above 1.
     Mode,
@@ -203,7 +203,7 @@ pub enum BadArgument {
     Limits,
     /// An admin's lock-delay of more than `ADMIN_LOCK_DELAY_MAX`.
     AdminLockDelay,
-    /// A token floor that is too low to end the delay, or higher than `TOKEN_MAX`.
+    /// The token floor that a resource confirms is too low to end the lock-delay, or higher than `TOKEN_MAX`.
     Floor,
     /// A `RecordKeepalives` command names more than `KEEPALIVE_BATCH_MAX` sessions.
     Sessions,
@@ -237,11 +237,11 @@ pub enum LimitName {
     DelayRules,
     /// `RIGHTS_MAX`
     Rights,
-    /// `Usage::sessions`
+    /// The principal's limit for `Usage::sessions`
     PrincipalSessions,
-    /// `Usage::locks`
+    /// The principal's limit for `Usage::locks`
     PrincipalLocks,
-    /// `Usage::bytes`
+    /// The principal's limit for `Usage::bytes`
     PrincipalBytes,
     /// Half of `Limits::checkpoint_bytes_max`
     PrincipalCheckpointBytes,

@@ -1,4 +1,4 @@
-//! Converts reports about rejected and accepted writes, and requests to list them.
+//! Converts two kinds of messages: reports about rejected and accepted writes, and the requests that list these writes.
 //!
 //! A resource that checks tokens reports to the cluster which writes it rejected and accepted, so that people can see
 //! what a stale holder tried to do. `report` creates this message at the resource, and `report_from` checks and reads

@@ -111,7 +111,8 @@ fn snapshot_event(part: &v1::LockSnapshot, data: &impl Serialize) -> String {
     event("snapshot", part.position.as_ref().filter(|_| part.last), data)
 }
 
-/// Returns a part of a snapshot without the fields of its locks that are empty, or the same for all locks.
+/// Returns a part of a snapshot as shorter JSON. Each lock omits its empty fields, and also `index` and `token_base`, which are
+/// the same for all locks.
 fn compact(part: &v1::LockSnapshot) -> Value {
     let mut part = json!(part);
     for lock in part["locks"].as_array_mut().into_iter().flatten() {

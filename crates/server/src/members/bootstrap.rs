@@ -4,7 +4,8 @@
 //! a node that lost its data can't create a second cluster beside the first. The node whose name sorts first creates the cluster.
 //!
 //! Each node's response includes its wall clock. These times are stored with the members, and the first leader derives the token
-//! base from the latest one (see `leadership`).
+//! base from the latest one (see `leadership`). If a node's `--tokens-above` is higher than its clock, that value is stored
+//! instead.
 
 use std::collections::BTreeMap;
 

@@ -135,7 +135,7 @@ def http2_floods():
 
 @case("A4-connections")
 def silent_connections():
-    """Opens idle connections to all ports of nodes that may open 1024 files. Then a client writes 18 MB.
+    """Opens idle connections to all ports, while each node is limited to 1024 open files. Then a client writes 18 MB.
 
     A node stops if it cannot open the next file of its log. So the connections must not use up its file descriptors.
     """
@@ -155,7 +155,7 @@ def silent_connections():
             for number in range(1100):
                 silent.append(api.connect_tcp(address))
                 with suppress(OSError):
-                    # Every second connection to a TLS port sends the first bytes of a handshake.
+                    # Half of the connections to a TLS port send the first bytes of a handshake.
                     silent[-1].send(b"\x16\x03\x01" if number % 2 and address not in c.metrics else b"")
             silent = [connection for connection in silent if is_open(connection)]
         deadline = time.time() + 20
@@ -209,14 +209,14 @@ def send_steadily(port, gap):
 
 @case("A7-leader")
 def empty_items_to_the_leader():
-    """Sends messages of empty items to the leader, each second for 20 s, so that it loses the leadership."""
+    """Sends messages of empty items to the leader, each second for 20 s, and tries to make it lose the leadership."""
     with Cluster() as c:
         return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 1)))
 
 
 @case("A7-all")
 def empty_items_to_all_nodes():
-    """Sends messages of empty items to each node, twice a second for 20 s, so that the calls of other clients fail."""
+    """Sends messages of empty items to each node, twice a second for 20 s, and tries to make other clients' calls fail."""
     with Cluster() as c:
         return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 0.5), NODES))
 
@@ -260,7 +260,10 @@ def read_nothing(send, must_close):
 
 @case("A8-unread")
 def unread_answers():
-    """1000 requests for a list of 10 MB, whose answers nobody reads. A stranger asks for what needs no access token."""
+    """Sends 1000 requests for the first page of a large list of locks, and reads no answers.
+
+    The stranger may not list locks, so it asks for the public keys, which need no access token.
+    """
 
     def send(port, connection):
         call = "keys" if port.is_stranger else "locks"
@@ -274,7 +277,7 @@ def unread_answers():
 
 @case("A8-stream")
 def unread_stream():
-    """Requests a list of 10 MB on gRPC streams, 900 times in each frame, and reads no answers."""
+    """Requests the first page of a large list of locks on gRPC streams, 900 times in each frame, and reads no answers."""
 
     def send(port, connection):
         headers = encoded(*request_headers(port, "POST", api.STREAM))
@@ -292,7 +295,7 @@ def unfinished_requests():
 
     def attack(port):
         with ThreadPoolExecutor(31) as pool:
-            small = pool.submit(send_unfinished, port, 1, 1000)  # too small for a size limit, so it must time out
+            small = pool.submit(send_unfinished, port, 1, 1000)  # 1000 bytes exceed no limit, so only a timeout can end it
             results = [send_unfinished(port, 300), *pool.map(send_unfinished, [port] * 30, [10] * 30)]
         outcomes = sum(results, small.result())
         assert_safe(not outcomes["still open"], f"{outcomes}")

@@ -28,8 +28,8 @@ async fn exclusive_holder_waits_for_all_shared_holders() {
     let mut readers = [Wrapper::start(&live, &reader), Wrapper::start(&live, &reader)];
     let tokens = [readers[0].line().await.unwrap(), readers[1].line().await.unwrap()];
     assert_eq!(tokens[0], tokens[1], "shared holders have the same token");
-    // This process joins the readers of `catalog` and gets their token, but a new token for `orders`. It must release both locks,
-    // although it does so with one request.
+    // The next `palisade lock` gets the readers' token for `catalog`, and a new token for `orders`. Its single release request
+    // must free both locks, although their tokens differ.
     assert_eq!(run_lock(&live, &["catalog", "orders", "--shared", "--", "true"]).await, Some(0));
     assert_eq!(held_slots(&view(&client, "catalog").await)[0].holders.len(), 2);
     let mut writer = Wrapper::start(&live, &[&["catalog", "--"][..], &script].concat());
@@ -61,7 +61,7 @@ async fn each_holder_of_a_semaphore_has_its_own_slot() {
     slots.sort();
     assert_eq!(slots, ["0", "1"]);
     assert_eq!(run_lock(&live, &["gpu", "--capacity", "2", "-n", "--", "true"]).await, Some(124));
-    // A request with another capacity than the lock has is an error.
+    // A request fails if its capacity differs from that of the lock.
     assert_eq!(run_lock(&live, &["gpu", "--capacity", "3", "-n", "--", "true"]).await, Some(125));
     // One process can acquire all slots.
     let all = "echo $PALISADE_HELD";

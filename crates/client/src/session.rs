@@ -53,8 +53,9 @@ impl Session {
         AcquireBuilder::new(self.handle.clone(), vec![lock.into()])
     }
 
-    /// Prepares a request for several locks. They are granted together, under one token. Only a shared lock that others
-    /// already hold has their token instead. Each lock can be named only once.
+    /// Prepares a request for several locks. They are granted together, under one token. Each lock can be named only once.
+    ///
+    /// If you join other holders of a shared lock, you get their token for that lock.
     pub fn lock_all<P: Into<Part>>(&self, parts: impl IntoIterator<Item = P>) -> AcquireBuilder<GuardSet> {
         AcquireBuilder::new(self.handle.clone(), parts.into_iter().map(Into::into).collect())
     }

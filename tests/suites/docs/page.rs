@@ -27,7 +27,7 @@ pub(crate) enum Output {
 pub(crate) fn steps(page: &str) -> Result<Vec<Step>, String> {
     let mut steps: Vec<Step> = Vec::new();
     let mut before = "";
-    // Line number after an `sh` block that is run.
+    // The number of the line right after the latest `sh` block that is run. A `json` block that starts there is its output.
     let mut after_script = None;
     let mut lines = page.lines().zip(1..);
     while let Some((line, at)) = lines.next() {

@@ -149,7 +149,7 @@ impl Run {
         Ok(Some(reason))
     }
 
-    /// Reads what the stopped command has left in the pipe. Otherwise it would count as output of the late write.
+    /// Reads what the stopped command has left in the pipe. Otherwise it would seem to be printed after `resume`.
     async fn read_pending_output(&mut self) {
         // The deadline is needed because a process that has left the group isn't stopped, and could print forever.
         let deadline = Instant::now() + STOP_TIMEOUT;

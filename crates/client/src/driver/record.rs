@@ -151,8 +151,8 @@ impl SessionRecord {
     /// Extends the lease, because a request that was sent at `sent` has renewed it. `now` and `instant` are both the current
     /// time, on the clock for leases and on tokio's clock.
     pub(super) fn extend_lease(&mut self, sent: Moment, now: Moment, instant: Instant) {
-        // The lease may have ended since the task last checked it. Set `Suspended` first, so that the session becomes
-        // `Reconnected` below, and the program can notice the gap.
+        // The lease may have ended since the background task last checked it. Set `Suspended` first, so that the session
+        // becomes `Reconnected` below, and the program can notice the gap.
         if self.shared.deadline() <= now {
             self.shared.report(SessionState::Suspended);
         }

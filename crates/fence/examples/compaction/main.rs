@@ -15,7 +15,7 @@
 //!
 //! 1. Start `merge` with `--stop`.
 //! 2. After its lease has expired, run `add` with another order.
-//! 3. Continue the first job. Its write is rejected (exit code 4), and all orders are still there.
+//! 3. Continue the first job with `kill -CONT`. Its write is rejected (exit code 4), and all orders are still there.
 //!
 //! Then do the same in a new bucket, with `--unconditional` for all commands. In step 2, `add` deletes the segment that the
 //! paused job has uploaded, because the manifest doesn't list it. In step 3, the late write succeeds, and the manifest lists only

@@ -45,6 +45,7 @@ impl Call<'_> {
     pub(super) fn count_slots(&self, request: &v1::AcquireRequest) -> Result<(), v1::Error> {
         let slots: u32 =
             request.locks.iter().take(PARTS_MAX).map(|part| part.slots.clamp(1, CAPACITY_MAX)).sum();
+        // An ordinary request has one slot for each of its up to 64 locks, and isn't charged.
         if slots as usize <= PARTS_MAX {
             return Ok(());
         }
@@ -54,6 +55,7 @@ impl Call<'_> {
             )));
         }
         let share = &self.stream.share;
+        // The grant will be a large response, so the principal also needs room in the node's buffer.
         if !share.has_time(self.received) || !share.has_room() {
             return Err(error::overloaded());
         }

@@ -63,8 +63,8 @@ impl TestTable {
         }
     }
 
-    /// Saves a checkpoint in a new session, closes the session, and returns its token. An empty text deletes the
-    /// checkpoint.
+    /// Saves a checkpoint in a new session, closes the session, and returns the token of the hold. An empty text
+    /// deletes the checkpoint.
     fn save(&mut self, name: &str, text: &str) -> Token {
         let session = self.open("a");
         let token = self.hold(session, 1, name);
@@ -195,10 +195,12 @@ fn saved_or_deleted_checkpoint_wins_over_a_backup() {
     inherited(&mut test, "n");
     let backup = ["l", "m", "n"].map(|name| checkpoint_item(name, "root", 1));
     assert_eq!(test.restore(&backup), [NewerKept, NewerKept, Restored]);
-    // The restore has lowered the very high token of the item below that of the next holder.
+    // The item had a very high token. The restore has capped it, so the next holder still gets a higher one.
     assert!(checkpoint(&test, "n").unwrap().token < test.save("n", "new"));
 }
 
+/// Restored checkpoints count against the limits: 100 bytes in total, half of that for `worker`, and 2 remembered slots.
+/// An item that doesn't fit is refused, so no other checkpoint is deleted to make room.
 #[test]
 fn restored_checkpoints_count_and_push_out_no_others() {
     let mut test = incarnation(2);
@@ -248,7 +250,7 @@ fn forgotten_removal_is_not_undone() {
     test.add_principal("worker", &[]);
     let restore = Restore { items: test.backup(), by: Principal::root() };
     test.change_access("worker", AccessChange::Remove);
-    // `TestTable` would compare two whole tables after each of these entries.
+    // Bypass `TestTable`. It compares two whole tables after each entry, which is too slow for so many entries.
     let mut table = test.table;
     let mut apply = |command| {
         let envelope = Envelope { wall: WallTime(0), node: NodeId(1), command, caller: None };
@@ -274,6 +276,9 @@ fn backups_of_a_cluster_with_higher_tokens_keep_their_order() {
     assert_eq!(standby.backup()[0].changed, 1_000);
 }
 
+/// The table remembers 2 slots: `l`, whose checkpoint a holder has deleted, and `m`. The backup first tries to make the
+/// table forget `l`, with a lower limit and then with a third slot. If that worked, the last item would bring back the
+/// deleted checkpoint.
 #[test]
 fn restore_drops_no_slot_that_a_holder_has_changed() {
     let mut test = incarnation(2);

@@ -36,11 +36,11 @@ type Config struct {
 	// The default is PALISADE_CONTEXT, then PALISADE_ENDPOINTS, then the selected context, then 127.0.0.1:7170.
 	Context string
 	// Endpoints are the nodes, as host:port. They replace those of Context or PALISADE_CONTEXT.
-	// If neither is set, the client uses these endpoints without TLS.
+	// Without Context and PALISADE_CONTEXT, the client connects to these endpoints without TLS.
 	Endpoints []string
 	// TTL is how long the cluster keeps a lock without a renewal: between 2 s and 24 h. The default is 10 s.
 	TTL time.Duration
-	// ClientName tells others who holds a lock. The default has the program, the host and the process ID.
+	// ClientName tells others who holds a lock. The default is PROGRAM@HOST:PID.
 	ClientName string
 }
 

@@ -17,7 +17,7 @@ from lab import assert_safe, case
 from peer_api import ClusterKey
 from peer_port import intrude, last_entry
 
-if lab.INSIDE:  # the Python packages are installed only there
+if lab.INSIDE:  # only the inner process of lab.py has this package
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     ATTACKER_KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))
@@ -71,7 +71,7 @@ def accepted_offline(c, forged, genuine, planted=(), refusal="rejected"):
 
 @case("A3-key")
 def planted_key():
-    """Forges a sequencer with the highest token and its own key. A resource that accepted it would reject every holder."""
+    """Forges a sequencer with the highest token and the attacker's key. If accepted, it would lock out every holder."""
     with Cluster() as c:
         genuine, last = c.acquire(c.session(), "orders/1")["sequencer"], last_entry(c)
         # The attacker must not be able to write to the log, and the nodes must publish no other key than their own.
@@ -126,7 +126,7 @@ def forged_sequencers():
             "other last character": genuine[:-1] + DIGITS[DIGITS.index(genuine[-1]) ^ 1],
             "padding": f"{genuine}==",
             "signature plus group order": f"{header}.{claims}.{encode(old_signature[:32] + larger.to_bytes(32, 'little'))}",
-            "empty signature": f"{header}.{claims}.{encode(bytes(64))}",
+            "signature of zeros": f"{header}.{claims}.{encode(bytes(64))}",
             "other type": forge(genuine, lambda _: old_signature, {"typ": "JWT"}),
             "4000 dots": "." * 4000,
         }

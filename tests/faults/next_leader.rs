@@ -66,10 +66,9 @@ async fn a_waiter_at_a_stopped_leader_gets_the_next_grant() {
     assert!(released.elapsed() < FAILOVER_MAX, "the lock was idle for {:?}", released.elapsed());
 }
 
-/// The lease in this name is Raft's leader lease. If a leader is only silent, the followers wait for its end before an
-/// election.
+/// If a leader is only silent, the followers wait until Raft's leader lease has ended. If it was killed, they don't.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_is_replaced_before_its_lease_ends() {
+async fn a_killed_leader_is_replaced_before_its_raft_lease_ends() {
     let mut live = Live::start(3).await;
     let client = live.client(TTL);
     let session = client.open_session().await.unwrap();

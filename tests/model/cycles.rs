@@ -35,8 +35,8 @@ impl Reference {
         stuck.contains(task) && reached.contains(task)
     }
 
-    /// Returns the stuck tasks. Starts with the list of all waiting tasks, and removes a task as long as there is one that no
-    /// task in the list blocks.
+    /// Returns the stuck tasks. Starts with the list of all waiting tasks, and repeatedly removes a task that isn't blocked
+    /// by any task in the list.
     fn stuck(&self) -> Vec<Task> {
         let waiting = self.requests.iter().filter(|request| request.state == State::Waits);
         let mut stuck: Vec<Task> = waiting.filter_map(Request::task).collect();

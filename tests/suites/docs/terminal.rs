@@ -22,7 +22,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The shell prints this text after each command.
 const END: &str = "-- end of the command --";
 
-/// A shell in a folder with the scripts of the repository. When it is dropped, everything that it started is killed.
+/// A shell in a temporary folder with links to `docs` and `examples`. Dropping it kills everything that it started.
 pub(crate) struct Terminal {
     shell: Child,
     input: ChildStdin,

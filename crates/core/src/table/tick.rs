@@ -1,8 +1,8 @@
 //! Applies the command `Tick`, with which leaders count minutes in the log.
 //!
-//! A new leader doesn't know when a lease was last renewed, so it restarts short leases in full. That would make a
-//! lease of several hours far too long. So the table counts minutes, and each session stores the count at its last
-//! renewal in the log.
+//! A new leader doesn't know when a lease was last renewed, so it restarts short leases in full. Restarting a
+//! lease of several hours would keep a dead session far too long. So the table counts minutes, and each session
+//! stores the count at its last renewal in the log.
 
 use super::{ApplyContext, LockTable};
 use crate::command::Tick;
@@ -26,8 +26,8 @@ impl LockTable {
 
     /// Returns the minutes counted since the last command or recorded keepalive of a session.
     ///
-    /// A new leader subtracts this number, less one, from a lease of more than 1 min. The first tick doesn't count,
-    /// because it may have come right after the renewal.
+    /// A new leader shortens a lease of more than 1 min by one minute per tick. It skips the first tick,
+    /// because that one may have come right after the renewal.
     pub fn ticks_since(&self, session: SessionId) -> u64 {
         self.sessions.get(&session).map_or(0, |session| self.ticks.count.saturating_sub(session.ticks))
     }

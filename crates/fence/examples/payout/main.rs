@@ -78,7 +78,7 @@ struct Run {
     /// File in which the bank stores its transfers
     #[arg(long)]
     bank: PathBuf,
-    /// Pause the process with SIGSTOP right before this step; in a drill, only the first run is paused
+    /// Pause the process with SIGSTOP right before this step; under `palisade drill`, only the first run is paused
     #[arg(long)]
     stop_before: Option<Step>,
 }

@@ -51,13 +51,15 @@ pub(super) fn bad_argument(what: BadArgument) -> v1::Error {
         }
         BadArgument::DropsCheckpoints => (
             0,
-            "these limits would drop newer checkpoints; set them with `palisade admin settings`".to_owned(),
+            "the limits in the backup are too low for the checkpoints that this cluster has saved; \
+             set the limits with `palisade admin settings` instead"
+                .to_owned(),
         ),
         BadArgument::Overlap => {
             (OVERLAP_MAX.0, format!("the overlap must be at most {}", common::duration(OVERLAP_MAX)))
         }
         BadArgument::PrincipalLimits => {
-            (0, "a principal can have at most half of the settings sessions_max and locks_max".to_owned())
+            (0, "a principal's limits can be at most half of sessions_max and locks_max".to_owned())
         }
         BadArgument::HistorySize => {
             (u64::from(HISTORY_MAX), format!("the history can have at most {HISTORY_MAX} ended holds"))
@@ -85,7 +87,7 @@ pub(super) fn bad_argument(what: BadArgument) -> v1::Error {
             format!("the lock-delay must be at most {}", common::duration(ADMIN_LOCK_DELAY_MAX)),
         ),
         BadArgument::Floor => {
-            (0, "the token floor is lower than the one to confirm, or isn't a valid token".to_owned())
+            (0, "the confirmed floor is too low to end the lock-delay, or isn't a valid token".to_owned())
         }
         BadArgument::Sessions => (
             max(KEEPALIVE_BATCH_MAX),

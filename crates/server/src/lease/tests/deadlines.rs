@@ -151,7 +151,7 @@ fn the_progress_timeout_counts_from_the_last_report() {
 }
 
 #[test]
-fn the_maximum_counts_from_the_first_report() {
+fn the_maximum_hold_time_counts_from_the_first_report() {
     let mut leader = Leader::ready();
     let holder = leader.new_holder(options(Some(20), Some(5)));
     let activity = leader.receive_report(&holder);
@@ -228,7 +228,7 @@ fn a_new_leader_restarts_the_progress_timeout() {
 }
 
 #[test]
-fn a_new_leader_continues_the_maximum_holding_time() {
+fn a_new_leader_continues_the_maximum_hold_time() {
     let mut leader = Leader::ready();
     let holder = leader.new_holder(options(Some(20), None));
     let activity = leader.receive_report(&holder);

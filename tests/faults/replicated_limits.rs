@@ -1,7 +1,9 @@
 //! Tests the limits that are settings of the whole cluster, and the fixed limits on the fields of a request.
 //!
-//! The tests lower each setting while the cluster runs, and exceed it by one. The request must fail with an error that has the
-//! limit, and other requests must still work. `limits.rs` tests the limits of a single node.
+//! The tests lower each setting while the cluster runs, and then exceed it. For most limits, the request must then fail with
+//! an error that names the limit's value. Other requests must still work. `limits.rs` tests the limits of a single node.
+//!
+//! A `Script` is a session that a test uses through the HTTP API.
 
 use serde_json::{Value, json};
 

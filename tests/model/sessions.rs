@@ -116,7 +116,7 @@ impl Reference {
     }
 
     /// Returns the end reason of a session's last ended request, if this request lost its locks. Returns `None` if any request of
-    /// the session still waits or holds locks.
+    /// the session still waits or holds locks. `at` is the session's index in `sessions`.
     fn loss(&self, at: usize) -> Option<EndReason> {
         let session = &self.sessions[at];
         let of_session = || self.requests.iter().filter(|request| request.id.session == session.id);

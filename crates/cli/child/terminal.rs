@@ -1,8 +1,8 @@
 //! Lends the controlling terminal to the command that `palisade lock` runs, as a shell does for its jobs.
 //!
 //! Only the foreground process group of a terminal can read from it, and only that group gets Ctrl-C and Ctrl-Z. The
-//! command runs in its own process group. If that isn't the foreground group, the kernel stops the command when it reads.
-//! To *lend* the terminal means to make the command's group the foreground group.
+//! command usually runs in its own process group. If that isn't the foreground group, the kernel stops the command when
+//! it reads. To *lend* the terminal means to make the command's group the foreground group.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -45,7 +45,7 @@ impl Terminal {
     }
 
     /// Lends the terminal to the command. Returns false if this process is in the background and has no terminal to lend, or if
-    /// the command is in the same process group.
+    /// the command has no process group of its own.
     pub(super) fn lend(&mut self, group: &Group) -> bool {
         let Some(group) = group.id() else { return false };
         let foreground = tcgetpgrp(&self.device).ok();

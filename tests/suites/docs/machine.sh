@@ -1,4 +1,5 @@
-# Prepares the private machine of a page, and defines the functions that the scripts in setup/ use.
+# Prepares the isolated environment in which a test runs the commands of one documentation page. It also defines the functions
+# that the scripts in setup/ use.
 #
 # terminal.rs reads this file into a shell that has its own namespaces. REPOSITORY is the checkout, and PROGRAMS is the folder
 # with the built `palisade`.
@@ -57,7 +58,8 @@ write_script() {
     chmod +x "$1"
 }
 
-# Creates the job that the pages use for drills. It writes to the example service, and freezes before its first write.
+# Creates the job that the pages use for drills. It writes to the example service. In the first of a drill's two runs,
+# it freezes between its claim and its write.
 write_drill_job() {
     write_script my-job.sh '
         post() { curl -sS -f -H "Palisade-Sequencer: $PALISADE_SEQUENCER" -d "an order" "http://127.0.0.1:8080$1"; }

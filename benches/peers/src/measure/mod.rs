@@ -1,4 +1,4 @@
-//! Measures processor time, memory, disk writes and fsyncs of all services in the same way.
+//! Measures processor time, memory, disk writes and fsyncs of all compared lock services in the same way.
 
 mod flushes;
 mod window;

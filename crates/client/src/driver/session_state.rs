@@ -149,6 +149,7 @@ pub(crate) struct SessionHandle {
 
 impl Drop for SessionHandle {
     fn drop(&mut self) {
+        // A session that was lost with its local lease must expire on the cluster instead (see `end_with_lease`).
         if !self.shared.lose_if_lease_ended() {
             self.client.clean_up(Dropped::Session(self.shared.id()));
         }

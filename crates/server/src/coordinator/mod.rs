@@ -217,7 +217,7 @@ impl Coordinator {
         }
     }
 
-    /// Waits until this node stops serving, or serves in another term.
+    /// Waits until this node no longer serves in the term and lease epoch of `from`.
     pub(crate) async fn stopped_serving(&self, from: Serving) {
         let mut changes = self.serving.subscribe();
         while *changes.borrow_and_update() == Some(from) {

@@ -50,6 +50,7 @@ struct Renewing {
 
 #[derive(Clone, Copy)]
 struct UnaryRenewal {
+    /// Identifies the request on its stream. The response repeats it.
     tag: u64,
     session: SessionId,
     /// The request number of an acquisition that must still hold its locks, or else the call fails. 0 turns this check off.

@@ -1,4 +1,4 @@
-//! Tests the rules of `policy`.
+//! Tests `policy.rs`, which decides which members are voters. Read `view` first: it explains the notation of the cases.
 
 use std::time::Duration;
 
@@ -78,6 +78,7 @@ fn a_learner_replaces_the_silent_voter_with_its_name() {
     {
         assert_eq!(next(unchanged), None, "{unchanged}");
     }
+    // The learner is removed if the voter with its name responds too, or if the learner has been silent for 10 s.
     assert_eq!(next("a b c | c"), Some(change(&[1, 2, 3], &[4])));
     assert_eq!(next("a b c | c:10"), Some(change(&[1, 2, 3], &[4])));
 }
@@ -93,6 +94,7 @@ fn learners_are_promoted_in_pairs_up_to_five_voters() {
 
 #[test]
 fn a_spare_replaces_a_voter_after_a_long_silence() {
+    // A spare is a learner whose name no other member has. The silent voter stays as a learner.
     assert_eq!(next("a b c:600 | d"), Some(change(&[1, 2, 4], &[])));
     for unchanged in ["a b c:599 | d", "a b c:600 | d:behind", "a b c:600", "a b c d:600 e:600"] {
         assert_eq!(next(unchanged), None, "{unchanged}");
@@ -123,6 +125,7 @@ fn a_removal_that_endangers_the_quorum_is_refused() {
 #[test]
 fn the_leadership_moves_before_the_leader_is_removed() {
     assert_eq!(remove("a b c:5 | d", "a"), Ok(Step::MoveLeader([NodeId(2)].into())));
+    // No other voter can take over here, so the voters change first.
     assert_eq!(remove("a | b", "a"), Ok(change(&[2], &[1])));
 }
 

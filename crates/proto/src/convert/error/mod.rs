@@ -104,7 +104,7 @@ pub fn overloaded(retry_after_ms: u64) -> v1::Error {
     }
 }
 
-/// Returns the error for a session key that is missing or wrong.
+/// Returns the error for a session key that is missing or wrong, or for a session of another principal.
 pub fn unauthenticated(message: impl Into<String>) -> v1::Error {
     ErrorName::Unauthenticated.error(message)
 }

@@ -158,6 +158,7 @@ async fn waits_end_at_their_limit_and_when_cancelled() {
     };
     let (waited, cancelled) = tokio::join!(script.acquire(2, json!({}), json!({ "wait": true })), cancelling);
     assert_eq!(status_and_error(&waited), (409, "CANCELLED".to_owned()));
+    // The response has the state that the acquisition had before it was cancelled.
     assert_eq!((&cancelled["state"], &cancelled["ended"]), (&json!("waiting"), &Value::Null));
     assert_eq!(client.get_lock(guard.lock()).await.unwrap().queue.len(), 0);
     let sessions = get(live.address(0), "/v1/list_sessions?client=a%20script").await.unwrap().json();

@@ -11,14 +11,16 @@ use std::process::{ExitCode, ExitStatus};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     Code(u8),
-    /// The lock was lost while the command ran. A command can return the same code, as `xargs` does, but that is no loss.
+    /// The lock was lost while the command ran. The code is 123. This variant differs from `Code(123)`, because the command
+    /// itself can exit with 123, as `xargs` does.
     Lost,
 }
 
 impl Exit {
     /// Success, or the answer is yes.
     pub(crate) const OK: Self = Self::Code(0);
-    /// The answer is no: a sequencer isn't current, a lock isn't held, or the cluster has no quorum. A failed node also uses it.
+    /// The answer is no: a sequencer isn't current, a lock isn't held, or the cluster has no quorum. Failures without
+    /// a code of their own also use it.
     pub(crate) const NO: Self = Self::Code(1);
     /// Invalid arguments or settings.
     pub(crate) const USAGE: Self = Self::Code(2);
@@ -43,7 +45,7 @@ impl Exit {
     pub(crate) const INTERRUPTED: Self = Self::Code(130);
 
     /// Wraps a code that is given as a number, for example by `--conflict-exit-code` or by the table of error names.
-    pub(crate) const fn named(code: u8) -> Self {
+    pub(crate) const fn from_code(code: u8) -> Self {
         Self::Code(code)
     }
 

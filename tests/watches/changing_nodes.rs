@@ -44,6 +44,7 @@ impl EventChecker {
         let (lock, token) = (event.lock.clone(), event.token);
         match event.kind() {
             Kind::Granted => {
+                // In the API, a log index includes the token base.
                 assert_eq!(token, index, "the token must be the index of its log entry");
                 assert_eq!(self.held.insert(lock.clone(), token), None, "{lock} is granted while it is held");
                 assert!(self.grants.insert((lock, token)), "repeated event: {event:?}");
@@ -147,7 +148,7 @@ async fn b95_no_event_is_missing_after_a_snapshot() {
         (lock.name.as_str(), crate::live::holder(lock).unwrap().1),
         ("state/held", guard.token().get())
     );
-    // Starting the watch at the index of a list works in the same way.
+    // Starting the watch at the log index that `list_locks` returns works in the same way.
     let list = client.list_locks("state/", 0, "").await.unwrap();
     let position = palisade_client::watch::Position { incarnation: None, index: list.index };
     let mut after = client.watch(with_prefix("state/"), From::After(position));

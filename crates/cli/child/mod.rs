@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn exit_code_of_the_command_is_returned() {
         let result = run(start("exit 7"), 5_000, pending(), true).await;
-        assert_eq!(result, ended(Exit::named(7)));
+        assert_eq!(result, ended(Exit::from_code(7)));
         let result = run(start("kill -KILL $$"), 5_000, pending(), true).await;
         assert_eq!(result.exit, Exit::signalled(9));
     }
@@ -285,7 +285,7 @@ mod tests {
             ready.display(),
         ));
         let result = run(script, 60_000, pending(), true).await;
-        assert_eq!(result, ended(Exit::named(3)));
+        assert_eq!(result, ended(Exit::from_code(3)));
         assert!(stopped.exists());
     }
 

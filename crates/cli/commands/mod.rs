@@ -190,7 +190,7 @@ fn exit_of(name: &str) -> Exit {
     if name == TLS_FAILED {
         return Exit::USAGE;
     }
-    ErrorName::parse(name).map_or(Exit::NO, |known| Exit::named(known.row().exit))
+    ErrorName::parse(name).map_or(Exit::NO, |known| Exit::from_code(known.row().exit))
 }
 
 /// Returns the settings of a client. Others see `name` as the holder of its locks. The default is the host name and process ID.

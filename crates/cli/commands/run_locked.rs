@@ -233,7 +233,7 @@ fn not_acquired(options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Fa
         | AcquireError::InLockDelay { .. }
         | AcquireError::TimedOut { .. } => {
             say!("palisade: {error}");
-            Ok(Exit::named(options.conflict_exit_code))
+            Ok(Exit::from_code(options.conflict_exit_code))
         }
         AcquireError::SessionLost(_) | AcquireError::Unavailable { .. } => {
             Err(Failure::new(Exit::UNAVAILABLE, error))

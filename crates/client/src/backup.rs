@@ -17,7 +17,8 @@ impl Client {
         call!(self, Backup, v1::BackupRequest { cursor: cursor.to_owned() })
     }
 
-    /// Restores at most 32 lines of a backup, with at most 64 KiB in total. Returns one result for each line.
+    /// Restores at most 32 lines of a backup, with at most 64 KiB in total, or a single larger line. Returns one result
+    /// for each line.
     ///
     /// # Errors
     ///

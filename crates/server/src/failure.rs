@@ -42,8 +42,8 @@ pub enum NodeError {
         path = path.display()
     )]
     OtherEngine { path: PathBuf, found: EngineKind, asked: EngineKind },
-    /// An earlier run stopped because its lock table differed from those of other nodes, and left `error` in the data
-    /// directory.
+    /// An earlier run stopped because its lock table differed from those of other nodes. `error` is the message that
+    /// it saved in the data directory.
     #[error("{path} cannot be used after this error: {error}", path = path.display())]
     StateDiffered { path: PathBuf, error: String },
     /// A bug: gRPC reflection can't use the descriptors of the protocol.

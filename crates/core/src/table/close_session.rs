@@ -6,6 +6,8 @@ use crate::reply::{EndReason, Refusal, Reply};
 
 impl LockTable {
     /// Ends a session and releases its locks without a lock-delay. A repeated request succeeds as well.
+    ///
+    /// With `if_unused`, the session stays open if it waits for a lock or has ever held one.
     pub(super) fn close_session(&mut self, ctx: &mut ApplyContext, close: &CloseSession) -> Reply {
         let session = close.session;
         if let Some(live) = self.sessions.get(&session) {

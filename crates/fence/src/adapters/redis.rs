@@ -23,7 +23,7 @@ pub const SCRIPT: &str = include_str!("redis.lua");
 const VERSION_FIELD: &str = "version";
 const VERSION: &str = "palisade-marks 1";
 
-/// The high-water marks of a set of keys.
+/// The Redis hash with the high-water marks that protect other Redis keys.
 #[derive(Debug)]
 pub struct RedisMarks {
     key: String,
@@ -49,7 +49,7 @@ impl<'a, C> From<&'a mut C> for RedisWrite<'a, C> {
 }
 
 impl RedisMarks {
-    /// Starts to fence a set of keys, with the marks under `key`. Fails if it already has marks. In a Redis cluster, all keys of
+    /// Creates the hash `key`, which stores the high-water marks. Fails if it already has marks. In a Redis cluster, all keys of
     /// a write must be in the same hash slot as the marks, for example `{orders}:marks` and `{orders}:list`.
     pub fn create(connection: &mut impl ConnectionLike, key: &str) -> Result<Self, FenceError> {
         let mut set = redis::cmd("HSETNX");

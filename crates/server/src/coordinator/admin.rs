@@ -1,6 +1,6 @@
 //! Reads and changes the replicated settings of the cluster.
 //!
-//! Like all methods of `Call`, these return a proposal for the log if the request changes something. For a read or an error,
+//! The request handlers in this file return a proposal for the log if the request changes something. For a read or an error,
 //! they send the response themselves and return `None`.
 
 use palisade_core::command::{Command, SetLimits, SetVersion};

@@ -1,7 +1,7 @@
 //! Tests of acquire requests for one exclusive lock.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
-//! a lock.
+//! a lock. In test names, a *try* is a request that doesn't wait (`no_wait`).
 
 use crate::event::{Event, SessionEvent};
 use crate::reply::{Refusal, Reply};

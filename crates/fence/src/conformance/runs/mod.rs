@@ -1,6 +1,8 @@
 //! Randomized tests of an adapter. In each *run*, three holders compete for one lock and write to the real resource. Meanwhile,
 //! they are paused or disconnected at random, and their clocks jump. Read `check` first, then `Run::simulate`.
 //!
+//! The resource (`Subject`) stores a list of text lines, and each write appends one line.
+//!
 //! The cluster and the time are simulated, so a seed determines the whole run. In each step, one holder does one thing: it opens
 //! a session, claims, sends a write, or closes its session. It can be paused between any two steps. Writes can also arrive late,
 //! which has the same effect as a pause between the check of the local lease and the write.

@@ -55,6 +55,7 @@ fn an_older_keepalive_never_shortens_a_lease() {
 #[test]
 fn a_session_without_any_keepalive_expires_after_a_minute() {
     let mut leader = Leader::ready();
+    // Until its first renewal, a lease lasts at most a minute, even with a TTL of an hour.
     let silent = leader.open_with(Duration::from_secs(3_600));
     let renewed = leader.open_with(Duration::from_secs(3_600));
     assert!(leader.renew(renewed, leader.now));
@@ -83,6 +84,7 @@ fn a_repeated_open_renews_the_lease() {
     let mut leader = Leader::ready();
     let session = leader.open();
     leader.advance(Duration::from_secs(9));
+    // This is the key of the session that was just opened.
     let key = leader.keys;
     leader.apply(open(key, Millis(10_000)));
     assert_eq!(leader.clock.deadline(session), Some(leader.now + LEASE));
@@ -163,7 +165,7 @@ fn a_command_before_the_expiry_cancels_it() {
     assert!(leader.table.session(session).is_some());
     assert!(leader.can_renew(session));
     assert_eq!(leader.due(), []);
-    // The next expiry names the newer command, so it takes effect.
+    // An expiry takes effect only if it names the session's last command. The first expiry didn't, but the next one does.
     leader.advance(LEASE);
     assert_eq!(leader.apply_due(), 1);
     assert!(leader.table.session(session).is_none());
@@ -184,7 +186,7 @@ fn an_expiry_names_the_last_command_that_was_applied() {
 }
 
 #[test]
-fn a_pending_command_is_repeated_after_failure_or_timeout() {
+fn an_expiry_is_proposed_again_after_failure_or_timeout() {
     let mut leader = Leader::ready();
     let session = leader.open();
     leader.advance(LEASE);

@@ -50,6 +50,7 @@ fn any_contact_with_the_client_keeps_the_delay() {
     }
 }
 
+/// After the leader has proposed an expiry without a lock-delay, it must no longer tell the client about the grant.
 #[test]
 fn a_client_learns_nothing_while_its_session_expires() {
     let mut leader = Leader::ready();

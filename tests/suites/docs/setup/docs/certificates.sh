@@ -4,7 +4,7 @@ palisade key new cluster.key
 run_servers_in_background
 use_private_folder /var/lib
 
-# A user other than root can't copy all files, but the test needs only the public ones.
+# Replace /etc by a writable copy in ./system. Only root can read all its files, but the test needs only the public ones.
 cp -r /etc system/ 2> /dev/null || true
 use_private_folder /etc
 echo '127.0.0.1 localhost n1.example.org' > /etc/hosts

@@ -102,7 +102,7 @@ async fn probe(config: ClientConfig, sessions: usize, request: Request, shared: 
     }
     running.join_all().await;
     let lost = sessions.iter().filter(|session| session.state() != SessionState::Active).count();
-    ensure!(lost == 0, "{lost} idle sessions were lost");
+    ensure!(lost == 0, "the probe lost {lost} sessions");
     client.close().await;
     Ok(())
 }

@@ -101,7 +101,7 @@ fn basic_table() -> (LockTable, u64) {
 /// - a shared lock of which one holder has expired, so that its tenure must end with a lock-delay
 /// - a semaphore with reduced capacity, and a wait for several locks
 /// - deadlines, metadata, progress reports, a checkpoint, and a partly confirmed floor
-/// - rules, limits, and one minute of the leader's time (`Tick`)
+/// - rules, limits, and a `Tick`, which the leader writes once a minute
 ///
 /// The numbers in the comments count these commands from 1. `session(n)` is the session that command n opens,
 /// and `token(n)` is the token that belongs to its log entry.

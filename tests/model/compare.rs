@@ -82,7 +82,7 @@ impl Run {
         prop_assert_eq!(
             memory,
             self.model.slots.get(name, slot),
-            "wrong memory of slot {} of {}",
+            "wrong last holder or checkpoint of slot {} of {}",
             slot,
             name
         );
@@ -240,6 +240,7 @@ impl Run {
     }
 
     /// Asks the table whether each hold of this test case is current. Also asks about made-up holds that differ in one field.
+    /// A `claim` here is the hold that a caller asks about, not a fence's claim of a high-water mark.
     pub(super) fn check_claims(&self) -> Checked {
         for claim in &self.past.grants {
             self.check_claim(claim)?;
@@ -266,7 +267,7 @@ impl Run {
         let result = self.table.check(claim);
         let token = self.model.tenure(&claim.lock, claim.slot).map(|(_, token)| token);
         let delayed = self.model.delay(&claim.lock, claim.slot).is_some();
-        let right = match (&expected, result) {
+        let is_correct = match (&expected, result) {
             (ExpectedResult::Current, result) => result == CheckResult::Current,
             (_, CheckResult::Current) => false,
             (ExpectedResult::Ended(how), CheckResult::Ended { ended, superseded_by, in_lock_delay }) => {
@@ -283,7 +284,7 @@ impl Run {
                 !remembered || (ended == EndReason::Forgotten && self.model.held_something(claim))
             }
         };
-        prop_assert!(right, "wrong check result {:?} for {:?}, expected {:?}", result, claim, expected);
+        prop_assert!(is_correct, "wrong check result {:?} for {:?}, expected {:?}", result, claim, expected);
         Ok(())
     }
 

@@ -24,7 +24,7 @@ pub(super) enum DelayChoice {
     ChosenByAdmin(Millis),
 }
 
-/// Returns whether a hold with this end reason was taken from its holder. Only then does a lock-delay follow.
+/// Returns whether a hold with this end reason was taken from its holder. Only such a hold requires a lock-delay.
 pub(super) fn is_loss(how: EndReason) -> bool {
     matches!(how, EndReason::Expired | EndReason::ByAdmin | EndReason::Broken | EndReason::Overdue)
 }
@@ -74,7 +74,7 @@ impl Reference {
             return;
         }
         held.end = Some((how, now));
-        // A client that was never told of its grant can't have used the lock. So this hold needs no lock-delay.
+        // A client that was never told of its grant (`unnotified`) can't have used the lock. Such a hold needs no lock-delay.
         held.required_delay = match delay_choice {
             DelayChoice::Normal | DelayChoice::NormalAfterExpiry(_) => {
                 (is_loss(how) && !self.unnotified.contains(&id)).then_some(held.delay)
@@ -194,9 +194,9 @@ impl Reference {
             !delay.resources.is_empty()
                 && delay.resources.iter().all(|resource| delay.confirmed.contains(resource))
         };
-        let open: Vec<_> =
+        let finished: Vec<_> =
             self.delays.iter().filter(confirmed).map(|delay| (delay.lock.clone(), delay.slot)).collect();
-        for (lock, slot) in open {
+        for (lock, slot) in finished {
             self.finish_lock_delay(&lock, slot);
         }
     }
@@ -219,7 +219,8 @@ impl Reference {
             let options = request.options();
             let has_deadline = match end.missed {
                 MissedDeadline::HoldMax => options.hold_max.is_some(),
-                // If the request set no progress timeout, the first report must arrive within the maximum hold time.
+                // The maximum hold time counts from the first progress report, so that report has a deadline even without a
+                // progress timeout. `report` and `reports.1` are the log index of the last report, or `None` before the first.
                 MissedDeadline::Progress { report } => {
                     let first = report.is_none() && options.hold_max.is_some();
                     (options.progress_timeout.is_some() || first) && request.reports.1 == report

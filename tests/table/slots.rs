@@ -100,7 +100,7 @@ async fn a_deadlock_fails_and_names_all_participants() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_needs_only_key_number_and_token() {
+async fn release_needs_neither_lock_name_nor_slot() {
     let live = Live::start(1).await;
     let mut first = caller(&live, 0, "first").await;
     let mut second = caller(&live, 0, "second").await;

@@ -33,7 +33,7 @@ def client(cluster):
 
 @pytest.fixture
 def name():
-    """Returns a lock that no other test uses."""
+    """Returns a lock name that no other test uses."""
     return f"tests/{next(numbers)}"
 
 

@@ -22,8 +22,8 @@ export const clamp = (value, low, high) => Math.min(high, Math.max(low, value));
 
 /**
  * Returns a scale from the times `from` and `to` to the pixels `left` and `right`. `times` are the moments of all
- * events. Each span of `emphasized` gets about its `share` of the width, or more. The scale's `x` maps a time to a
- * pixel, and `timeAt` maps it back.
+ * events. `emphasized` lists time spans as `{ from, to, share }`. Each gets at least about that share (0 to 1) of the
+ * width. The scale's `x` maps a time to a pixel, and `timeAt` maps it back.
  */
 export function timeScale({ from, to, left, right }, times, emphasized) {
   const bounds = [...new Set([from, to, ...times.filter((time) => time > from && time < to)])].sort((a, b) => a - b);

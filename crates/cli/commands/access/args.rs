@@ -36,7 +36,7 @@ pub(super) enum AccessCommand {
         principal: Principal,
         /// Rights, for example 'acquire orders/*' [default: none]
         rights: Vec<Right>,
-        /// Issue no access token; the principal is the URI in a client certificate
+        /// Issue no access token, and accept client certificates whose URI is this name
         #[arg(long)]
         certificate: bool,
     },

@@ -69,9 +69,9 @@ impl LockTable {
         }
     }
 
-    /// Sets the pending lock-delay of a tenure to 0. It comes from shared holders that were lost earlier. The longest
-    /// delay of all holders applies, so it could otherwise override a shorter one that the admin has chosen. The
-    /// resources that must confirm stay the same.
+    /// Sets the pending lock-delay of a tenure to 0. A delay is pending if a shared holder was lost while others kept
+    /// the slot. When the tenure ends, the longest delay applies. So the pending delay could otherwise override a
+    /// shorter one that the admin has chosen. The resources that must confirm stay the same.
     fn drop_pending_delay(&mut self, lock: &LockName, slot: Slot) {
         if let Some(SlotState::Held(tenure)) = self.locks.get_mut(lock).and_then(|l| l.slots.get_mut(&slot)) {
             tenure.pending_delay.iter_mut().for_each(|pending| pending.delay = Millis(0));

@@ -25,14 +25,14 @@ fn limit(requested: u32) -> usize {
     limit as usize
 }
 
-/// A request for a list of locks, sorted by name.
+/// A request for a list of locks, sorted by name unless `is_busiest` is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockList {
     pub prefix: String,
     /// The list starts after this name.
     pub after: String,
     pub limit: usize,
-    /// The list has only locks with waiters, and the longest queue comes first.
+    /// If true, the list has only locks with waiters, and the longest queue comes first.
     pub is_busiest: bool,
 }
 

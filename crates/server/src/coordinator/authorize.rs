@@ -34,7 +34,8 @@ impl Coordinator {
         self.replica.read(|table| table.rights_of(caller).is_some())
     }
 
-    /// Returns what the caller lacks a right for. Fails if its credential or a name in the request is invalid.
+    /// Returns the right that the caller lacks, or `None` if the request is allowed. Fails if its credential or a name in the
+    /// request is invalid.
     pub(crate) fn denial(&self, caller: &Caller, access: &Access<'_>) -> Result<Option<Denial>, v1::Error> {
         self.replica.read(|table| {
             let rights = table.rights_of(caller).ok_or_else(unauthenticated)?;
@@ -96,7 +97,7 @@ impl Coordinator {
 impl ClientStream {
     /// Returns the error for a request whose credential is no longer valid.
     ///
-    /// A unary call gets `UNAUTHENTICATED`. On a stream, the single requests get the temporary error `OVERLOADED` instead, and
+    /// A unary call gets `UNAUTHENTICATED`. On a stream, each request gets the temporary error `OVERLOADED` instead, and
     /// the whole stream is about to end with `UNAUTHENTICATED`. So the client keeps its sessions, and can repeat the requests
     /// on a new stream with a renewed access token.
     pub(super) fn revoked_error(&self) -> v1::Error {
@@ -128,7 +129,7 @@ impl Call<'_> {
     }
 
     /// Returns whether a request repeats an acquire request that still waits or holds. The caller may have lost its right since
-    /// the first copy. The repetition passes anyway, because otherwise the client would hold a lock without knowing it.
+    /// the first attempt. The retry is allowed anyway, because otherwise the client could hold a lock without knowing it.
     fn is_repeated_acquire(&self, op: &Op) -> bool {
         let Op::Acquire(request) = op else { return false };
         self.coordinator.replica.read(|table| {

@@ -16,15 +16,15 @@ use super::progress::MEASURE_EVERY;
 use crate::coordinator::Coordinator;
 use crate::error;
 
-/// A request of an admin that `policy` doesn't allow is refused only after this time. A node that was just started can catch up
-/// meanwhile.
+/// If `policy` doesn't allow an admin's request, the leader retries for this time before it refuses. So a node that was just
+/// started has time to catch up.
 const REFUSE_AFTER: Duration = Duration::from_secs(3);
 /// Pause between two steps of an admin's request.
 const RETRY: Duration = Duration::from_millis(50);
 /// A transfer of the leadership is given up after this time.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
-/// Promotes and replaces nodes whenever this node leads. Never returns.
+/// Promotes learners and replaces voters whenever this node leads. Never returns.
 pub(crate) async fn manage_voters(coordinator: Arc<Coordinator>) {
     loop {
         let serving = coordinator.starts_serving().await;

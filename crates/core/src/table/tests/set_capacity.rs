@@ -37,6 +37,7 @@ fn capacity_applies_only_while_the_lock_is_in_use() {
     assert_eq!(set(&mut test, 5), Reply::Done);
     assert_eq!(test.events, []);
     test.release(a, 1, "l", held);
+    // The unused lock has forgotten the admin's capacity, so the next request chooses a new one.
     token(&test.acquire(request(a, 2, "l").semaphore(3, 1)));
 }
 
@@ -86,9 +87,9 @@ fn slots_beyond_a_smaller_capacity_are_not_reused() {
         "the slot of b enters its lock-delay although it is beyond the capacity"
     );
     test.acquire(request(c, 1, "l").semaphore(3, 1));
-    let named = |slot| Some((lock("l"), Some(Slot(slot))));
+    let part_for = |slot| Some((lock("l"), Some(Slot(slot))));
     let release = |slot| {
-        let part = named(slot);
+        let part = part_for(slot);
         Command::Release(crate::command::Release { acquisition: id(a, 1), part, token: first })
     };
     test.apply(release(1));

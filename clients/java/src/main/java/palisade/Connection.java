@@ -14,8 +14,9 @@ import java.net.SocketTimeoutException;
 /**
  * A connection to one node, for one request at a time. Other threads may only call {@link #close}.
  *
- * <p>The {@code HttpClient} of JDK 17 doesn't fit here. It can't be closed, and it has no setting for {@code server_name}. It also
- * completes asynchronous calls in the common ForkJoinPool, where the application's parallel streams could delay a renewal.
+ * <p>The {@code HttpClient} of JDK 17 doesn't fit here. It can't be closed, and it can't verify a certificate against the
+ * context's {@code server_name}. It also completes asynchronous calls in the common ForkJoinPool, where the application's
+ * parallel streams could delay a renewal.
  */
 final class Connection {
     /** Applies to the TCP connection and to each step of the TLS handshake. */

@@ -2,7 +2,8 @@
 
 Each `@case` is one attack (see README.md), and returns its evidence as text. `c` is the cluster under attack. A failed
 `assert_safe` means that the attack succeeded, and a failed `require` that the attack proves nothing. `c.attack` runs a
-function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`.
+function as two attackers: "stranger" has no access token, and "worker" may only acquire `orders/*`. "honest" is the principal
+of the ordinary clients.
 """
 
 import collections
@@ -84,7 +85,7 @@ def all_streams():
         streams = [answer for answer in answers if isinstance(answer, Stream)]
         for stream in streams:
             stream.close()
-        evidence = f"{refused_stream(c)}; {len(streams)} streams with that of another client; worker: {answers[-2]}"
+        evidence = f"{refused_stream(c)}; {len(streams)} streams, including the honest one; worker: {answers[-2]}"
         assert_safe(answers[-1] in streams and len(streams) == 50, evidence)
         return c.assert_no_harm(evidence)
 

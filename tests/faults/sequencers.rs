@@ -1,4 +1,5 @@
-//! Tests the `Check` call, which says whether a sequencer is current. It runs at every node, and at a node without a majority.
+//! Tests the `Check` call, which says whether a sequencer is current. The tests send it to every node, and to a node that
+//! has lost its majority.
 
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ async fn a_node_without_majority_rejects_superseded_sequencers() {
         (status.token_base + status.nodes[0].applied >= second.grant_index()).then_some(())
     })
     .await;
-    // Kill the follower first. If the leader died first, the two followers could elect the remaining node in the meantime.
+    // Kill the follower first. If the leader died first, the two followers could elect `survivor` between the two kills.
     live.cluster.kill(other);
     live.cluster.kill(leader);
     eventually("the node has no leader", async || {

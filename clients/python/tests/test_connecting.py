@@ -51,6 +51,7 @@ def test_content_instead_of_a_path_is_not_printed():
 
 
 def test_running_client_keeps_tls(cluster):
+    """The context file loses its authority, which would turn TLS off. The client ignores this version of the file."""
     context = find(cluster.write_context(), None)
     context.path.write_text('{"endpoints": ["a:1"]}')
     assert context.read_again() == context

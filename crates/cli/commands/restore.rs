@@ -56,7 +56,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
     let files: Vec<_> =
         arguments.files.iter().map(|path| BackupFile::read(path)).collect::<Result<_, _>>()?;
     let client = connect(globals).await?;
-    // Start a backup only for its header, which has the ID, the incarnation and the token base of the running cluster.
+    // Request a backup only to read its header, which has the ID, the incarnation and the token base of the running cluster.
     let cluster = client.backup("").await?.header.unwrap_or_default();
     for (path, file) in arguments.files.iter().zip(&files) {
         arguments.check_origin(path, &file.header, &cluster)?;
@@ -101,7 +101,7 @@ impl RestoreArgs {
         if is_other_incarnation && file.last_token > cluster.token_base {
             let error = anyhow!(
                 "{path} has tokens up to {}, but those of the cluster start at {}, so tokens can repeat; check \
-                 that your context names the new nodes, or bootstrap again with `serve --tokens-above`",
+                 that your context has the endpoints of the new cluster, or bootstrap again with `serve --tokens-above`",
                 file.last_token,
                 cluster.token_base
             );

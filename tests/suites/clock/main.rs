@@ -1,5 +1,5 @@
-//! Runs one node and a client of a secure cluster with clocks that are 20 years off. Also lets `palisade doctor` find a wrong
-//! clock, a slow disk and a low limit of open files.
+//! Runs one node and a client of a secure cluster with clocks that are 20 years off. Also checks that `palisade doctor` finds a
+//! wrong clock, a slow disk and a low limit of open files.
 //!
 //! Needs: faketime, strace.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
@@ -13,8 +13,8 @@ use palisade_testkit::cluster::ProcessCluster;
 const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
 
 /// Returns a prefix for a command line that shifts the program's wall clock, for example by `+20y`. The prefix preloads the
-/// library of `faketime`. The command `faketime` would start a node as its child, and killing `faketime` would leave the node
-/// running.
+/// library of `faketime` instead of running that command. The command would start the node as its child, so killing it would
+/// leave the node running.
 fn shifted(offset: &str) -> Vec<String> {
     let library = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output().unwrap();
     vec![

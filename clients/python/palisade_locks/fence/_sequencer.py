@@ -28,11 +28,12 @@ class Sequencer:
             raise FenceError("NOT_HOLDING", f"token {self.token} of {self.name} was rejected before", STOP_ADVICE)
 
     def _lose(self, _loss: LockLost) -> None:
+        """Marks the token as rejected. A fence calls this method on a `Held` or a `Sequencer` whose token is stale."""
         self._is_rejected = True
 
 
 def decode(part: str) -> bytes:
-    """Decodes base64url. Raises `ValueError` unless it is canonical, so that each sequencer has only one text."""
+    """Decodes base64url. Raises `ValueError` unless it is canonical, so that each sequencer has only one encoding."""
     decoded = base64.urlsafe_b64decode(part + "==")
     if base64.urlsafe_b64encode(decoded).rstrip(b"=").decode() != part:
         raise ValueError("it isn't canonical base64url")

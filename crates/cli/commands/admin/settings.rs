@@ -22,7 +22,8 @@ Examples:
 
 These settings apply to the whole cluster. The limits of a single node are flags of `palisade serve`. If you set \
 a limit below the current number, existing sessions and locks stay, and only new requests fail. Setting \
-cluster_version ends all nodes that don't support it, and can't be undone. `palisade admin upgrade` checks them first.
+cluster_version stops all nodes that don't support the version, and can't be undone. Use `palisade admin upgrade` \
+instead, which checks the nodes first.
 
 Exit codes: 0 shown or changed, 2 unknown setting or value out of range, 3 no response in time.")]
 pub(crate) struct SettingsArgs {
@@ -48,7 +49,8 @@ pub(crate) struct DelayRuleArgs {
     /// Longest lock-delay that a holder may choose (0s to 60s)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
     max: Duration,
-    /// Resources that check the tokens of these locks; used if the holder names none
+    /// All resources that these locks protect; the lock-delay ends early once each has confirmed that it rejects the old
+    /// token. Applies to requests that name no resources
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',')]
     fenced_by: Vec<String>,
     /// Remove the rule

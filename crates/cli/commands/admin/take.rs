@@ -42,7 +42,8 @@ pub(crate) struct BreakArgs {
 Nobody can acquire the session's locks for its TTL and then their lock-delay, because its process may not know \
 yet that they are lost. With --lock-delay 0s they are free immediately, without this protection.
 
-Exit codes: 0 ended, 1 had already ended, 2 not confirmed, 3 no response in time, 5 no such session.")]
+Exit codes: 0 ended, 1 it ended otherwise while this command ran, 2 not confirmed, 3 no response in time, \
+5 no such session, or it had already ended.")]
 pub(crate) struct EndSessionArgs {
     /// ID of the session, as `palisade sessions` shows it
     #[arg(required_unless_present = "of", conflicts_with = "of")]
@@ -75,9 +76,9 @@ impl TakeArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Before you add slots, allow them in the fences of your resources, which reject tokens of unknown slots. \
-The new number of slots overrides the capacity that \
-clients request, until nobody holds the lock or waits for it. If you lower the number, the holders of the \
-removed slots keep them, but these slots aren't granted again.
+While the lock stays in use, the new number replaces any capacity above 1 that clients request. If the number is \
+above 1, requests with capacity 1 (the default) fail, even if they already wait. If you lower the number, the holders \
+of the removed slots keep them, but these slots aren't granted again.
 
 Exit codes: 0 changed, 1 the lock is not in use, 3 no response in time.")]
 pub(crate) struct CapacityArgs {

@@ -37,7 +37,7 @@ async fn send_hello(stream: &Stream, leader: v1::Leader) {
     stream.send(v1::ServerFrame { window: 64, leader: Some(leader), ..Default::default() }).await;
 }
 
-/// A client with an open session at the leader of term 5. This node stops responding during the test.
+/// A client with an open session at the leader of term 5. That leader stops responding during the test.
 struct Setup {
     stream: Stream,
     session: Session,
@@ -50,8 +50,8 @@ impl Setup {
         let endpoints = std::iter::once(&*node).chain(others.iter().copied());
         let mut config = ClientConfig::new(endpoints.map(|node| node.address.clone()));
         // The client derives the interval of HTTP/2 pings from the configured TTL, so a long TTL keeps them out of the test.
-        // The session still gets the fake node's TTL of 10 s. It doesn't expire, because leases and keepalives use the manual
-        // clock.
+        // The session still gets the fake node's TTL of 10 s. Leases and keepalives use the manual clock, so no keepalive is
+        // due until a test advances that clock.
         config.ttl = Duration::from_secs(600);
         let clock = Arc::new(ManualClock::default());
         clock.advance(Duration::from_secs(1_000));
@@ -205,6 +205,7 @@ async fn a_waiting_client_stays_until_a_keepalive_is_unanswered() {
         assert!(ping.sessions.is_empty(), "no session needs a keepalive yet: {ping:?}");
         setup.stream.confirm_renewal(ping.number).await;
     }
+    // Now a keepalive is due. The node receives it and doesn't respond, so the client asks the other node.
     setup.clock.advance(Duration::from_secs(300));
     setup.stream.next_renewal().await;
     let mut stream = other.accept().await;

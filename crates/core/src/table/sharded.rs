@@ -86,8 +86,8 @@ impl<K: Ord + Hash + Clone, V: Clone> Sharded<K, V> {
     }
 }
 
-/// Returns whether the shard has to be made writable. If a clone shares the shard and the key isn't in it, it
-/// can stay shared.
+/// Returns false if a clone shares the shard and the key isn't in it. The caller then has nothing to change, and
+/// avoids copying the shard.
 fn might_change<K: Ord, V>(shard: &Arc<BTreeMap<K, V>>, key: &K) -> bool {
     Arc::strong_count(shard) == 1 || shard.contains_key(key)
 }

@@ -1,6 +1,6 @@
 //! Answers `get_status`, and updates gRPC's health service and the metric `palisade_problems`.
 //!
-//! The status and the metric need a *survey*: this node asks every other member for its status. Concurrent callers share one
+//! `get_status` and the metric need a *survey*: this node asks every other member for its status. Concurrent callers share one
 //! survey.
 
 use std::time::Duration;

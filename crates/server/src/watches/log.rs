@@ -1,4 +1,6 @@
 //! Keeps the events of recent log entries in memory, so that a watch can continue from an earlier position.
+//!
+//! In this file, an *index* or a *position* is the index of a Raft log entry plus the token base.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -28,6 +30,7 @@ pub(crate) struct EntryEvents {
 #[derive(Clone, Debug)]
 pub(super) enum MostlyOne<T> {
     One(T),
+    /// No element, or more than one.
     Others(Box<[T]>),
 }
 
@@ -112,8 +115,8 @@ impl EventLog {
             return;
         }
         self.events += events.len();
-        // Remove old entries first. Otherwise the queue would double its memory when it is full. If this entry alone
-        // exceeds the maximum, its events are dropped as well.
+        // Remove old entries before adding the new one. Otherwise a full `VecDeque` would double its memory. If this entry
+        // alone exceeds the maximum, its events are dropped as well.
         while self.events > self.max {
             let Some(oldest) = self.entries.pop_front() else { return self.clear_through(index) };
             self.events -= oldest.events.len();

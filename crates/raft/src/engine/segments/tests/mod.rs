@@ -1,5 +1,7 @@
 //! Tests of the `segments` engine, and helpers for them. Most tests use small files, so that a few entries fill a file
 //! and files are soon reused.
+//!
+//! The engine writes log entries in *frames*, which have a number and a checksum (see `frame.rs`).
 
 mod damage;
 mod power;
@@ -103,10 +105,12 @@ fn frames_after_an_interrupted_write_never_return() {
     append(&*engine, 3, vec![record(9, 3_000)]).expect("the entries are durable");
     drop(engine);
     let mut damaged = files(dir.path());
-    // Restore the old record of the last fsync, as if frames 2 and 3 had never been reported as durable.
+    // The file `flushed` records the last fsync. Restore its old content, as if frames 2 and 3 had never been reported as
+    // durable.
     damaged.insert("flushed".into(), before["flushed"].clone());
-    // Set `synced` of frame 3 (bytes 16..24) to 1, as if frames 2 and 3 had been written together. Otherwise recovery would
-    // know that frame 2 was durable, and report a damaged log.
+    // A frame's field `synced` (bytes 16..24) names the last frame that was durable when it was written. Set it to 1 in frame
+    // 3, as if frames 2 and 3 had been written together. Otherwise recovery would know that frame 2 was durable, and report
+    // a damaged log.
     let segment = damaged.get_mut("segment-000000").expect("the file exists");
     let second = frame_at(segment, 2);
     let third = frame_at(segment, 3);

@@ -1,4 +1,5 @@
-// This file has a lock after its grant. Each Lock runs two goroutines: renew extends the lease, and watchLease notices its end.
+// This file implements Lock, which represents an acquired lock. Each Lock runs two goroutines: renew extends the lease, and
+// watchLease notices its end.
 
 package palisade
 
@@ -49,7 +50,8 @@ func hold(client *Client, request lockRequest, grant *response) *Lock {
 // Name returns the name of the lock.
 func (l *Lock) Name() string { return l.name }
 
-// Token returns the fencing token, which is higher than that of every earlier holder. Shared holders have the same one.
+// Token returns the fencing token, which is higher than that of every earlier holder. Shared holders that overlap
+// in time have the same one.
 func (l *Lock) Token() int64 { return l.token }
 
 // Slot returns the slot of a semaphore, or 0 for an ordinary lock. Storage needs one high-water mark for each slot.

@@ -13,7 +13,8 @@ import (
 
 const ms = time.Millisecond
 
-// A vector has the fields of all cases in vectors.json. Its times are milliseconds.
+// A vector has the fields of all cases in vectors.json. Its times are milliseconds. "Safe" is the length of the
+// local lease, and "Steady" has readings of the monotonic clock.
 type vector struct {
 	Why, Title, Do    string
 	Status            int
@@ -64,6 +65,7 @@ func TestLateResponseKeepsTheLongerLease(t *testing.T) {
 	}
 }
 
+// The hedge delay is how long the client waits for a node before it also asks the next one.
 func TestHedgeDelayDependsOnTheTTL(t *testing.T) {
 	for _, v := range vectors(t, "hedge_delay") {
 		expect(t, "renew", renewHedgeDelay(v.TTL*ms)/ms, v.Renew)

@@ -266,7 +266,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
     })
 }
 
-/// Prints a usage error or the help, and returns the exit code. `lock` and `elect` exit with 125 instead of 2, which could be
+/// Prints a usage error or the help, and returns the exit code. `lock` and `elect` exit with 125, because 2 could be
 /// mistaken for the exit code of their command.
 fn usage(error: &clap::Error) -> Exit {
     // There is nobody to report to if the output is closed.
@@ -295,7 +295,7 @@ fn start_logging(cli: &Cli) {
         (false, 1) if default < LevelFilter::INFO => LevelFilter::INFO,
         (false, 1..) => LevelFilter::DEBUG,
     };
-    // Other libraries log each failed heartbeat to a node that is down. Our own messages contain what an admin needs.
+    // While a node is down, third-party libraries log each failed heartbeat. Our own messages contain what an admin needs.
     let libraries = if cli.globals.verbose > 0 { level } else { level.min(LevelFilter::ERROR) };
     let program = level.max(if cli.globals.quiet { LevelFilter::ERROR } else { LevelFilter::WARN });
     let targets = Targets::new()

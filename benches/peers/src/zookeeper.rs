@@ -1,5 +1,5 @@
-//! The backend `zk`: ZooKeeper with its standard lock recipe. To acquire, a client creates an ephemeral sequential node below
-//! the lock's node, and waits until all earlier nodes there are gone. To release, it deletes its node.
+//! The backend `zk`: ZooKeeper with its standard lock recipe. To acquire, a client creates an ephemeral sequential znode below
+//! the lock's znode, and waits until all earlier znodes there are gone. To release, it deletes its znode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 
 use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
 
-/// Number of parent nodes that are created at the same time.
+/// Number of lock znodes that are created at the same time.
 const PREPARING: usize = 128;
 /// Number of connections that are opened at the same time.
 const OPENINGS: usize = 64;
-/// The metrics of each node, and their names in the results.
+/// The metrics to read from each server, and their names in the results.
 const METRICS: [(&str, &str); 4] = [
     ("zk_cnt_fsynctime\t", "fsyncs"),
     ("zk_sum_fsynctime\t", "fsync_ms"),
@@ -34,7 +34,7 @@ fn persistent() -> CreateOptions<'static> {
     CreateMode::Persistent.with_acls(Acls::anyone_all())
 }
 
-/// Returns all parent nodes of these locks, without duplicates.
+/// Returns all parent znodes of these locks, without duplicates.
 fn folders(locks: &[String]) -> Vec<String> {
     let mut folders: Vec<String> = locks
         .iter()

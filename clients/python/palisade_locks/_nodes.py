@@ -81,8 +81,9 @@ class Copy:
     is_sent: bool = False
     # The call no longer needs this copy, because it got another response or was canceled.
     is_abandoned: bool = False
-    # If set, the copy keeps running when it is abandoned. A handshake or a call other than a poll soon leaves a connection for
-    # the pool. Canceling the copy would close that connection, and another handshake would add load to an already slow cluster.
+    # If set, the copy keeps running when it is abandoned. This is set during a handshake, and for requests other than polls.
+    # Both end soon, and the connection then goes to the pool. Canceling the copy would close the connection, and another
+    # handshake would add load to an already slow cluster.
     is_worth_finishing: bool = False
 
 

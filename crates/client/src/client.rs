@@ -83,7 +83,7 @@ impl Client {
     /// The earlier process is dead if this one can lock the state file, and the file was written during the same boot
     /// of this machine. Without this proof (the machine was rebooted, or the file is missing), the locks stay locked
     /// until the earlier lease and their lock-delays have passed. Don't resume a copy of a running process, such as a
-    /// snapshot of a virtual machine, while the original still runs.
+    /// snapshot of a virtual machine, while the original still runs: the proof would be wrong.
     ///
     /// # Errors
     ///

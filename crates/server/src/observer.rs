@@ -80,7 +80,8 @@ impl Observer for ApplyObserver {
         coordinator.metrics.applied(command, applied);
         let index = table.header().token_base.at(at.index);
         for event in &applied.events {
-            // `forget` returns whether the client last reported that it was working.
+            // Remove the process health of each ended session, and count the sessions that expired with a lock. `forget`
+            // returns whether the client's last report said that it held a lock.
             if let Event::Session(SessionEvent::Ended { session, ended }) = event
                 && coordinator.process_health.forget(*session)
                 && *ended == EndReason::Expired

@@ -1,7 +1,7 @@
 //! Compiles and tests the code in `docs/adapters`.
 //!
-//! An item below a comment that names a page appears literally in that page. `tests/tidy/pages.rs` compares the two, so change
-//! them together.
+//! If a comment says that a page "shows this", the code below the comment appears literally in that page.
+//! `tests/tidy/pages.rs` compares the two, so change them together.
 
 use std::sync::Arc;
 

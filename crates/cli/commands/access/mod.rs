@@ -131,8 +131,8 @@ impl Access<'_> {
     }
 
     async fn disallow(&self, principal: &Principal, rights: &[Right]) -> Result<Exit, Failure> {
-        // Fail unless the principal has exactly these rights. For example, removing `acquire a/1` from a principal with
-        // `acquire a/*` would change nothing, but the admin would believe that `a/1` is now forbidden.
+        // Each right must literally match one that the principal has. For example, removing `acquire a/1` from a principal
+        // with `acquire a/*` would change nothing, but the admin would believe that `a/1` is now forbidden.
         let current = self.find(principal).await?.rights;
         if let Some(missing) = rights.iter().find(|right| !current.contains(&right.to_string())) {
             let error =

@@ -55,7 +55,7 @@ pub(super) struct LeaderProbe {
     last_needed: Instant,
 }
 
-/// The outbound half of the stream, and the number of requests without a response that the node accepts.
+/// The outbound half of the stream, and its `window`: how many unanswered requests the node allows at a time.
 struct OpenStream {
     outbound: mpsc::Sender<ClientFrame>,
     window: u32,

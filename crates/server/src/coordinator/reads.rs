@@ -122,7 +122,8 @@ impl Call<'_> {
         };
         let Some(key) = self.coordinator.keyring.key() else { return self.fail(error::no_cluster_key()) };
         let found = self.coordinator.read_for(self.stream, |table| {
-            // The client learns of its grant here. If it dies from now on, the lock-delay applies.
+            // A client that never learned of its grant can't have written, so its lock needs no lock-delay. This response
+            // reveals the grant, so from now on the lock-delay applies if the session expires.
             self.coordinator.note_client_learns_holds(table, self.session)?;
             // A request that names no lock gets the sequencer of the first one.
             let held = signer::sequencers(table, acquisition).into_iter().find(|held| {

@@ -37,7 +37,8 @@ pub(crate) enum Route {
 }
 
 impl Route {
-    /// Returns the addresses of the members for clients. A node without a leader names none, because it may have been removed.
+    /// Returns the client addresses of all members. A node without a leader returns none, because it may have been removed from
+    /// the cluster.
     fn members(&self, coordinator: &Coordinator) -> Vec<String> {
         if matches!(self, Self::NoLeader) {
             return Vec::new();
@@ -111,7 +112,7 @@ impl Router {
             current.leader.members = members;
         }
         let streams: Vec<_> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
-        // Skip unary calls. They would take the message for a change of the leader, and send their request again.
+        // Skip unary calls. They would mistake the message for a change of the leader, and send their request again.
         for stream in streams.iter().filter(|stream| !stream.unary) {
             let current = self.current.read();
             // A stream of an earlier generation gets the members when it is rerouted.
@@ -230,7 +231,7 @@ impl EdgeStream {
         let limits = &self.coordinator.config.api_limits;
         if frame.requests.len() > limits.frame_requests_max {
             let text = format!(
-                "a frame can have {1} requests, but this one has {0}",
+                "a frame can have at most {1} requests, but this one has {0}",
                 frame.requests.len(),
                 limits.frame_requests_max
             );

@@ -1,5 +1,5 @@
-//! A resource that watches the token floors of the cluster. It rejects a holder as soon as its lease has expired, even if no
-//! other holder has written yet. A token floor is the lowest token that can still be valid for a lock.
+//! A resource that watches the token floors of the cluster. As soon as a holder's lease has expired, the resource rejects its
+//! writes, even if no other holder has written yet. A token floor is the lowest token that can still be valid for a lock.
 //!
 //! Start `palisade dev` first. Then:
 //!

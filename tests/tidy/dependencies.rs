@@ -5,7 +5,8 @@ use std::process::Command;
 
 use super::{assert_none, manifests, root};
 
-/// The crates of this workspace, each with the ones that it may depend on outside of its tests, without their prefix `palisade-`.
+/// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
+/// `palisade-`.
 const ALLOWED: [(&str, &[&str]); 9] = [
     ("palisade", &["server", "client", "fence", "proto", "host", "core"]),
     ("palisade-testkit", &["server", "client", "fence", "raft", "proto", "host", "core"]),
@@ -18,7 +19,7 @@ const ALLOWED: [(&str, &[&str]); 9] = [
     ("palisade-host", &[]),
 ];
 
-/// Libraries that only some crates may use. Each entry has a prefix of the library's name, and these crates.
+/// Libraries that only some crates may use. Each entry has a prefix of the library's name, and the crates that may use it.
 const RESTRICTED: [(&str, &[&str]); 3] = [
     ("openraft", &["palisade-raft"]),
     ("sled", &["palisade-raft", "palisade-fence"]),

@@ -1,4 +1,4 @@
-"""Skips a job if another machine is running it."""
+"""Waits up to 30 s for the lock, and skips the job if the lock is still unavailable then."""
 
 import palisade_locks
 

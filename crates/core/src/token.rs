@@ -43,7 +43,7 @@ impl TokenBase {
         self.0
     }
 
-    /// Converts a log index to the number used outside the log, for example in session IDs and grant indexes.
+    /// Returns the base plus a log index. Session IDs and grant indexes, for example, are such sums.
     pub fn at(self, index: LogIndex) -> u64 {
         self.0.saturating_add(index.0)
     }

@@ -1,5 +1,5 @@
-//! W2: sessions wait for the same lock, and each releases it as soon as it gets it. Measures the *handoff*: the time from
-//! the start of a release to the next grant. The report calls this a handover.
+//! Workload W2: sessions wait for the same lock, and each releases it as soon as it gets it. Measures the *handoff*: the
+//! time from the start of a release to the next grant. The report calls this a handover.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

@@ -32,7 +32,7 @@ pub(super) struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Runs the command until it ends or a lock is lost. After an error, the command may still run.
+    /// Runs the command until it ends or a lock is lost. After an error, the command may still be running.
     pub(super) async fn run(&self, signals: &mut Signals) -> Result<Ended, Failure> {
         if self.plan.command.is_empty() {
             return Ok(self.hold(signals).await);

@@ -98,7 +98,7 @@ impl LockTable {
         &self.delay_rules
     }
 
-    /// Returns the minutes that the leaders have counted (`tick.rs`).
+    /// Returns the count of `Tick` commands, which the leader writes once a minute (`tick.rs`).
     pub fn ticks(&self) -> Ticks {
         self.ticks
     }

@@ -25,7 +25,8 @@ pub fn missing_token<S: Subject>(make: &impl Fn(Scope) -> S) {
     assert_lines(&subject, &["before", "after"]);
 }
 
-/// A process crashes after its token was accepted and before the commit. Its write has no effect, and older tokens are rejected.
+/// A process crashes after its token was accepted and before the commit. Its write has no effect, and tokens that were stale
+/// before that write are still rejected.
 pub fn crash_before_commit<S: Subject>(make: &impl Fn(Scope) -> S) {
     let cluster = cluster();
     let subject = make(scope(&cluster));
@@ -40,8 +41,8 @@ pub fn crash_before_commit<S: Subject>(make: &impl Fn(Scope) -> S) {
     assert_lines(&subject, &["before", "again"]);
 }
 
-/// Checks that an older token is rejected. The high-water mark may be 41 or 34: a store may keep the mark that the crashed write
-/// had raised, or roll it back.
+/// Checks that a token below 34 is rejected. The high-water mark may be 41 or 34: a store may keep the mark that the crashed
+/// write had raised, or roll it back.
 fn rejects_after_the_crash<S: Subject>(subject: &S, older: &dyn HeldLock) {
     match subject.append(older, "stale") {
         Err(FenceError::Stale { lowest_accepted, .. }) => {

@@ -44,8 +44,8 @@ pub(super) async fn lock(
         let attempt = LockAttempt::open(api, caller, &request, arrived).await?;
         match attempt.lock(acquire.clone()).await {
             // Another copy of this call may have been refused the lock, and closed the session before this copy used it. So
-            // open it again. If `unlock` has closed the session instead, the next `open` fails, because `unlock` retires the
-            // key.
+            // open it again. If `unlock` has closed the session instead, the next `open` fails, because a key can't be used
+            // again after `unlock`.
             Err(error) if ErrorName::parse(&error.name) == Some(ErrorName::SessionClosed) => {}
             Err(error) if was_not_granted(&error) => {
                 // Close the session, so that the caller can use the key again. By now, the key may belong to a newer session in
@@ -155,7 +155,7 @@ impl<'a> LockAttempt<'a> {
             self.api.call(self.caller, Op::Acquire(acquire), Some(lease::renew_after(self.ttl))).await?
         };
         if answer.renewed {
-            // The acquire request has renewed the lease. It was sent after `arrived`, so 0 is on the safe side.
+            // The acquire request has renewed the lease. It was sent after `arrived`, so counting from `arrived` is safe.
             self.record_renewal(Duration::ZERO);
         }
         match answer.result {

@@ -8,14 +8,14 @@ use super::clock::RETRY_FAILED;
 use super::timers::Key;
 
 impl LeaseClock {
-    /// Makes a command due again soon, because it wasn't committed or its outcome is unknown. Sessions that it expires still
-    /// can't renew, because the log may contain the command.
+    /// Makes a command due again soon, because it wasn't committed or its outcome is unknown. If it is an expiry, its
+    /// sessions remain unable to renew, because the log may contain the command.
     pub(crate) fn failed(&mut self, now: Moment, command: &Command) {
         self.retry(now, command, false);
     }
 
-    /// Handles a command of the lease clock that was committed and applied. An expiry has no effect if a command of the session
-    /// came before it in the log. The session then still exists, and this function allows it to renew again.
+    /// Handles a command of the lease clock that was committed and applied. An expiry has no effect if another command of the
+    /// session overtook it on the way to the log. The session then still exists, and this function allows it to renew again.
     pub(crate) fn committed(&mut self, now: Moment, command: &Command) {
         self.retry(now, command, true);
     }

@@ -18,11 +18,11 @@ impl LeaseClock {
         }
     }
 
-    /// Notes that the caller is about to tell the client which locks its session holds, so that these need their lock-delay.
-    /// Returns false if the caller must not tell it, because the leader has already proposed to end some of the holds without a
-    /// lock-delay.
+    /// Records that the client is about to learn which locks its session holds. From then on, these locks get their normal
+    /// lock-delay. Returns false if the client must not be told, because the leader has already proposed to end some of the
+    /// holds without a lock-delay.
     ///
-    /// Call it with the lock table locked, and read the holds under the same lock. Otherwise a grant could come in between.
+    /// Keep the lock table from changing between this call and reading the holds. Otherwise a grant could come in between.
     pub(crate) fn notify(&mut self, session: SessionId) -> bool {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return true };
         if lease.expiring.is_none() {

@@ -18,8 +18,8 @@ pub enum JoinError {
     #[error("the node at {address} is {found:?}, not {peer:?}; correct the list of initial members")]
     OtherNode { peer: String, address: String, found: String },
     #[error(
-        "could not bootstrap the cluster, because clocks differ by more than a minute: {late} has {}, and {early} has {}; \
-         synchronize the clocks (NTP) and start the nodes again",
+        "could not bootstrap the cluster, because clocks differ by more than a minute: the clock of {late} shows {}, and \
+         that of {early} shows {}; synchronize the clocks (NTP) and start the nodes again",
         wall_time(*latest), wall_time(*earliest)
     )]
     ClocksDiffer { late: String, latest: WallTime, early: String, earliest: WallTime },

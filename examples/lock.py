@@ -5,7 +5,7 @@ It acquires the lock "nightly" over HTTP (docs/http.md), and passes the fencing 
 each `lock` and `renew` call has two times, which count from when the request was sent: renew the lease after `renew_ms`, and
 stop working after `safe_ms` unless a renewal has succeeded.
 
-It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
+It calls the first node in the context file that PALISADE_CONTEXT names. The default is ~/.config/palisade/current.json.
 """
 
 import json, os, signal, ssl, subprocess, sys, threading, time, urllib.error, urllib.request, uuid
@@ -16,7 +16,7 @@ with open(os.environ.get("PALISADE_CONTEXT") or f"{CONFIG}/palisade/current.json
 URL = f"https://{CONTEXT['endpoints'][0]}"
 TLS = ssl.create_default_context(cadata=CONTEXT["authority"])
 HEADERS = {"Authorization": f"Bearer {CONTEXT['token']}", "Content-Type": "application/json"}
-KEY = str(uuid.uuid4())  # the secret session key; each attempt to get the lock needs a new one
+KEY = str(uuid.uuid4())  # the secret session key; retries use the same key, but each run of this script needs a new one
 TTL_MS = 30_000
 
 

@@ -49,7 +49,7 @@ def free_port():
 
 
 def memory_folder():
-    """Returns a folder in memory, or `None` unless it has 2 GiB free. With less than 1 GiB, nodes would warn about disk space."""
+    """Returns /dev/shm if it has 2 GiB free, and otherwise `None`. With less than 1 GiB, nodes would warn about disk space."""
     folder = "/dev/shm"
     return folder if os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30 else None
 
@@ -65,7 +65,7 @@ def wait_until(condition, what, seconds=60):
 
 
 class CallFailed(Exception):
-    """A node has answered with an error. `problem` is its problem document."""
+    """A node has answered with an error. `problem` is the JSON body of that response."""
 
     def __init__(self, problem):
         super().__init__(problem)
@@ -75,7 +75,7 @@ class CallFailed(Exception):
 class Cluster:
     """Three nodes that run during a `with` block. Nodes 0 to 2 have the names n1 to n3.
 
-    `options` are more arguments of `palisade serve`. To give one node its own, add them to `self.options[node]` before it starts.
+    `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 

@@ -17,7 +17,7 @@ use crate::live::{Live, WAIT_TIMEOUT, eventually, holder, name};
 /// Much longer than a failover, so no session expires.
 const TTL: Duration = Duration::from_secs(60);
 /// The lock for which all workers compete.
-const SHARED: &str = "load/shared";
+const CONTENDED: &str = "load/shared";
 
 /// What the cluster has acknowledged to the clients.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Starts this many workers and keepers, each with its own session. A worker acquires its own lock twice, then the lock
-    /// `SHARED` once, and so on.
+    /// `CONTENDED` once, and so on.
     pub(crate) async fn start(live: &Live, workers: usize, keepers: usize) -> Self {
         let client = live.client(TTL);
         let mut load = Self {
@@ -151,7 +151,7 @@ async fn work(client: &Client, worker: usize, acknowledged: &Mutex<Acknowledged>
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        let lock = if round % 3 == 2 { SHARED } else { &own };
+        let lock = if round % 3 == 2 { CONTENDED } else { &own };
         let guard = match session.lock(name(lock)).acquire().await {
             Ok(guard) => guard,
             // The client didn't learn the outcome in time, so it cancels the request in the background.

@@ -19,7 +19,7 @@ Document = dict[str, Any]
 # The limit is this high because `get_lock` can return a few MiB for a lock with many holders.
 RESPONSE_BYTES_MAX = 16 << 20
 IDLE_CONNECTIONS_MAX = 128
-# The most connections that a process opens at once, per node and operation. Hundreds of handshakes would delay all renewals.
+# Maximum number of concurrent handshakes of a process, per node and operation. Hundreds of them would delay all renewals.
 HANDSHAKES_MAX = 2
 # A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
 IDLE_SECONDS_MAX = 30

@@ -2,8 +2,8 @@
 //!
 //! `LogStore` implements openraft's `RaftLogStorage`. The entries in memory are called the *window* (`log_window.rs`).
 //!
-//! Appending doesn't wait for the disk: the engine calls back when the entries are durable. Only saving a vote and
-//! reading entries that are older than the window wait for it.
+//! Appending doesn't wait for the disk: the engine calls back when the entries are durable. Only two operations
+//! wait for the disk: saving a vote, and reading entries that are older than the window.
 
 use std::fmt::Debug;
 use std::io;

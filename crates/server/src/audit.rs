@@ -117,8 +117,8 @@ impl Audit {
         tracing::info!(target: "audit", principal = %caller.principal, address, operation, change, "requested");
     }
 
-    /// Records an invalid credential. `principal` is known only if its MAC or certificate is correct, for example after a
-    /// revocation.
+    /// Records a failed authentication. `principal` is known only if the credential is genuine, for example a revoked access
+    /// token.
     pub(crate) fn unauthenticated(
         &self,
         principal: Option<&Principal>,

@@ -147,7 +147,7 @@ impl HeldPart {
         }
     }
 
-    /// Marks the slot as lost because the cluster ended the hold. `None` if the cluster doesn't remember the reason.
+    /// Marks the slot as lost because the cluster ended the hold. `ended` is `None` if the cluster has forgotten why.
     pub(crate) fn end(&self, ended: Option<EndReason>) {
         self.lose(LostReason::Ended(ended.unwrap_or(EndReason::Forgotten)));
     }

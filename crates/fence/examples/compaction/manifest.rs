@@ -1,4 +1,4 @@
-//! Reads and writes the manifest, a small object that lists the segments of the shard, one path per line.
+//! Reads and writes the manifest, a small object that lists the current data objects (*segments*), one path per line.
 //!
 //! Only the manifest needs a fence. A stale holder can still upload a segment, but nobody reads a segment that the manifest
 //! doesn't list.
@@ -15,7 +15,7 @@ use palisade_fence::fence::{Fence, Scope};
 use crate::pause::Pause;
 
 pub(crate) enum Manifest {
-    /// The object contains the high-water mark, and each write has a condition.
+    /// The object contains the high-water mark, and a write succeeds only if the object hasn't changed since it was read.
     Fenced(Fence<ObjectResource>),
     /// Each write replaces the object, even if a newer holder has changed it.
     Unconditional(Arc<dyn ObjectStore>),

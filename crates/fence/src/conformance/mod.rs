@@ -27,8 +27,8 @@ use crate::verifier::SignedFloor;
 
 /// A resource under test. Its data is a list of lines.
 ///
-/// The methods with a default implementation don't apply to every store. For example, data in memory can't be reopened. If such a
-/// method returns `None`, the scenario that needs it is skipped.
+/// The methods with a default implementation don't apply to every store. If such a method returns `None`, the scenario that
+/// needs it is skipped.
 pub trait Subject: Send + Sync + Sized {
     /// Raises the high-water mark and changes no data.
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError>;

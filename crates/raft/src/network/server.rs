@@ -49,8 +49,8 @@ impl Replica {
 }
 
 impl PeerService {
-    /// Decodes a request that belongs to an election, and checks its sender. Fails while this node's voting is paused.
-    /// `vote_of` returns the term and the sender that the message states.
+    /// Decodes a request that belongs to an election, and checks its sender. Fails if this node has just started and
+    /// may not vote yet. `vote_of` returns the term and the sender that the message states.
     fn admit_election_request<T: DeserializeOwned>(
         &self,
         request: Request<Body>,

@@ -17,8 +17,8 @@ record Lease(Moment sent, long safeMillis, long renewMillis) {
     }
 
     long millisUntilRenewal(Moment now) {
-        // The first lease of a session lasts at most a minute. With a long TTL, it would end before the usual time of the
-        // renewal, which is a third of the TTL. So a renewal is due after half of the lease at the latest.
+        // A renewal is normally due after a third of the TTL. But a session's first lease lasts at most a minute, so with a
+        // long TTL it would end before then. So a renewal is due after half of the lease at the latest.
         return Math.min(renewMillis, safeMillis / 2) - sent.millisUntil(now);
     }
 

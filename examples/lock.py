@@ -59,6 +59,9 @@ try:
     lease, sent = call("lock", 70, lock="nightly", wait_ms=60_000, ttl_ms=TTL_MS)
 except urllib.error.HTTPError as error:
     sys.exit(error.read().decode())
+# By default, these signals would end the script without the `finally` below, and the command would outlive the lease.
+for number in (signal.SIGTERM, signal.SIGHUP):
+    signal.signal(number, lambda received, _: sys.exit(128 + received))
 environment = {**os.environ, "TOKEN": str(lease["token"])}
 command = subprocess.Popen(sys.argv[1:], env=environment, start_new_session=True)
 timer = kill_after(lease, sent)

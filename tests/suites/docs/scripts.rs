@@ -28,6 +28,8 @@ $ python3 short.py sh -c 'palisade admin break nightly --yes --lock-delay 0s > /
 …
 …the lock was lost…
 exit code 1
+$ python3 short.py sh -c 'sleep 1; kill $PPID; sleep 60; echo still running' | cat; echo "exit code ${PIPESTATUS[0]}"
+exit code 143
 ```
 "#;
 

@@ -128,7 +128,7 @@ fn a_wrong_clock_prevents_the_bootstrap() {
     };
     let log = cluster.log(0);
     assert!(
-        code == Some(2) && log.contains("clocks differ") && log.contains("n1 has 2020-06-1"),
+        code == Some(2) && log.contains("clocks differ") && log.contains("n1 shows 2020-06-1"),
         "{code:?}: {log}"
     );
 }

@@ -127,7 +127,10 @@ mod tests {
     fn clocks_that_differ_too_much_are_named() {
         assert_eq!(check([0, 60], None), Ok(()));
         let error = check([61, 0], None).unwrap_err();
-        assert!(error.contains("n1 has 2026-09-21T14:14:21Z, and n2 has 2026-09-21T14:13:20Z"), "{error}");
+        assert!(
+            error.contains("n1 shows 2026-09-21T14:14:21Z, and that of n2 shows 2026-09-21T14:13:20Z"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -33,11 +33,11 @@ export class Verifier {
     this.issuer = `palisade:${cluster}`;
   }
 
-  /** Returns the token of a valid sequencer for this lock. Throws an error for anything else. */
+  /** Returns the token of a valid sequencer for an exclusive hold of this lock, slot 0. Throws an error for anything else. */
   token(text, lock) {
     const parts = text.split(".");
     if (parts.length !== 3) throw new Error("the text does not have three parts");
-    // Most decoders ignore some bits of the last character. Reject such variants, so that each sequencer has one text.
+    // Most decoders ignore some bits of the last character. Reject such variants, so that only one spelling is valid.
     const [header, claims, signature] = parts.map((part) => {
       const bytes = Buffer.from(part, "base64url");
       if (bytes.toString("base64url") !== part) throw new Error("the encoding is not canonical");

@@ -31,8 +31,8 @@ class Verifier:
         self.issuer = f"palisade:{cluster}"
 
     def token(self, text, lock):
-        """Returns the token of a valid sequencer for this lock. Raises an error for anything else."""
-        # Most decoders ignore some bits of the last character. Reject such variants, so that each sequencer has one text.
+        """Returns the token of a valid sequencer for an exclusive hold of this lock, slot 0. Otherwise raises an error."""
+        # Most decoders ignore some bits of the last character. Reject such variants, so that only one spelling is valid.
         signature = text.rpartition(".")[2]
         decoded = base64.urlsafe_b64decode(signature + "=" * (-len(signature) % 4))
         if base64.urlsafe_b64encode(decoded).rstrip(b"=").decode() != signature:

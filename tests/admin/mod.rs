@@ -6,6 +6,6 @@ mod joining;
 mod lost_quorum;
 mod status;
 mod voters;
-// Only a debug build can act as the next release.
+// These tests need a program that pretends to be the next version of Palisade, which only a debug build can do.
 #[cfg(debug_assertions)]
 mod upgrade;

@@ -92,7 +92,7 @@ async fn leader_that_lost_the_lock_campaigns_again_with_restart() {
     client.close().await;
 }
 
-/// 123 is also the code for a lost lock.
+/// `--restart` must not mistake the command's own exit code 123 for a lost lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_that_returns_123_is_not_restarted() {
     let live = Live::start(1).await;

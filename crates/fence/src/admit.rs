@@ -1,5 +1,5 @@
 //! The rule by which a resource accepts or rejects a token (Kleppmann 2016): a token must be at least as high as every token that
-//! was accepted before, and as the token floor, if that is known.
+//! was accepted before. If the token floor is known, the token must also be at least as high as the floor.
 //!
 //! Read `admit` first, which is the rule itself. A `Step` describes one operation on a high-water mark, and a store executes it.
 //!
@@ -31,7 +31,7 @@ pub struct HighWaterMark(pub Token);
 /// Returns the new high-water mark if `token` is at or above both the current mark and the floor. Otherwise returns the
 /// lowest token that is still accepted.
 ///
-/// `mark` is `None` if no token was accepted yet, and `floor` if the cluster's floor is unknown.
+/// `mark` is `None` if no token was accepted yet. `floor` is `None` if the cluster's floor is unknown.
 pub fn admit(
     mark: Option<HighWaterMark>,
     floor: Option<Token>,

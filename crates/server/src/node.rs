@@ -296,7 +296,7 @@ impl Node {
         &self.coordinator.replica
     }
 
-    /// Returns whether the node can restart with its data.
+    /// Returns whether the node keeps its data on disk, so that it can restart with it.
     pub(crate) fn is_on_disk(&self) -> bool {
         matches!(self.coordinator.config.storage, Storage::Disk { .. })
     }
@@ -357,7 +357,8 @@ struct Extras {
 
 type FailureSender = watch::Sender<Option<Failure>>;
 
-/// Validates the configuration, fits the connection limit to the limit of open files, and loads the key and the certificates.
+/// Validates the configuration, adjusts the connection limit to the number of files that the process may open, and loads the key
+/// and the certificates.
 fn open_keyring(mut config: ServerConfig) -> Result<Arc<Keyring>, NodeError> {
     config.check()?;
     port::fit_connections(&mut config, palisade_host::open_files_max());

@@ -79,8 +79,8 @@ impl RoundSetup<'_> {
         if b.ask(&Order::Release, ORDER_TIMEOUT).await? != Report::Released {
             bail!("worker B could not release the lock");
         }
-        a.stop().await?;
-        b.stop().await?;
+        a.end().await?;
+        b.end().await?;
         let lines = read(&file)?;
         Ok(Round { fencing, events: round.events, lines })
     }
@@ -283,7 +283,7 @@ impl Worker {
     }
 
     /// Closes stdin of the worker, which ends it.
-    async fn stop(self) -> anyhow::Result<()> {
+    async fn end(self) -> anyhow::Result<()> {
         drop(self.orders);
         self.process.end(ORDER_TIMEOUT).await?;
         Ok(())

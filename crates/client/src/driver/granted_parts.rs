@@ -74,7 +74,7 @@ impl GrantedParts {
         (!parts.is_empty()).then_some((Self { parts: held, releases: Vec::new() }, parts))
     }
 
-    /// Returns whether a guard of this process has any part.
+    /// Returns whether the program still holds any part through a lock guard.
     pub(super) fn is_held(&self) -> bool {
         self.parts.iter().any(|(_, state)| *state == PartState::Held)
     }

@@ -1,4 +1,4 @@
-//! The client's background task. It owns the connection to the cluster and all requests without a response.
+//! The client's background task. It owns the connection to the cluster and all requests that await a response.
 //!
 //! Sessions and lock guards send it a [`Command`], with a channel for the response. Only this task changes the state of
 //! sessions and requests, so it needs no mutex. It uses one gRPC stream, whose messages (*frames*) are batches of requests or
@@ -13,7 +13,8 @@
 //!   [`leader_probe`] asks another node for the leader.
 //! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
 //!
-//! Leases use `Moment`, whose clock also runs while the machine is suspended. Timeouts and pauses use tokio's `Instant`.
+//! Leases and the detection of process pauses use `Moment`, whose clock also runs while the machine is suspended. Timeouts and
+//! the waits between connection attempts use tokio's `Instant`.
 
 mod binding;
 mod denial;

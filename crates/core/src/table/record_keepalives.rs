@@ -14,7 +14,8 @@ impl LockTable {
     /// section 3):
     ///
     /// - It changes the session's `last_command`. A command that expires a session contains the `last_command` that the
-    ///   leader knew when it proposed the expiry. If the two differ, the expiry has no effect.
+    ///   leader knew when it proposed the expiry. If the two differ, the session was active in the meantime, and the
+    ///   expiry has no effect.
     /// - It sets the session's `ticks` to the number of minutes that the leaders have counted so far (`tick.rs`). From
     ///   this, the next leader knows how many minutes of the lease have passed.
     pub(super) fn record_keepalives(&mut self, ctx: &mut ApplyContext, record: &RecordKeepalives) -> Reply {

@@ -16,6 +16,7 @@ pub(super) struct Secret {
     /// 8 hexadecimal digits that identify the secret without revealing it.
     pub(super) id: String,
     pub(super) access_tokens: hmac::Key,
+    /// The key for the MAC with which a node proves to its peers that it has the cluster key.
     pub(super) node_proofs: hmac::Key,
     pub(super) signer: Signer,
     pub(super) client_authority: Authority,

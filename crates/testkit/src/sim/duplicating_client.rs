@@ -58,8 +58,8 @@ struct DuplicatingClient {
 struct Stream {
     frames: mpsc::Sender<ClientFrame>,
     responses: tonic::Streaming<v1::ServerFrame>,
-    /// Identifies the leader that the node knew when the stream was opened. The node increases its number when it finds
-    /// another leader or loses the leader. This client then opens a new stream.
+    /// Identifies the leader that the node knew when the stream was opened. The node increases the generation when it
+    /// finds another leader or loses the leader. This client then opens a new stream.
     generation: u64,
     /// Identifies the last request, to find its response.
     tag: u64,
@@ -114,7 +114,7 @@ impl DuplicatingClient {
         let lock = LOCKS[self.random(2) as usize];
         let acquire = request::Op::Acquire(v1::AcquireRequest {
             number: self.number,
-            // The client can still repeat its last three requests.
+            // The cluster must remember the results of this request and of the three before it.
             first_incomplete: self.number.saturating_sub(3).max(1),
             locks: vec![v1::LockPart {
                 lock: lock.to_owned(),

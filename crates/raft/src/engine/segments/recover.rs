@@ -1,7 +1,8 @@
 //! Reads and checks the whole log when it is opened.
 //!
 //! The log consists of segments, one in each file, and a segment consists of numbered frames with checksums (`frame`).
-//! `read` replays the frames from the oldest needed segment to the newest one, which rebuilds the state and the index.
+//! `read` replays the frames from the oldest needed segment to the newest one, which rebuilds the `State` (the vote,
+//! the range of entries, and so on) and the `Index` (the position of each entry in the files).
 //! The log ends before the first frame of the newest segment that is invalid or doesn't follow the previous frame.
 //!
 //! The bytes after that end are normally unused space or a write that a crash interrupted, and the writer overwrites
@@ -253,9 +254,10 @@ impl Recovery {
         Err(self.gap_error.take().unwrap_or(OpenError::damaged(dir, why)))
     }
 
-    /// Fails if the log has lost durable frames at its end. The proof is a valid frame whose `synced` is higher than
-    /// the number of the last readable frame. It can be in the rest of the newest segment, or in a file that seems
-    /// unused because its header or first frame is damaged.
+    /// Fails if the log has lost durable frames at its end. Each frame has a field `synced`: the number of the last
+    /// frame that was durable when it was written. So a valid frame whose `synced` is higher than the number of the
+    /// last readable frame proves a loss. Such a frame can be in the rest of the newest segment, or in a file that
+    /// seems unused because its header or first frame is damaged.
     fn check_end(&self, dir: &Path, unused: &[Arc<SegmentFile>]) -> Result<(), OpenError> {
         let newest = self.newest.as_ref().map(|newest| (&newest.file, newest.end));
         for (file, from) in newest.into_iter().chain(unused.iter().map(|file| (file, 0))) {

@@ -1,3 +1,5 @@
+# Prepares the test that runs the commands of docs/drill.md.
+
 # The first command of the page needs a cluster, a service and a job.
 start_dev_cluster
 start_example_service

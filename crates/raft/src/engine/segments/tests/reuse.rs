@@ -58,7 +58,7 @@ fn the_number_of_files_has_a_limit() {
         most_files = most_files.max(count_segment_files(dir.path()));
     }
     drop(engine);
-    // 2,000 entries fill up to 16 files. One more is being written, and one is created in advance.
+    // 2,000 entries need at most 16 files. One more is being written, and one is created in advance.
     let limit = 16 + SPARES_MAX + 2;
     assert!(most_files <= limit, "{most_files} files, more than {limit}");
     // The log is short after the last purges, so most of these files are unused.

@@ -10,8 +10,9 @@ use palisade_proto::v1::{self, lock_event::Kind};
 use super::{Orders, hold_and_forget, prefix};
 use crate::live::{Live, WAIT_TIMEOUT, name, soon};
 
-/// The documentation promises that writes are rejected within this time after the node has applied the expiry.
-const PROMISED: Duration = Duration::from_millis(100);
+/// `docs/floor-watch.md` says that a write is usually rejected within this time after the lease has expired. The test measures
+/// from the moment when its event watch reports the expiry.
+const USUAL_DELAY: Duration = Duration::from_millis(100);
 /// Slack for a busy machine. On its way to the resource, the floor passes through four async tasks and one connection.
 const SLACK: Duration = Duration::from_millis(400);
 
@@ -71,7 +72,7 @@ async fn an_expired_holder_is_rejected_before_the_next_grant() {
         let (lock, rejected_at) = tokio::task::spawn_blocking(|| writer.join().unwrap()).await.unwrap();
         let (_, seen) = expired.iter().find(|(ended, _)| *ended == lock).unwrap();
         let took = rejected_at.saturating_duration_since(*seen);
-        assert!(took <= PROMISED + SLACK, "{lock} was rejected {took:?} after its expiry was seen");
+        assert!(took <= USUAL_DELAY + SLACK, "{lock} was rejected {took:?} after its expiry was seen");
     }
     client.close().await;
 }

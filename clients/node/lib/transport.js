@@ -11,13 +11,14 @@ import { readSettings } from "./settings.js";
 
 /** The time limit for opening a connection, including the TLS handshake. */
 const CONNECT_TIMEOUT_MS = 5_000;
-/** Limits the body of a response. The largest real response, that of get_lock, is smaller. */
+/** Limits the body of a response. Even the largest response of a node, that of get_lock, fits. */
 const RESPONSE_BYTES_MAX = 16 << 20;
 /** These limit the unused connections to each node. */
 const IDLE_CONNECTIONS_MAX = 32;
 const IDLE_TIMEOUT_MS = 60_000;
 /** The first byte of a TLS alert. */
 const TLS_ALERT = 0x15;
+/** The errors which mean that the lock wasn't free in time. They become a `LockTimeout`. */
 const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT"];
 
 export class Transport {

@@ -30,8 +30,8 @@ const CHUNK: usize = 256;
 /// A hold of one slot that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedHold {
-    /// A sequence number that both lists share. To get the next page of a lock's history, a client sends the number of
-    /// the last hold that it has received.
+    /// A sequence number that both lists share. To get the next page of a lock's history, pass the number of the last
+    /// hold of this page as `before` to `of_lock`. Clients see this number plus 1, as the `id` of the hold.
     pub number: u64,
     pub lock: LockName,
     pub slot: Slot,

@@ -32,11 +32,11 @@ impl EventRoutes {
         self.inner.lock().sessions.insert(session, stream.clone());
     }
 
-    /// Sends the events of an acquisition to a unary call that waits for it.
+    /// Registers a unary call, so that it gets the event that ends the acquisition's wait.
     pub(crate) fn wait(&self, acquisition: AcquisitionId, call: &Arc<ClientStream>) {
         let mut inner = self.inner.lock();
-        // The caller may have disconnected while its request was being committed. `detach` has already run then, so a route
-        // that is added now would stay.
+        // The caller may have disconnected while its request was being committed. `detach` has already run then, so it
+        // wouldn't remove a route that is added now.
         if !call.is_closed() {
             inner.calls.entry(acquisition).or_default().push(call.clone());
         }

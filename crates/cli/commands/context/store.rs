@@ -40,7 +40,7 @@ pub(crate) fn select(folder: &ContextFolder, path: &Path) -> anyhow::Result<()> 
     replace().with_context(|| format!("could not write {}", link.display()))
 }
 
-/// Removes a context, its authority file, its file of saved members, and the link if the context is selected.
+/// Removes a context, its authority file, its file with the addresses of the nodes, and the link if the context is selected.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     fs::remove_file(&path)?;

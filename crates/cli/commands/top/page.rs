@@ -8,6 +8,8 @@ use super::super::{columns, view};
 use super::Snapshot;
 use crate::output::Output;
 
+/// PAUSE is the longest pause of the holder's process. LEFT is the least time that was left of its local lease when it sent
+/// a keepalive.
 const COLUMNS: Columns = Columns {
     header: &["LOCK", "TOKEN", "HOLDER", "HELD", "LEASE", "QUEUE", "PAUSE", "LEFT", "REJECTED"],
     names: &["LOCK", "HOLDER"],
@@ -30,7 +32,7 @@ pub(super) fn summary(output: Output, snapshot: &Snapshot) -> String {
     columns::sentence(format!("{}{rate}", sentence(output, &snapshot.status)))
 }
 
-/// Returns the table of `limit` locks, the busiest first, without the first `skipped` ones.
+/// Returns a table of at most `limit` locks, the longest queue first. The first `skipped` locks are left out.
 ///
 /// If fewer than `limit` locks would remain, fewer are skipped, so that the user can't scroll past the end. The second value is
 /// the number that was really skipped.

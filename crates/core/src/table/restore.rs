@@ -123,8 +123,9 @@ impl LockTable {
         if principal.is_built_in() {
             return Err(Refusal::BadArgument(BadArgument::BuiltInPrincipal));
         }
-        // If an older backup was restored first, the principal may have opened sessions since then. The usage counter
-        // shows that quickly. Finding the sessions is slow, so it is done only if there are any.
+        // The principal can already have sessions, for example if an older backup was restored before this one. If it
+        // now loses rights or is removed, the affected waits or sessions must end. Finding them is slow, so check the
+        // principal's session count first.
         let has_sessions = self.usages.of(principal).sessions > 0;
         if let Some(account) = account {
             if !self.accounts.contains_key(principal) {

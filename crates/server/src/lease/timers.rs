@@ -1,4 +1,5 @@
-//! The timers of the lease clock, in a queue sorted by time.
+//! Keeps the timers of the lease clock in a queue sorted by time. The lease clock (`clock.rs`) is the part of the leader that
+//! measures leases, lock-delays, wait timeouts and the deadlines of holders.
 //!
 //! Each timer is in a map with its state, and in the queue with the time at which it must be checked (`check_at`). That time can
 //! differ from the timer's deadline.
@@ -35,8 +36,8 @@ pub(super) struct Deadline {
     extended: Duration,
 }
 
-/// Counts the requests that were received, but have no result yet. While there are any, a missed deadline has no effect, but only
-/// up to the time `until`.
+/// Counts the requests that were received, but have no result yet. While there are any, the expiry of their session or hold is
+/// postponed, at most to the time `until`.
 #[derive(Debug, Default)]
 pub(super) struct PendingCount {
     count: u32,

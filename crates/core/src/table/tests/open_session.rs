@@ -43,7 +43,8 @@ fn repeated_open_returns_the_same_session() {
     assert_eq!(test.table.session_count(), 1);
     assert_eq!(test.table.session(first).unwrap().last_command.0, test.index);
     test.close(first);
-    // The closed session never held a lock, so its key can open a new session.
+    // The key of a session that has held a lock can't be used again. This session held none, so its key can open a
+    // new session.
     assert!(opened(&test.apply(Command::OpenSession(opening))) > first);
 }
 

@@ -51,8 +51,8 @@ pub(super) struct Writer {
     pub(super) index: Arc<Mutex<Index>>,
     /// Changes that are applied to the index as soon as the buffer is durable.
     pub(super) changes: Vec<Change>,
-    /// The number of `changes` that `end_frame` no longer needs to complete. The later ones belong to the current
-    /// frame, whose end position isn't known yet.
+    /// The number of elements at the start of `changes` that are final. The later ones belong to the current frame,
+    /// and `end_frame` still has to set their end position.
     pub(super) sealed_changes: usize,
     pub(super) supply: Supply,
     pub(super) flushed: Flushed,
@@ -124,7 +124,8 @@ impl Store for Writer {
 }
 
 impl Writer {
-    /// Adds entries to the buffer. They are split into several runs if they don't fit into one frame or one segment.
+    /// Adds entries to the buffer as a *run*, an item that contains consecutive entries. They are split into several
+    /// runs if they don't fit into one frame or one segment.
     fn append(&mut self, first: u64, records: &[Record]) -> io::Result<()> {
         let (mut first, mut rest) = (first, records);
         if records.iter().any(|record| record.body.len() > crate::COMMAND_BYTES_MAX) {

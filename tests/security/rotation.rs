@@ -71,6 +71,7 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     let session = worker.open_session().await.unwrap();
     let guard = hold(&session, "orders").await;
     let sequencer = guard.sequencer().await.unwrap();
+    // A thief has stolen the old key, and poses as n2 on the peer port. `identify` succeeds while the node accepts the thief.
     let thief = connect_as(live, &old, "n2");
     identify(&thief).await.unwrap();
 
@@ -78,8 +79,8 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     assert!(admin.rotate().await.contains("n3 still uses"));
     assert!(admin.rotation_error().contains("copy the file to it"));
     admin.distribute().await;
-    // `new` is the key file as it will be after step 2. A client with its authority must reject the nodes' old certificates,
-    // because the thief can create such certificates, too.
+    // `new` is the key file as it will be after step 2. A client that trusts only the new authority must reject the nodes'
+    // current certificates. They come from the old key, so the thief can create such certificates, too.
     let mut new = ClusterKey::read(&copy).unwrap();
     new.rotate(&*Host::system().entropy);
     assert!(!admin.is_trusted_with(&new.authority()).await, "the new authority must not sign the old one");

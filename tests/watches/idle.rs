@@ -17,7 +17,7 @@ async fn b100_an_idle_watch_gets_progress_notifications() {
         first_position(&mut watch).await;
         // Only another lock has events.
         let guard = hold(&session, "busy").await;
-        // A token is the log index of its grant, so it can be compared with the position of a watch.
+        // A token and the position of a watch are both a log index plus the token base, so they can be compared.
         let index = guard.token().get();
         guard.release().await.unwrap();
         let passed = async {

@@ -8,6 +8,7 @@ import { Lease } from "../lib/lease.js";
 import { decode } from "../lib/transport.js";
 
 const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url)));
+// A moment on both clocks, in milliseconds: the steady (monotonic) clock and the wall clock.
 const at = (steady, wall = steady) => ({ steady, wall });
 const lease = (sent, safe_ms, renew_ms) => new Lease({ sent, body: { safe_ms, renew_ms } });
 
@@ -31,6 +32,7 @@ test("a late response keeps the longer lease", () => {
   }
 });
 
+// The hedge delay is how long the client waits for a node before it also asks the next one.
 test("the hedge delay depends on the TTL", () => {
   for (const { ttl_ms, renew, lock } of vectors.hedge_delay.cases) {
     assert.deepEqual([renewHedgeDelay(ttl_ms), lockHedgeDelay(ttl_ms)], [renew, lock]);

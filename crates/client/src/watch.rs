@@ -85,6 +85,8 @@ impl Watch {
 
     /// Returns the log position up to which [`next`](Self::next) has returned everything. Before the first update, it is the
     /// position from `From::After`, or `None` if the watch began in another way.
+    ///
+    /// The index of the position includes the token base, so you can compare it with tokens.
     pub fn position(&self) -> Option<Position> {
         match self.from {
             From::After(position) => Some(position),

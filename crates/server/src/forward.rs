@@ -241,8 +241,8 @@ struct RelayQueue {
 
 #[derive(Default)]
 struct Inner {
-    /// Responses to keepalives, each with the number of its stream. They are sent first, because a renewed lease counts from
-    /// the receipt of the keepalive. A late response would leave the client less of it.
+    /// Responses to keepalives, each with the number of its stream. They are sent first, because the client counts its local
+    /// lease from when it sent the keepalive. The later the response arrives, the less of that lease is left.
     renewed: VecDeque<(u64, v1::SessionsRenewed)>,
     /// All other messages, in log order.
     ordered: VecDeque<(u64, Outgoing)>,
@@ -332,8 +332,8 @@ struct RelayedStream {
     unary: bool,
     queue: Arc<RelayQueue>,
     share: Arc<Share>,
-    /// True once an item was dropped for its size. `Closed` then tells the follower to end the stream, and no later item is
-    /// sent.
+    /// True once an item was dropped: it was too large to relay, or it was large and the principal's buffer was full. `Closed`
+    /// then tells the follower to end the stream, and no later item is sent.
     has_overflowed: AtomicBool,
 }
 

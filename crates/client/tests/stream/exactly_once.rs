@@ -94,7 +94,7 @@ async fn a_guard_is_lost_if_a_binding_does_not_list_its_lock() {
     let guard = finished(acquiring).await.expect("the lock is granted");
     setup.stream.send_leader(leader(2, true, "")).await;
     setup.stream.bind(Vec::new()).await;
-    // The client repeats the acquire request, because the response says how the hold ended.
+    // The hold has ended. To learn why, the client repeats the acquire request: the error in the response has the end reason.
     let again = setup.stream.next_request().await;
     assert_eq!(acquire(&again).number, acquire(&first).number);
     setup.stream.refuse(&again, "ALREADY_ENDED").await;

@@ -35,8 +35,8 @@ pub struct EndSession {
 
 /// Sets the capacity of a lock that is in use.
 ///
-/// While the lock stays in use, a request can name any capacity above 1, and this capacity applies instead. A request
-/// with a capacity of 1 is refused if this capacity is higher, because its client expects to be the only holder.
+/// While the lock stays in use, the admin's capacity overrides any capacity above 1 in an acquire request. A request
+/// with a capacity of 1 is refused if the admin's is higher, because its client expects to be the only holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetCapacity {
     pub lock: LockName,
@@ -61,7 +61,8 @@ pub struct SetLimits {
     pub history: HistorySizes,
 }
 
-/// Confirms that a resource rejects tokens below a floor for a slot.
+/// Confirms that a resource rejects tokens below a floor for a slot in lock-delay. The lock-delay ends early once all
+/// resources that it waits for have confirmed (early fencing).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmFloor {
     pub resource: ResourceName,

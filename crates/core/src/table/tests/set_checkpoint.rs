@@ -21,7 +21,8 @@ pub(super) fn save_checkpoint(
     save_revision(test, session, name, token, 0, payload(text))
 }
 
-/// Saves a checkpoint with this revision. A late or repeated copy of a request has an old one.
+/// Saves a checkpoint with this revision. 0 means the next revision. Any other value must be higher than the current
+/// revision, so a late or repeated copy of a request has no effect.
 fn save_revision(
     test: &mut TestTable,
     session: SessionId,

@@ -77,7 +77,7 @@ fn a_wait_ends_at_its_timeout_unless_granted() {
     leader.advance(MILLISECOND);
     assert_eq!(leader.apply_due(), 1);
     assert_eq!(leader.table.counts().waiting, 1);
-    // Request 2 has timed out. Releasing request 1 grants the lock to request 3, so its timeout no longer counts.
+    // Request 2 has timed out. Canceling request 1 releases the lock to request 3, whose timeout then no longer counts.
     leader.apply(cancel(holder, 1));
     leader.advance(Duration::from_secs(2));
     assert_eq!(leader.due(), []);
@@ -155,8 +155,8 @@ fn a_deposed_leader_expires_nobody() {
     assert_eq!(leader.clock.deadline(session), Some(leader.now + LEASE));
 }
 
-/// A request from before this node's re-election ends. That must not count as the end of a newer request, which still delays the
-/// expiry.
+/// An *activity* is a pending request or keepalive, which delays the expiry of its session. Here, `old` begins before this node
+/// is re-elected, and `new` afterwards. When `old` ends, `new` must still delay the expiry.
 #[test]
 fn activity_of_an_earlier_epoch_has_no_effect() {
     let mut leader = Leader::ready();

@@ -1,6 +1,7 @@
+# Starts Redis for the test that runs the commands of docs/adapters/redis.md.
 redis-server --save '' &> redis.log &
 wait_until redis-cli ping
-# Without this option, an error of Redis would count as a success.
+# Without -e, redis-cli exits with 0 even if Redis returns an error.
 redis-cli() {
     command redis-cli -e "$@"
 }

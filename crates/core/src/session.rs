@@ -27,7 +27,7 @@ pub struct Session {
     /// session, and acquire the lock for a client that has finished.
     pub key_is_retired: bool,
     pub principal: Principal,
-    /// Shown to people.
+    /// The name of the client, which is shown to people.
     pub client: ClientName,
     pub ttl: Millis,
     /// The entry that opened the session.
@@ -258,7 +258,7 @@ impl Hasher for Fnv {
     }
 }
 
-/// Returns the shard of a `Sharded` map that contains a key. The shards determine the order of the entries, so the
+/// Returns the number of the shard in which a `Sharded` map stores a key. The shards determine the map's order, so the
 /// result must be the same on every replica and in every version.
 pub(crate) fn shard_of(key: &impl Hash, shards: usize) -> usize {
     let mut hasher = Fnv(FNV_OFFSET_BASIS);

@@ -58,7 +58,7 @@ class Reporter:
         engine().loop.call_soon_threadsafe(lambda: self._open_batch().others.update([reason]))
 
     def _open_batch(self) -> Batch:
-        """Returns the current batch. If this process has none, starts one and schedules its report."""
+        """Returns the current batch. Starts one and schedules its report if there is none, or only one from before a fork."""
         if not self._batch or self._batch.engine.is_inherited:
             self._batch = Batch(engine())
             engine().finish_before_exit(self._report(self._batch))

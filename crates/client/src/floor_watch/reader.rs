@@ -104,8 +104,9 @@ impl Reader {
                     "a message arrived more than 3 s late; this process may have been paused",
                 );
             }
-            // `as_of` is the time at which the message counts as sent. The node may have sent the first one right after the
-            // request, while this task was still opening the stream. Later ones are read as soon as they arrive.
+            // `as_of` is the time at which the message counts as sent, which determines how old the floors are. The first
+            // message may have waited while this task was still opening the stream, so it gets the time of the request.
+            // Later messages are read as soon as they arrive.
             let as_of = if last_received == requested_at { requested_at } else { now };
             last_received = now;
             let applied = self.apply_message(message, as_of);

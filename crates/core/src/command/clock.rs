@@ -55,8 +55,10 @@ pub struct EndOverdue {
 pub enum MissedDeadline {
     /// The maximum hold time.
     HoldMax,
-    /// The deadline for the next progress report, which is the progress timeout. The maximum hold time starts only with
-    /// the first report. So it also limits the time for that report, or a holder that never reports could hold forever.
+    /// The deadline for the next progress report. Each report must arrive within the progress timeout, if there is one.
+    ///
+    /// The first report must also arrive within the maximum hold time, counted from the grant. The `HoldMax` deadline
+    /// starts only with that report, so a holder that never reports could otherwise keep its locks forever.
     Progress {
         /// The last progress report that the leader had applied, or `None` if there was none. If a later
         /// report exists, the hold continues.

@@ -44,8 +44,8 @@ impl LockTable {
             Target::NewSession => rights.for_any(verb, ""),
             Target::Session(id) => match self.sessions.get(id) {
                 Some(session) => session.covered_by(rights, verb),
-                // The session isn't live, so it has no locks to check. A right for any lock is enough, because the
-                // caller only learns that the session has ended or is unknown.
+                // The session has ended or is unknown, so it has no locks to check. A right for any lock is enough,
+                // because the caller learns only that the session doesn't exist.
                 None => rights.for_any(verb, ""),
             },
         }
@@ -59,8 +59,8 @@ impl LockTable {
         if let Some(id) = command.session() {
             match session {
                 Some(session) if session.principal != caller.principal => return Err(Refusal::KeyInUse),
-                // The session isn't live, so say that before checking the rights. A client takes a `Denied` refusal as
-                // a sign that its session is live and its lease was renewed (`Refusal::is_for_session`).
+                // The session has ended or is unknown. Return that error even if the caller also lacks a right. From a
+                // `Denied` refusal, the client would conclude that its lease was renewed (`Refusal::is_for_session`).
                 None if matches!(command, Command::Acquire(_)) => return Err(self.session_error(id)),
                 Some(_) | None => {}
             }

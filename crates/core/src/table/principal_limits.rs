@@ -70,7 +70,7 @@ impl LockTable {
     /// At the limit, an acquire request is refused without remembering the result, so a delayed copy of it could still
     /// be granted later. The client prevents that by cancelling the request, which needs room for one more result. Only
     /// then can it raise its `first_incomplete`, so that the cluster forgets old results. Without the extra eighth, the
-    /// client would stay at its limit.
+    /// cancel request would be refused too, and the client could never free the bytes of those results.
     pub(super) fn check_cancel_usage(&self, principal: &Principal) -> Result<(), Refusal> {
         let used = self.usage_of(principal).bytes;
         let exceeded = self.limits_of(principal).filter(|max| used.saturating_sub(max.bytes / 8) > max.bytes);

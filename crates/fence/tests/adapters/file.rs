@@ -178,7 +178,7 @@ fn crash_before_the_write_keeps_the_raised_mark() {
 fn leftover_temporary_files_are_ignored() {
     let (cluster, subject) = setup(WriteMethod::Replace);
     subject.append(&cluster.exclusive("a", 34), "whole").unwrap();
-    // These files remain if a process dies while it replaces the data or the marks.
+    // These files remain if a process dies while it replaces the data or the marks. Their content is only half written.
     fs::write(subject.path.with_extension("new"), "ha").unwrap();
     fs::write(subject.path.with_extension("marks.new"), "ha").unwrap();
     subject.append(&cluster.exclusive("a", 35), "next").unwrap();

@@ -4,7 +4,7 @@ use palisade_raft::LoadLevel;
 
 use super::access::Access;
 
-/// The properties of a request, from its row in the table.
+/// The properties of a request, from its row in the table of operations in `operations.rs`.
 pub(crate) struct Operation<'a> {
     /// The name of the gRPC method in snake case. It is also the HTTP path and the label in metrics.
     pub(crate) name: &'static str,
@@ -21,7 +21,7 @@ pub(crate) enum Load {
     NewWork,
     /// Refused only at a higher load, because it continues or ends existing work.
     WorkUnderWay,
-    /// Never refused. These are reads, requests that keep leases alive, reports of rejections, revocations, and changes of nodes.
+    /// Accepted at any load: reads, requests that keep leases alive, reports of rejections, revocations, and changes of nodes.
     Always,
 }
 

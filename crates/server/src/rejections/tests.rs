@@ -85,7 +85,7 @@ fn lists_are_filtered_and_limited() {
 #[test]
 fn the_holder_with_the_oldest_rejection_is_forgotten() {
     let (rejections, metrics) = (Rejections::new(RejectionLimits::default()), Metrics::default());
-    // The leader keeps 1,000 sums, so 1,002 holders are two too many.
+    // The leader remembers at most 1,000 stale holders, so it must forget 2 of these 1,002.
     for second in 1..=1_002 {
         rejections.report(now(second), report(&format!("lock/{second}"), "w", 34, 41, 1), &metrics);
         // This holder is rejected again each second, so it is never the one with the oldest rejection.

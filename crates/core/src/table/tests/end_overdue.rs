@@ -2,7 +2,7 @@
 //! or reports no progress within its progress timeout.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
-//! a lock.
+//! a lock. The last argument of `report` is the number of the progress report, where 0 means the next number.
 
 use crate::command::{Command, EndOverdue, HoldOptions, MissedDeadline};
 use crate::event::{Event, LockEvent};

@@ -1,4 +1,5 @@
-# Runs the browsers without a window. They load the console's script only if they trust the node's certificate.
+# Setup for testing the commands in docs/console.md. The functions run the browsers without a window, and check that they load the
+# console's script. That happens only if they trust the node's certificate.
 start_dev_cluster
 
 firefox() {

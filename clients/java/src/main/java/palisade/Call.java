@@ -30,7 +30,7 @@ final class Call {
      * The minimum time from the first failure until a call gives up early. It doesn't give up immediately, because a follower
      * may not know a new access token yet.
      */
-    private static final long FAILING_MILLIS_MAX = 3_000;
+    private static final long GIVE_UP_MILLIS_MIN = 3_000;
     /** How often a call checks whether it should stop. */
     private static final long TICK_MILLIS = 50;
     /** The longest pause between a failure and the next attempt. The pause grows by {@code TICK_MILLIS} with each failure. */
@@ -172,7 +172,7 @@ final class Call {
             firstFailure = Moment.now();
         }
         boolean haveAllFailed = failures.size() == endpoints.size() && open.stream().noneMatch(Attempt::mayHaveArrived);
-        if (!haveAllFailed || firstFailure.ageMillis() < FAILING_MILLIS_MAX) {
+        if (!haveAllFailed || firstFailure.ageMillis() < GIVE_UP_MILLIS_MIN) {
             return;
         }
         if (shouldGiveUp()) {

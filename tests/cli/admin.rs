@@ -43,7 +43,7 @@ async fn breaking_a_lock_notifies_its_holder_and_delays_others() {
     let wrong = (guard.token().get() - 1).to_string();
     fails(&live, &["break", "jobs", "--token", &wrong], 1);
     guard.check().unwrap();
-    // A holder that misses the break can continue to work until its lease ends. So the cluster adds the TTL to the lock-delay.
+    // A holder that doesn't learn of the break can work until its lease ends. So the cluster adds the TTL to the lock-delay.
     let broken = succeeds(&live, &["break", "jobs", "--yes"]);
     assert_eq!(broken["lock_delay_ms"], 25_000, "the TTL of 10 s and the lock-delay of 15 s");
     assert_eq!(soon("the holder is notified", guard.lost()).await, LostReason::Ended(EndReason::Broken));

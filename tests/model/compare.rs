@@ -262,8 +262,8 @@ impl Run {
 
     fn check_claim(&self, claim: &ClaimedHold) -> Checked {
         let expected = self.model.expected_result(claim);
-        let remembered =
-            self.model.is_remembered(claim.acquisition) && !self.model.lost_parts(claim.acquisition);
+        let remembered = self.model.is_remembered(claim.acquisition)
+            && !self.model.has_part_that_ended_early(claim.acquisition);
         let result = self.table.check(claim);
         let token = self.model.tenure(&claim.lock, claim.slot).map(|(_, token)| token);
         let delayed = self.model.delay(&claim.lock, claim.slot).is_some();
@@ -281,7 +281,7 @@ impl Run {
             (ExpectedResult::Never, CheckResult::NeverGranted) => true,
             // A table that has forgotten the holds of a request can't know that this one never existed.
             (ExpectedResult::Never, CheckResult::Ended { ended, .. }) => {
-                !remembered || (ended == EndReason::Forgotten && self.model.held_something(claim))
+                !remembered || (ended == EndReason::Forgotten && self.model.ended_after_holding(claim))
             }
         };
         prop_assert!(is_correct, "wrong check result {:?} for {:?}, expected {:?}", result, claim, expected);

@@ -39,7 +39,7 @@ impl Reference {
     }
 
     /// Returns whether a part of the request ended before the others. The table may forget how such a part ended.
-    pub(super) fn lost_parts(&self, id: AcquisitionId) -> bool {
+    pub(super) fn has_part_that_ended_early(&self, id: AcquisitionId) -> bool {
         let request = self.requests.iter().find(|request| request.id == id);
         request.is_some_and(|request| {
             let last = match request.state {
@@ -52,7 +52,7 @@ impl Reference {
 
     /// Returns whether the request of this claim has ended and has held a lock. The table may have forgotten some of its holds.
     /// It can't tell these from holds that never existed, so it may answer `Forgotten` for both.
-    pub(super) fn held_something(&self, claim: &ClaimedHold) -> bool {
+    pub(super) fn ended_after_holding(&self, claim: &ClaimedHold) -> bool {
         self.requests.iter().any(|request| {
             let over = matches!(request.state, State::Ended { .. }) && request.id == claim.acquisition;
             over && !request.holds.is_empty()

@@ -7,6 +7,7 @@ use super::{Text, assert_none, manifests, root, texts};
 
 const EXAMPLES: [&str; 2] = ["examples", "crates/fence/examples"];
 
+/// Returns the main pages at the top of the repository, and all pages in `docs`.
 fn pages() -> Vec<Text> {
     let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"].into_iter();
     let top =
@@ -22,8 +23,8 @@ fn check_code(page: &Text, examples: &[Text]) -> Vec<String> {
     unknown.map(|block| format!("{}: no example has this code:\n{block}", page.path)).collect()
 }
 
-/// Returns the items that a page must quote, each with the path of that page. Such an item follows a comment like `//
-/// docs/fencing.md shows this.`, and ends at the next closing brace that isn't indented.
+/// Returns the Rust items in `text` that a page must quote, each with the path of that page. Such an item starts
+/// after a comment like `// docs/fencing.md shows this.`, and ends at the next closing brace that isn't indented.
 fn quoted_items(text: &str) -> impl Iterator<Item = (&str, &str)> {
     const SHOWS: &str = ".md shows this";
     text.match_indices(SHOWS).filter_map(|(at, _)| {

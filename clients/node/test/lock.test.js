@@ -33,7 +33,7 @@ test("a blocked event loop loses the lock", async () => {
   await assert.rejects(connect({ ttl: 3_000 }).withLock("blocked", { lockDelay: 0 }, work), LockLost);
 });
 
-test("the hold outlasts the signal of the wait", async () => {
+test("aborting the wait's signal after the grant keeps the lock", async () => {
   const waiting = new AbortController();
   const lock = await client.lock("signal", { signal: waiting.signal });
   assert.deepEqual(getEventListeners(waiting.signal, "abort"), []);
@@ -43,6 +43,7 @@ test("the hold outlasts the signal of the wait", async () => {
   assert.deepEqual([lock.signal.reason.code, lock.remaining, await client.holder("signal")], ["UNLOCKED", 0, null]);
 });
 
+// The second request for "inner" has to wait, because the test holds that lock. Unlocking "outer" aborts its signal.
 test("the signal of another lock ends a wait", async () => {
   await client.withLock("inner", async () => {
     const outer = await client.lock("outer");

@@ -78,8 +78,8 @@ impl Client {
     }
 
     /// Changes the capacity (the number of slots) of a lock that somebody holds or waits for. As long as the lock stays in use,
-    /// this capacity overrides any capacity above 1 that clients request. Requests with a capacity of 1 fail, because they
-    /// expect to be the only holder.
+    /// this capacity overrides any capacity above 1 that clients request. If the lock has several slots, requests with a capacity
+    /// of 1 fail, because their clients expect to be the only holder.
     ///
     /// If resources such as databases check the tokens of this lock, configure the new capacity there first. They reject slots
     /// that they don't expect.

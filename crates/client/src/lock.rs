@@ -22,8 +22,8 @@ use crate::guard_set::GuardSet;
 use crate::spec::{AcquireSpec, Part, WaitFor};
 
 /// The leader ends a wait when its timeout has passed, but a change of leader can delay that. So the client has its own timer,
-/// which runs longer than the timeout by this time. Normally the leader's response arrives first, and the client doesn't have
-/// to cancel the request.
+/// which fires this long after the timeout. Normally the leader's response arrives first, and the client doesn't have to cancel
+/// the request.
 const WAIT_GRACE: Duration = Duration::from_millis(500);
 
 /// A request for one slot, whose guard is a [`LockGuard`], or for several, whose guard is a [`GuardSet`]. An ordinary lock has
@@ -94,15 +94,15 @@ impl<G> AcquireBuilder<G> {
         self
     }
 
-    /// Ends the hold after this time: 1 s to 30 days. It counts from the first progress report, which the client sends before
-    /// it returns the guard. The hold then ends as `overdue`, with a lock-delay. The session stays.
+    /// Ends the hold after this time: 1 s to 30 days. The end reason is `overdue`, a lock-delay follows, and the session stays
+    /// open. The time counts from the first progress report, which the client sends by itself before it returns the guard.
     pub fn hold_max(mut self, limit: Duration) -> Self {
         self.spec.hold_max = Some(limit);
         self
     }
 
-    /// Ends the hold if [`LockGuard::report_progress`] isn't called for this time: 1 s to 30 days. It then ends as `overdue`,
-    /// with a lock-delay. The session stays.
+    /// Ends the hold if [`LockGuard::report_progress`] isn't called for this time: 1 s to 30 days. The end reason is `overdue`,
+    /// a lock-delay follows, and the session stays open.
     pub fn progress_timeout(mut self, interval: Duration) -> Self {
         self.spec.progress_timeout = Some(interval);
         self
@@ -185,8 +185,8 @@ impl AcquireBuilder {
 }
 
 impl AcquireBuilder<GuardSet> {
-    /// Sends the request and waits until all slots are free. They are granted together, under one token. A shared lock that
-    /// others already hold keeps their token.
+    /// Sends the request and waits until all requested slots are free. They are granted together, under one token. A shared lock
+    /// that others already hold keeps their token.
     ///
     /// While the request waits, it holds none of the locks. But it has a position in the queue of each, so later requests for
     /// any of them wait too, even if that lock is free. Set a timeout to limit this.

@@ -28,7 +28,7 @@ pub(crate) struct FileSession {
 /// Something that this process dropped, and that the task has to end on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dropped {
-    /// A caller of this session no longer waits for its grant. The task finds it by its closed reply channel.
+    /// The future of an acquire request in this session. The task recognizes the request by its closed reply channel.
     Wait(SessionId),
     /// The guard of one part of an acquisition. The number is the index of the part in the grant.
     Guard(AcquisitionId, usize),

@@ -148,7 +148,7 @@ fn shared_holders_that_end_normally_leave_no_delay() {
 }
 
 /// Two shared holders expire. The lock-delay can end early only if the resources of both confirm a token floor. If one
-/// of the holders named no resource, the list is empty, and the delay can't end early.
+/// of the holders named no resource in `fenced_by`, the delay's list of resources is empty, and it can't end early.
 #[test]
 fn early_end_requires_resources_of_all_lost_holders() {
     let resource = |name: &str| ResourceName::new(name).unwrap();

@@ -125,7 +125,8 @@ public final class Lock implements AutoCloseable {
             session.awaitEnd(Session.UNLOCK_MILLIS_MAX);
             reason = session.lossAtRelease().orElse(null);
         } else {
-            // The loss may have aborted a write that is still on its way. A release would skip the lock-delay.
+            // The application may have given up on a write that can still arrive. The lock-delay gives that write time to
+            // finish, and a release would skip the lock-delay.
             session.forget();
         }
         if (reason != null) {

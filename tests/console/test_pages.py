@@ -27,12 +27,12 @@ class Pages(ConsoleTest):
         for _ in range(4):
             super().setUpClass()
             cls.create_incidents()
-            rows = scenes.recorded_reports(cls.cluster, INVOICES, "drill/fenced", "drill/unfenced")
+            records = scenes.recorded_reports(cls.cluster, INVOICES, "drill/fenced", "drill/unfenced")
             # Each lock has a record for the late write and one for the new holder. billing-1 also wrote before it froze.
-            if rows == [3, 2, 2]:
+            if records == [3, 2, 2]:
                 return
             cls.doClassCleanups()
-        raise AssertionError(f"reports are missing; the locks have {rows} rows")
+        raise AssertionError(f"reports are missing; the locks have {records} records")
 
     @classmethod
     def create_incidents(cls):

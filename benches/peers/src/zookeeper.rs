@@ -14,9 +14,9 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
 
 /// Number of lock znodes that are created at the same time.
-const PREPARING: usize = 128;
+const PARALLEL_CREATES: usize = 128;
 /// Number of connections that are opened at the same time.
-const OPENINGS: usize = 64;
+const PARALLEL_CONNECTS: usize = 64;
 /// The metrics to read from each server, and their names in the results.
 const METRICS: [(&str, &str); 4] = [
     ("zk_cnt_fsynctime\t", "fsyncs"),
@@ -63,7 +63,7 @@ impl Backend for ZooKeeper {
         for folder in folders(locks) {
             ignore_existing(client.mkdir(&folder, &options).await)?;
         }
-        for chunk in locks.chunks(PREPARING) {
+        for chunk in locks.chunks(PARALLEL_CREATES) {
             let (client, options) = (&client, &options);
             let creating = chunk.iter().map(|lock| async move {
                 client.create(&format!("/{lock}"), b"", options).await.map(|_| ())
@@ -82,7 +82,7 @@ impl Backend for ZooKeeper {
         let mut sockets = Vec::new();
         while sockets.len() < count {
             let openings =
-                (0..(count - sockets.len()).min(OPENINGS)).map(|_| open_raw_session(endpoint, ttl));
+                (0..(count - sockets.len()).min(PARALLEL_CONNECTS)).map(|_| open_raw_session(endpoint, ttl));
             for socket in join_all(openings).await {
                 sockets.push(socket?);
             }
@@ -115,7 +115,7 @@ async fn open_raw_session(endpoint: &str, ttl: Duration) -> Result<TcpStream> {
     connect.extend_from_slice(&0i64.to_be_bytes()); // last zxid
     connect.extend_from_slice(&i32::try_from(ttl.as_millis())?.to_be_bytes());
     connect.extend_from_slice(&0i64.to_be_bytes()); // session
-    connect.extend_from_slice(&16i32.to_be_bytes());
+    connect.extend_from_slice(&16i32.to_be_bytes()); // length of the password
     connect.extend_from_slice(&[0u8; 16]); // password
     socket.write_all(&connect).await?;
     let length = usize::try_from(socket.read_i32().await?)?;
@@ -177,7 +177,7 @@ impl Session for ZooKeeperSession {
             let mut children = self.client.list_children(&folder).await?;
             children.sort();
             let position = children.iter().position(|child| child == own);
-            match position.ok_or_else(|| anyhow!("the node was deleted"))? {
+            match position.ok_or_else(|| anyhow!("the znode of this request was deleted"))? {
                 0 => break,
                 position => {
                     let before = format!("{folder}/{}", children[position - 1]);

@@ -19,7 +19,7 @@ use crate::wire::{self, call};
 /// Maximum size of one `Check` request. A resource gets sequencers from untrusted callers. If it forwarded a huge one, the node
 /// would close the gRPC stream that all requests of this client share.
 const CHECK_BYTES_MAX: usize = 640 << 10;
-/// Bytes that each item counts in addition to its lock name and sequencer. So the size limit also limits the number of items.
+/// Added to the size of each item's lock name and sequencer, so that the size limit also limits the number of items.
 const ITEM_BYTES: usize = 256;
 
 /// The result of checking a sequencer.
@@ -28,7 +28,7 @@ pub enum CheckResult {
     /// The holder had the lock during this call. It can lose it at any moment, so compare its token with the highest one that
     /// you have accepted, in one step with the write. A `Fence` of `palisade-fence` does that.
     Current(CurrentHold),
-    /// Another client has got the lock since.
+    /// The hold has ended, and a newer holder has acquired the lock since.
     Superseded {
         /// The token of the newer holder.
         by: Token,
@@ -40,7 +40,8 @@ pub enum CheckResult {
         /// True if the lock is in lock-delay, so that nobody can acquire it yet.
         in_lock_delay: bool,
     },
-    /// The sequencer is forged or malformed, or it belongs to another lock or cluster.
+    /// The sequencer is forged or malformed, belongs to another lock or cluster, or was signed with a key that a
+    /// rotation has dropped.
     Invalid {
         /// An explanation for people.
         message: String,
@@ -123,7 +124,7 @@ impl Client {
     }
 }
 
-/// Converts a result. Returns `None` if its fields contradict each other.
+/// Converts a result. Returns `None` if a required field is missing or invalid.
 fn convert(result: v1::CheckResult) -> Option<CheckResult> {
     Some(match result.state() {
         State::Current => CheckResult::Current(CurrentHold {
@@ -146,8 +147,8 @@ fn convert(result: v1::CheckResult) -> Option<CheckResult> {
 }
 
 // A fence treats this value like a lock guard. `issuer` and `sequencer` are `None`, because the cluster has already
-// verified the sequencer. The holder is another process, and this one doesn't know when the hold ends. So `check`
-// always succeeds and `rejected` does nothing: only the comparison of tokens decides.
+// verified the sequencer. The holder is another process, and this one doesn't know when the hold ends. So
+// `HeldLock::check` always succeeds and `rejected` does nothing: only the comparison of tokens decides.
 impl HeldLock for CurrentHold {
     fn issuer(&self) -> Option<&str> {
         None

@@ -90,7 +90,7 @@ impl HoldDeadlines {
         self.hold_max.is_some() || self.progress_timeout.is_some()
     }
 
-    /// Records that the cluster has answered a progress report. `sent` is when the report was first sent, if it was repeated.
+    /// Records that the cluster has answered a progress report. For a repeated report, `sent` is the time of the first attempt.
     pub(crate) fn record_report(&self, sent: Moment) {
         self.first_report.fetch_min(sent.as_nanos(), Ordering::AcqRel);
         self.last_report.fetch_max(sent.as_nanos(), Ordering::AcqRel);

@@ -22,7 +22,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The end of each overlap, by the principal and the generation of its previous credential.
 type Deadlines = BTreeMap<(Principal, u64), Moment>;
 
-/// Runs forever.
+/// Tracks all overlaps and, while this node is the leader, proposes to end those whose time is up. Never returns.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut changes = coordinator.access_changes.subscribe();
     while !coordinator.has_caught_up.load(Ordering::Relaxed) {

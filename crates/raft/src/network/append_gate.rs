@@ -25,7 +25,7 @@ pub(crate) struct AppendGate {
 }
 
 impl AppendGate {
-    /// Returns the same requests, but delays those with entries while a snapshot is installed.
+    /// Returns the same requests, but delays those with entries while a snapshot is being installed.
     pub(crate) fn appends(
         &self,
         appends: impl Stream<Item = AppendRequest> + Send + 'static,

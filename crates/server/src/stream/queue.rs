@@ -6,7 +6,7 @@
 //!
 //! - If many items are unread, *hints* are dropped. These are events that only say that somebody waits for the client's lock.
 //! - If the buffer is more than half full, large responses that the client can request again are replaced by `OVERLOADED`.
-//! - If the buffer is full, the stream ends, unless it has only few unread bytes itself.
+//! - If the buffer is full, the stream ends, unless this stream accounts for little of it (`UNREAD_BYTES_MIN`).
 //! - If too many responses to keepalives are unread, the stream ends as well.
 
 use std::collections::VecDeque;
@@ -21,7 +21,7 @@ use crate::shares::{Buffered, Share};
 
 /// Maximum number of items in one frame.
 const FRAME_ITEMS_MAX: usize = 1_024;
-/// If more items than this are unread, hints are dropped.
+/// New hints are dropped while at least this many items are unread.
 const HINTS_MAX: usize = 8_192;
 /// A frame takes no further item once it has this many bytes.
 pub(crate) const FRAME_BYTES: usize = 256 << 10;

@@ -96,7 +96,8 @@ impl Cluster {
         ClientConfig::from_context_file(self.host_context()).unwrap()
     }
 
-    /// Checks that all installed versions of Compose accept `docker-compose.yml` without warnings.
+    /// Checks that `docker-compose`, and `docker compose` if it is installed, accept `docker-compose.yml` without warnings.
+    /// Panics if `docker-compose` is missing.
     pub(crate) async fn check_compose_file(&self) {
         for program in [self.program.as_slice(), &["docker-compose"]] {
             let arguments: Vec<_> = program[1..].iter().copied().chain(["config", "--quiet"]).collect();

@@ -219,8 +219,9 @@ impl Reference {
             let options = request.options();
             let has_deadline = match end.missed {
                 MissedDeadline::HoldMax => options.hold_max.is_some(),
-                // The maximum hold time counts from the first progress report, so that report has a deadline even without a
-                // progress timeout. `report` and `reports.1` are the log index of the last report, or `None` before the first.
+                // The maximum hold time starts only with the first progress report, so a holder could avoid it by never
+                // reporting. Therefore the first report has a deadline, even without a progress timeout.
+                // `report` and `reports.1` are the log index of the last report, or `None` before the first.
                 MissedDeadline::Progress { report } => {
                     let first = report.is_none() && options.hold_max.is_some();
                     (options.progress_timeout.is_some() || first) && request.reports.1 == report

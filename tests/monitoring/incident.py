@@ -94,7 +94,7 @@ def frozen_holder_expires_and_writes(cluster, monitor):
 
 
 def holders_pause(cluster, monitor):
-    """Pauses holders for 4 s. This is more than a quarter of their TTL, which is the threshold of the alert."""
+    """Pauses holders for 4 s. Their TTLs are 8 s and 6 s, and a pause of more than a quarter of the TTL raises the alert."""
     def pause():
         command = [PROGRAM, "lock", "-q", "report", "--ttl", "8s", "--lock-delay", "0s", "--", "sh", "-c", "echo; cat"]
         with running(*command, env=cluster.environment, stdin=PIPE, stdout=PIPE) as holder:

@@ -31,7 +31,8 @@ class Batch:
 class Reporter:
     """Reports the rejections of fences at most once a second, for `palisade who` and `palisade incidents`.
 
-    These commands show the name `resource`. The client needs the access right `fence`. A failed report is logged and dropped.
+    `resource` names what the fences protect, for example "orders-db". These commands show it with each rejection.
+    The client needs the access right `fence`. A failed report is logged and dropped.
     """
 
     def __init__(self, client: Client | AsyncClient, resource: str) -> None:

@@ -45,9 +45,9 @@ impl LockTable {
         if stored > changed {
             return Ok(RestoreResult::NewerKept);
         }
-        // The table remembers only the last `REMOVALS_MAX` removals. If it has forgotten one that an admin made in this
-        // cluster, any unknown item could be the removed one. Restoring it could bring back a removed principal or
-        // rule.
+        // The table remembers only the last `REMOVALS_MAX` removals of principals and rules. If it has forgotten a
+        // removal since the bootstrap, an unknown item may be the one that an admin removed. Restoring that item would
+        // undo the removal.
         let is_unknown =
             stored.number == 0 && matches!(name, ItemName::DelayRule(_) | ItemName::Principal(_));
         if is_unknown && self.changes.forgotten > base {
@@ -148,7 +148,7 @@ impl LockTable {
         Ok(())
     }
 
-    /// Checks the limits of an account, and removes access tokens that no earlier incarnation can have issued.
+    /// Checks the limits of an account, and removes access tokens whose generation is above the token base.
     ///
     /// The generation of an access token is the token base plus the index of the entry that issued it. This cluster can
     /// issue generations above its token base itself, so restoring one could make the same generation occur twice.
@@ -164,9 +164,9 @@ impl LockTable {
         account.credential.take_if(|credential| is_too_new(credential));
         account.overlap.take_if(|overlap| account.credential.is_none() || is_too_new(&overlap.credential));
         if let Some(credential) = &mut account.credential {
-            // A renewal with the stored request ID counts as a repeated request, and returns the access token of the
-            // stored generation. With an edited backup, an admin could get the access token of any generation that way.
-            // 0 matches no request.
+            // If a request to renew the credential has the stored request ID, it counts as a retry. It then returns the
+            // access token of the stored generation. So an admin who edits both values in a backup could get the access
+            // token of any generation. The ID 0 matches no request, which prevents this.
             credential.request_id = 0;
         }
         Ok(account)

@@ -73,7 +73,7 @@ impl Past {
     }
 
     /// Returns a current or earlier hold, or an invented one if there is none. Its token is sometimes wrong by 1.
-    fn held(&self, model: &Reference, held: HoldChoice) -> ClaimedHold {
+    fn held(&self, model: &Reference, choice: HoldChoice) -> ClaimedHold {
         let now = model.requests.iter().flat_map(|request| {
             request.held().map(|hold| ClaimedHold {
                 lock: hold.lock.clone(),
@@ -85,16 +85,16 @@ impl Past {
         });
         let now: Vec<_> = now.collect();
         let found =
-            if held.include_ended { recent(&self.grants, held.pick) } else { recent(&now, held.pick) };
+            if choice.include_ended { recent(&self.grants, choice.pick) } else { recent(&now, choice.pick) };
         let mut found = found.cloned().unwrap_or(ClaimedHold {
-            lock: lock(held.pick),
+            lock: lock(choice.pick),
             slot: Slot(0),
             mode: Mode::Exclusive,
             token: Token::new(1).expect("a token"),
             acquisition: id(SessionId(1), 1),
         });
-        let off = found.token.get().saturating_add_signed(held.off.into());
-        found.token = Token::new(off).unwrap_or(found.token);
+        let shifted = found.token.get().saturating_add_signed(choice.off.into());
+        found.token = Token::new(shifted).unwrap_or(found.token);
         found
     }
 
@@ -215,6 +215,7 @@ impl Past {
                 let acquisition = held(&what).acquisition;
                 let request = model.requests.iter().find(|request| request.id == acquisition);
                 let grant = request.map_or(LogIndex(0), |request| request.grant);
+                // `reports.1` is the log index of the last progress report.
                 let report = request.and_then(|request| request.reports.1).filter(|_| !old_report);
                 let missed =
                     if maximum { MissedDeadline::HoldMax } else { MissedDeadline::Progress { report } };

@@ -1,4 +1,5 @@
 //! The handle through which clients, sessions and guards use the background task that owns the connection (`Driver`).
+//! "The task" in this file always means that background task.
 
 use std::fmt;
 use std::sync::Arc;

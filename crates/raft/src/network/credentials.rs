@@ -22,6 +22,7 @@ use crate::types::StoredMembership;
 const CLUSTER: &str = "palisade-cluster";
 const CLUSTER_ID: &str = "palisade-cluster-id";
 const TOKEN_BASE: &str = "palisade-token-base";
+/// Its value proves that the caller has the cluster key. Only `has_proof` checks it; `admit` doesn't.
 const PROOF: &str = "palisade-proof";
 const FROM: &str = "palisade-from";
 const TO: &str = "palisade-to";

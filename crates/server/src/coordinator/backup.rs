@@ -25,7 +25,8 @@ const PAGE_LINES_MAX: usize = 1_000;
 ///
 /// A backup has three parts, in the order of these variants. Each variant identifies the last line that was read, or has `None`
 /// at the start of its part. The last two parts contain ended holds, which are identified by their sequence number. They are read
-/// from the latest to the oldest. In the other direction, a backup of a busy cluster might never reach the end.
+/// from the latest to the oldest. In the other direction, the backup of a busy cluster might never finish, because new holds
+/// keep ending.
 #[derive(Serialize, Deserialize)]
 enum Cursor {
     /// Settings, lock-delay rules, principals and checkpoints.
@@ -61,6 +62,7 @@ pub fn backup_page(table: &LockTable, cursor: &str) -> Result<v1::BackupResponse
             .map_err(|_| BadArgument::new("the cursor must be empty, or `next` of the previous page"))?,
     };
     let found = cursor.following_lines(table);
+    // `page` keeps the lines that fit into one response. Its flag `more` isn't needed, because `next` says if more follow.
     let lines = page(found.iter().map(|(_, line)| line.to_json()), &mut false);
     let last = found.into_iter().take(lines.len()).next_back();
     let next = last.map(|(cursor, _)| cursor).or_else(|| cursor.next_part());

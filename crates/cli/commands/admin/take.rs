@@ -42,7 +42,7 @@ pub(crate) struct BreakArgs {
 Nobody can acquire the session's locks for its TTL and then their lock-delay, because its process may not know \
 yet that they are lost. With --lock-delay 0s they are free immediately, without this protection.
 
-Exit codes: 0 ended, 1 it ended otherwise while this command ran, 2 not confirmed, 3 no response in time, \
+Exit codes: 0 ended, 1 it ended for another reason while this command ran, 2 not confirmed, 3 no response in time, \
 5 no such session, or it had already ended.")]
 pub(crate) struct EndSessionArgs {
     /// ID of the session, as `palisade sessions` shows it
@@ -76,9 +76,9 @@ impl TakeArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Before you add slots, allow them in the fences of your resources, which reject tokens of unknown slots. \
-While the lock stays in use, the new number replaces any capacity above 1 that clients request. If the number is \
-above 1, requests with capacity 1 (the default) fail, even if they already wait. If you lower the number, the holders \
-of the removed slots keep them, but these slots aren't granted again.
+The new number applies as long as the lock stays in use, even to clients that request another capacity. The \
+exception is capacity 1 (the default): such requests fail if the new number is higher, even if they already wait. \
+If you lower the number, the holders of the removed slots keep them, but these slots aren't granted again.
 
 Exit codes: 0 changed, 1 the lock is not in use, 3 no response in time.")]
 pub(crate) struct CapacityArgs {
@@ -137,7 +137,7 @@ pub(super) async fn end_session(globals: &Globals, arguments: &EndSessionArgs) -
         return Ok(Exit::OK);
     }
     let session = arguments.session.unwrap_or_default();
-    // Look the session up by listing one session after the ID `session - 1`. If the session exists, it is that one.
+    // Sessions are listed in the order of their IDs. So if this session exists, it is the first one after `session - 1`.
     let page = client.list_sessions("", 1, session.saturating_sub(1)).await?;
     let Some(found) = page.sessions.iter().find(|found| found.session == session) else {
         return Err(Failure::new(Exit::NOT_FOUND, anyhow!("there is no session {session}")));

@@ -1,8 +1,8 @@
 //! The commands of the replicated log.
 //!
-//! [`Envelope`] is one log entry, and [`Command`] lists all commands. Those of lock holders are in `holder.rs`, those of admins
-//! in `admin.rs`, and some for leases and deadlines in `clock.rs`. `access.rs` changes principals, and `restore.rs` restores
-//! backups. The others are here. The *lease clock* is the part of the leader that measures leases and timeouts.
+//! [`Envelope`] is one log entry, and [`Command`] lists all commands. The commands' structs are in `holder.rs` (lock
+//! holders), `admin.rs` (admins), `clock.rs` (leases and deadlines), `access.rs` (principals), `restore.rs` (backups) and
+//! this file. The *lease clock* is the part of the leader that measures leases and timeouts.
 //!
 //! The encoding identifies enum variants by their position, so new variants go to the end of their enum.
 //! `LockTable::apply` reads neither a clock nor node settings. The node that proposes a command fills in all limits,

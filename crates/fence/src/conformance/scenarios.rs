@@ -1,7 +1,8 @@
 //! The scenarios that every adapter must pass.
 //!
 //! In most of them, token 34 belongs to the first holder of the lock, and 41 to the next one. The tokens 33 and 40 test the
-//! boundary: they must be rejected as soon as 34 or 41 was accepted. Each scenario gets `make`, which creates an empty resource.
+//! boundary: 33 must be rejected once 34 was accepted, and 40 once 41 was. Each scenario gets `make`, which creates an empty
+//! resource.
 
 use std::sync::Barrier;
 use std::thread;

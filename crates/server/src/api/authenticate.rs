@@ -47,7 +47,7 @@ pub(super) async fn layer(State(api): State<Api>, mut request: Request, next: Ne
     match admitted {
         // The credential is genuine, but the request is refused. One cause is a cluster that was bootstrapped again: it knows
         // no principals until an admin restores a backup. Clients that held locks in the old cluster must still learn that
-        // these locks are gone, and they see that from the new token base.
+        // these locks are gone. So the refusal includes the token base, which changes with each bootstrap.
         Err(error) if identify(&api.coordinator, request.headers(), request.extensions()).is_ok() => {
             api.with_token_base(refuse(error))
         }

@@ -73,7 +73,7 @@ pub(crate) async fn move_leader(coordinator: &Coordinator, name: &str) -> Result
 /// view. A change that is already in progress is finished first.
 ///
 /// Returns the error of `plan` if it still refuses after `REFUSE_AFTER`. Fails with an unknown outcome if the leadership can't be
-/// confirmed, or if an attempt makes no progress after twice that time.
+/// confirmed, or if an attempt makes no progress when the request is already older than twice `REFUSE_AFTER`.
 async fn work_until(
     coordinator: &Coordinator,
     is_done: impl Fn(&View) -> bool,

@@ -28,10 +28,10 @@ async fn a_missed_progress_report_ends_the_hold_only() {
     let request = v1::AcquireRequest { progress_timeout_ms: 2_000, ..acquire(1, vec![part("export")], TRY) };
     let grant = stream.granted(session.id, request).await;
     assert_eq!((grant.progress_timeout_ms, grant.hold_max_ms), (2_000, 0));
-    let report = |number| {
+    let report = |report_number| {
         let report =
             v1::ReportProgressRequest { number: grant.number, token: grant.token, ..Default::default() };
-        Op::ReportProgress(v1::ReportProgressRequest { report: number, ..report })
+        Op::ReportProgress(v1::ReportProgressRequest { report: report_number, ..report })
     };
     let waiter = caller(&live, follower, "waiter").await;
     let waiter = tokio::spawn(waiter.wait_for(acquire(1, vec![part("export")], WAIT)));

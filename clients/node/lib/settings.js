@@ -1,5 +1,6 @@
-// Finds and reads contexts, as docs/contexts.md describes. The files are read synchronously, because a renewal must not wait
-// for a thread pool that the program keeps busy.
+// Finds and reads contexts, as docs/contexts.md describes. The client reads its context again for each new connection, which
+// a keepalive may need. So the files are read synchronously: an asynchronous read uses Node's thread pool, and would delay the
+// keepalive while the program keeps that pool busy.
 
 import { X509Certificate } from "node:crypto";
 import { existsSync, readFileSync, readlinkSync } from "node:fs";

@@ -57,7 +57,8 @@ impl Part {
         self
     }
 
-    /// Sets how long nobody can acquire the lock if this session expires: 0 to 60 s. By default, the cluster decides.
+    /// Sets how long nobody can acquire the lock if this holder loses it, for example because its session expires: 0 to 60 s.
+    /// By default, the cluster decides.
     pub fn lock_delay(mut self, delay: Duration) -> Self {
         self.lock_delay = Some(delay);
         self

@@ -166,8 +166,8 @@ impl LockTable {
     fn insert_new(&mut self, id: AcquisitionId, acquisition: Acquisition) {
         if let Some(session) = self.sessions.get_mut(&id.session) {
             session.highest = session.highest.max(id.number);
-            // Once a session has held a lock, its key must not open another session. Otherwise a delayed copy of an old
-            // request could acquire the lock again for a client that has finished.
+            // Once a session has held a lock, its session key must not open another session later. Otherwise a delayed
+            // copy of an old request could open one, and acquire the lock again for a client that has finished.
             session.key_is_retired |= matches!(acquisition.state, AcquisitionState::Holding { .. });
             self.usages.add(&session.principal, acquisition.usage());
             session.acquisitions.insert(id.number, acquisition);

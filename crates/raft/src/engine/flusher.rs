@@ -1,5 +1,5 @@
-//! Runs the thread that writes the log for the engines on disk. Operations that are queued at the same time form a
-//! *group*, and share one fsync (group commit).
+//! Runs the thread that writes the log for the disk-based storage engines. Operations that are queued at the same time
+//! form a *group*, and share one fsync (group commit).
 //!
 //! The thread never delays an fsync to get a larger group. A group is whatever has queued up while the previous fsync
 //! ran. No operation is reported as durable before its fsync, and all operations fail after the first error.

@@ -37,10 +37,10 @@ impl Load {
 
 /// Generates `NAMES`, `PUBLIC_PATHS`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
 ///
-/// - A row of `leader` is a request that the leader answers. It can be sent on a stream. With a response type, it is also a
-///   method of gRPC and HTTP.
+/// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
+///   type, the request is also a unary gRPC method and an HTTP method.
 /// - A row of `node` is a method that the called node answers.
-/// - A row of `public` is such a method that needs no credential.
+/// - A row of `public` is like a row of `node`, but its method needs no credential.
 /// - `streams` names the methods that send many messages. Their code is in [`stream`](super::stream).
 macro_rules! operations {
     (

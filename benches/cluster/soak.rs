@@ -21,7 +21,7 @@ use super::nodes::{NODES, Nodes, lock, mib};
 const KEPT_EACH: usize = 16;
 /// A node may keep up to this many more entries than `--snapshot-catchup-entries`, because it purges them in batches.
 const PURGE_BATCH: u64 = 4_096;
-/// Every other killed node stays down for this time. The others restart immediately.
+/// After every second kill, the node stays down for this time. After the other kills, it restarts immediately.
 const DOWNTIME: Duration = Duration::from_secs(5);
 /// The shortest pause of a follower. The follower needs a snapshot only if the leader has purged the log entries that the
 /// follower lacks. But the leader doesn't purge entries while it is sending them. It gives up sending after 1.5 s without a

@@ -15,8 +15,8 @@ pub(super) fn command() -> Command {
     record(["orders/7".to_owned()], "db")
 }
 
-/// Returns a command that records rejected and accepted writes under the locks. `name` is the name of both the client and the
-/// resource. The numbers are large, because large numbers need the most bytes.
+/// Returns a command that records rejected and accepted writes for as many of `locks` as fit into one command. `name` is the
+/// name of both the client and the resource. The numbers are large, because large numbers need the most bytes.
 fn record(locks: impl IntoIterator<Item = String>, name: &str) -> Command {
     let large = |below_max| TOKEN_MAX - below_max;
     let [presented, token] = [2, 1].map(|below_max| Token::new(large(below_max)).unwrap());

@@ -69,8 +69,9 @@ impl Replica {
             leads: self.leadership().borrow().leads,
             leader_name: leader.name,
             leader_address: leader.peer_address,
-            // The caller compares this index with the end of its log, to detect that its disk is an old copy. Only
-            // committed entries count, because a later leader may have removed the others from the caller's log.
+            // The last committed entry that the caller has acknowledged to this node. If the caller's log ends before it,
+            // the caller's disk is an old copy. Only committed entries count, because a later leader may have removed
+            // the others from the caller's log.
             confirmed: matched.map_or(0, |matched| matched.min(status.committed).0),
         }
     }

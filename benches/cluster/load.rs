@@ -43,7 +43,7 @@ struct Shared {
     due: Option<Semaphore>,
 }
 
-/// What the tasks have observed about one lock.
+/// The tasks' observations of one lock.
 struct Lock {
     name: LockName,
     /// The highest token so far.

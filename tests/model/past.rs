@@ -1,4 +1,4 @@
-//! What the reference implementation remembers of ended holds: their history (`PastHolds`), and the last holder and checkpoint of
+//! Remembers ended holds for the reference implementation: their history (`PastHolds`), and the last holder and checkpoint of
 //! each slot (`PastSlots`). Both drop their oldest items at a limit, as the real lock table does.
 
 use palisade_core::history::{EndedHold, HistorySizes};

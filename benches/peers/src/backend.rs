@@ -8,7 +8,7 @@ use anyhow::Result;
 use async_trait::async_trait;
 use palisade_client::LockGuard;
 
-/// What an acquire request does if the lock is held. Some backends ignore `Fail` and always wait. That doesn't affect the
+/// The behavior of an acquire request for a held lock. Some backends ignore `Fail` and always wait. That doesn't affect the
 /// comparison, because the workloads use `Fail` only for locks that no other task uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfHeld {

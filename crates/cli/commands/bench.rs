@@ -65,7 +65,7 @@ struct Measurement {
     errors: Cell<u64>,
     /// Number of responses that a correct cluster never gives, such as a grant of a lock that another task holds.
     wrong: Cell<u64>,
-    /// In microseconds.
+    /// The measured latencies, in microseconds.
     latencies: RefCell<Histogram<u64>>,
 }
 

@@ -146,7 +146,7 @@ pub enum FenceError {
     Unfit {
         /// The store.
         store: String,
-        /// What makes the store unsafe.
+        /// The reason why the store is unsafe.
         reason: String,
     },
     /// Another write happened at the same time, and this one had no effect. The only exception is an object store that has lost

@@ -14,7 +14,7 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(5);
 /// A session that uses one node.
 pub(crate) struct Holder {
     url: String,
-    /// The session key.
+    /// The secret key that proves ownership of the session.
     key: String,
     /// The request number of the next acquire request.
     next_number: u64,

@@ -34,7 +34,7 @@ const VERIFIERS: [(&str, &[&str], &str); 4] = [
     ("Java", &["java"], "Verify.java"),
 ];
 
-/// What a verifier must know about a cluster: its public keys and its ID.
+/// The public keys and the ID of a cluster, which a verifier needs.
 struct Keys {
     _folder: TempDir,
     /// The file with the public keys, as a JWKS.

@@ -68,7 +68,7 @@ pub(super) struct Report {
     pub(super) first: u64,
     /// Token of the second holder. `None` if the drill ended before there was one.
     pub(super) second: Option<u64>,
-    /// What triggered the freeze of the first run. `None` if this run ended before it could be frozen.
+    /// The reason why the first run was frozen. `None` if this run ended before it could be frozen.
     pub(super) stopped: Option<StopReason>,
     /// Whether `--verify` succeeded. `None` if it didn't run.
     pub(super) verified: Option<bool>,

@@ -22,7 +22,7 @@ use crate::spec::AcquireSpec;
 /// A frame takes no further request once it has this many bytes. So it stays within a node's limits of bytes and items.
 const FRAME_BYTES: usize = 32 << 10;
 
-/// What to do with a request that was taken from the queue. `session` is 0 if the request needs no session.
+/// The next step for a request that was taken from the queue. `session` is 0 if the request needs no session.
 enum Prepared {
     Send {
         session: u64,

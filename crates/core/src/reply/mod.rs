@@ -82,7 +82,7 @@ pub enum Reply {
     Restored(Vec<RestoreResult>),
 }
 
-/// What a restore did with one item of a backup.
+/// The outcome of restoring one item of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreResult {
     Restored,

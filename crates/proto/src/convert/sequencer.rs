@@ -20,7 +20,7 @@ pub struct Check {
     pub expected: Option<LockName>,
 }
 
-/// What a client presented to show that it holds a lock. This is unrelated to a claim that raises a high-water mark.
+/// A client's statement that it holds a lock. This is unrelated to a claim that raises a high-water mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// A sequencer that hasn't been verified yet.

@@ -193,7 +193,7 @@ pub(crate) struct EdgeStream {
 struct LeaderLink {
     /// The generation of the route that the stream uses. 0 until it has been routed.
     generation: u64,
-    /// What the coordinator (the leader's request handling) keeps for this stream. `None` if this node doesn't lead.
+    /// The state of this stream in the coordinator, which handles requests at the leader. `None` if this node doesn't lead.
     client_stream: Option<Arc<ClientStream>>,
 }
 

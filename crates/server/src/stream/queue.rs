@@ -59,7 +59,7 @@ struct Inner {
     admitted_bytes: usize,
     /// True once the stream has ended because too much was unread. Further messages are dropped.
     has_overflowed: bool,
-    /// Responses to keepalives.
+    /// The responses to keepalives that the transport has not taken yet.
     renewed: VecDeque<v1::SessionsRenewed>,
     /// The latest change of the leader, until the transport takes it.
     leader: Option<v1::Leader>,

@@ -2,10 +2,10 @@
 #
 #   docker compose up -d                                                      builds the image if there is none
 #   docker compose run --rm client lock nightly -- palisade who nightly       runs a command under a lock
-#   docker compose --profile monitoring up -d                                 adds Prometheus and Grafana (docs/monitoring.md)
+#   docker compose --profile monitoring up -d                                 adds Prometheus and Grafana (docs/operate/monitoring.md)
 #   docker compose down                                                       keeps the data; `down -v` deletes it
 #
-# docs/operations.md says how to connect from the host. Every version of Docker Compose since 1.29 works.
+# docs/reference/server.md says how to connect from the host. Every version of Docker Compose since 1.29 works.
 
 x-container: &container
   image: ${PALISADE_IMAGE:-palisade}

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a command of any length under a lock, and kills it if the lock is lost: lock.py COMMAND...
 
-It acquires the lock "nightly" over HTTP (docs/http.md), and passes the fencing token to the command as $TOKEN. The response to
+It acquires the lock "nightly" over HTTP (docs/use/http.md), and passes the fencing token to the command as $TOKEN. The response to
 each `lock` and `renew` call has two times, which count from when the request was sent: renew the lease after `renew_ms`, and
 stop working after `safe_ms` unless a renewal has succeeded.
 

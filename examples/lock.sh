@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command under the lock "nightly", and passes it the fencing token as $TOKEN. Usage: lock.sh COMMAND...
 # The script never renews its lease of 10 minutes. Instead, it kills the command after safe_ms, the time for which the response
-# guarantees the lock (docs/http.md). If the script gets SIGKILL, the lock stays locked for ttl_ms and its lock-delay.
+# guarantees the lock (docs/use/http.md). If the script gets SIGKILL, the lock stays locked for ttl_ms and its lock-delay.
 # Needs curl 7.82, jq, openssl and timeout.
 # It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
 context() { jq -r "$1" "${PALISADE_CONTEXT:-${XDG_CONFIG_HOME:-$HOME/.config}/palisade/current.json}"; }

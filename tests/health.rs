@@ -10,9 +10,9 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::live::{Live, eventually, get, hold, name};
 
-/// Returns the metrics that `docs/metrics.md` lists.
+/// Returns the metrics that `docs/reference/metrics.md` lists.
 fn documented_metrics() -> Vec<String> {
-    let page = include_str!("../docs/metrics.md");
+    let page = include_str!("../docs/reference/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `palisade_"));
     rows.filter_map(|row| Some(format!("palisade_{}", row.split_once('`')?.0))).collect()
 }

@@ -1,4 +1,4 @@
-//! Tests the HTTP API. The test suite `docs` also runs the commands in `docs/http.md`.
+//! Tests the HTTP API. The test suite `docs` also runs the commands in `docs/use/http.md`.
 
 use std::time::Duration;
 

@@ -73,7 +73,7 @@ func Connect(config Config) (*Client, error) {
 // CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
 func (c *Client) CloseIdleConnections() { c.cluster.transport.http.CloseIdleConnections() }
 
-// A lockRequest is the body of /v1/lock. docs/http.md describes its fields.
+// A lockRequest is the body of /v1/lock. docs/use/http.md describes its fields.
 type lockRequest struct {
 	Key         string `json:"key"`
 	Lock        string `json:"lock"`

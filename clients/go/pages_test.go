@@ -1,6 +1,6 @@
 //go:build cluster
 
-// These tests run the examples, and the code in the README and in docs/kubernetes-controllers.md.
+// These tests run the examples, and the code in the README and in docs/use/kubernetes-controllers.md.
 
 package palisade
 
@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// snippetProgram is a template. The first %s is for the functions from docs/kubernetes-controllers.md, and the second is for
+// snippetProgram is a template. The first %s is for the functions from docs/use/kubernetes-controllers.md, and the second is for
 // the statements from the README.
 const snippetProgram = `package main
 import ("context"; "database/sql"; "errors"; "fmt"; "time"; "palisade.example/palisade")
@@ -82,7 +82,7 @@ func (p process) waitForLine(t *testing.T, want string) {
 }
 
 func TestCodeOfThePagesRuns(t *testing.T) {
-	functions, statements := strings.Join(blocks(t, "../../docs/kubernetes-controllers.md"), "\n"), ""
+	functions, statements := strings.Join(blocks(t, "../../docs/use/kubernetes-controllers.md"), "\n"), ""
 	for _, block := range blocks(t, "README.md") {
 		if strings.Contains(block, "package main") {
 			expect(t, "the complete job", block, readFile(t, "examples/fenced/main.go"))

@@ -1,4 +1,4 @@
-// This file finds and reads the context: the JSON file with the endpoints and credentials of a cluster (docs/contexts.md).
+// This file finds and reads the context: the JSON file with the endpoints and credentials of a cluster (docs/use/contexts.md).
 
 package palisade
 
@@ -30,7 +30,7 @@ type settings struct {
 	token     string
 }
 
-// findSettings looks for the cluster in the order of docs/contexts.md.
+// findSettings looks for the cluster in the order of docs/use/contexts.md.
 func findSettings(config Config) (*settings, error) {
 	named, endpoints := config.Context, append([]string(nil), config.Endpoints...)
 	if named == "" {

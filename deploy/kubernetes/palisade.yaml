@@ -1,5 +1,5 @@
 # A Palisade cluster of three nodes, for any namespace. The pods meet the "restricted" Pod Security Standard.
-# They need the secret "palisade", with cluster.key and root.json. docs/kubernetes.md shows how to create it.
+# They need the secret "palisade", with cluster.key and root.json. docs/operate/kubernetes.md shows how to create it.
 
 # Gives each pod a DNS name: palisade-0.palisade.NAMESPACE.svc and so on.
 apiVersion: v1

@@ -1,4 +1,4 @@
-# Alerts for Palisade. docs/monitoring.md says what to do about each one.
+# Alerts for Palisade. docs/operate/monitoring.md says what to do about each one.
 #
 # The label `job` identifies a cluster. Only the leader counts what happens to locks, so the rules add up all nodes.
 

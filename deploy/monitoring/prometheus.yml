@@ -1,4 +1,4 @@
-# Prometheus for the three nodes of docker-compose.yml. docs/monitoring.md shows how to scrape your own cluster.
+# Prometheus for the three nodes of docker-compose.yml. docs/operate/monitoring.md shows how to scrape your own cluster.
 
 global:
   scrape_interval: 15s

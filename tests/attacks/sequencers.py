@@ -52,7 +52,7 @@ def jwk(key_id, public_key):
 
 
 def accepted_offline(c, forged, genuine, planted=(), refusal="rejected"):
-    """Checks sequencers with the programs in docs/verify. Returns their answers that don't begin with `refusal`.
+    """Checks sequencers with the programs in docs/fence/verify. Returns their answers that don't begin with `refusal`.
 
     The programs get the cluster's public keys, and the keys in `planted`. Each must accept the `genuine` sequencer.
     """
@@ -60,7 +60,7 @@ def accepted_offline(c, forged, genuine, planted=(), refusal="rejected"):
     keys.write_text(json.dumps({"keys": [*planted, *c.call("keys", c.leader)["keys"]]}))
     accepted = []
     for name, program in VERIFIERS.items():
-        command = [program, lab.CHECKOUT / "docs/verify" / name, keys, ClusterKey(c.key_file).cluster_id, "orders/1"]
+        command = [program, lab.CHECKOUT / "docs/fence/verify" / name, keys, ClusterKey(c.key_file).cluster_id, "orders/1"]
         result = subprocess.run(command, input="\n".join([*forged, genuine, ""]), capture_output=True, text=True)
         *answers, last = result.stdout.splitlines() or [""]
         genuine_accepted = len(answers) == len(forged) and last.isdigit()
@@ -87,7 +87,7 @@ def planted_key():
 
 @case("A3-weak-key")
 def weak_key():
-    """Adds weak keys, for which everybody can sign, and a malformed one to the keys of the programs in docs/verify."""
+    """Adds weak keys, for which everybody can sign, and a malformed one to the keys of the programs in docs/fence/verify."""
     small_order = 0, 1, PRIME - 1, ORDER_8, PRIME - ORDER_8, PRIME, PRIME + 1
     keys = [(y | sign).to_bytes(32, "little") for y in small_order for sign in (0, 1 << 255)] + [b"short"]
     planted = [jwk(f"weak{number}", key) for number, key in enumerate(keys)]
@@ -101,7 +101,7 @@ def weak_key():
 
 @case("H-sequencers")
 def forged_sequencers():
-    """Sequencers with other algorithms, keys, tokens or encodings, against a node and the programs in docs/verify."""
+    """Sequencers with other algorithms, keys, tokens or encodings, against a node and the programs in docs/fence/verify."""
     with Cluster() as c:
         genuine = c.acquire(c.session(), "orders/1")["sequencer"]
         header, claims, signature = genuine.split(".")

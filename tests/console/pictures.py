@@ -1,4 +1,4 @@
-"""Freezes a holder in a test cluster until it loses its lock, and saves the screenshots for docs/console.md."""
+"""Freezes a holder in a test cluster until it loses its lock, and saves the screenshots for docs/use/console.md."""
 
 import scenes
 from browser import Tab, chromium, lock_page, trust_authority

@@ -1,4 +1,4 @@
-"""Runs the `docker compose` commands of docs/operations.md and docs/monitoring.md."""
+"""Runs the `docker compose` commands of docs/reference/server.md and docs/operate/monitoring.md."""
 
 import json
 import os
@@ -73,7 +73,7 @@ class Project:
 
 class Operations(unittest.TestCase):
     def test_page_runs_a_cluster_and_connects_from_the_host(self):
-        commands = code_blocks(REPOSITORY / "docs/operations.md", "sh")["Containers"]
+        commands = code_blocks(REPOSITORY / "docs/reference/server.md", "sh")["Containers"]
         up, lock, kill, status, down, from_host = commands.split("\n", 5)
         with tempfile.TemporaryDirectory() as home, Project(home, {}) as project:
             project.shell(up)
@@ -97,7 +97,7 @@ class Operations(unittest.TestCase):
 
 class Monitoring(unittest.TestCase):
     def test_prometheus_sees_two_of_three_nodes_stop(self):
-        up, stop = code_blocks(REPOSITORY / "docs/monitoring.md", "sh")["Try it"].splitlines()
+        up, stop = code_blocks(REPOSITORY / "docs/operate/monitoring.md", "sh")["Try it"].splitlines()
         with tempfile.TemporaryDirectory() as home, Project(home, monitoring_overrides(home)) as project:
             project.shell(up)
             prometheus, alertmanager = project.address("prometheus", 9090), project.address("alertmanager", 9093)

@@ -1,4 +1,4 @@
-"""Checks the systemd unit, and runs docs/install.md and docs/upgrade.md from the release archive in three containers."""
+"""Checks the systemd unit, and runs docs/operate/systemd.md and docs/operate/upgrade.md from the release archive in three containers."""
 
 import subprocess
 import tempfile
@@ -34,8 +34,8 @@ class Archive(unittest.TestCase):
             run("tar", "-xzf", archive, "--strip-components=1", cwd=folder)
             self.assertNotRegex(run("readelf", "--sections", "--wide", f"{folder}/palisade"), r"\.symtab|\.debug_info")
             machines = [Machine(sandbox, name, f"{folder}/dist") for name in ["n1", "n2", "n3"]]
-            self.install(machines, code_blocks(Path(folder, "docs/install.md"), "sh"))
-            self.upgrade(machines, code_blocks(Path(folder, "docs/upgrade.md"), "sh")["# Upgrade a cluster"])
+            self.install(machines, code_blocks(Path(folder, "docs/operate/systemd.md"), "sh"))
+            self.upgrade(machines, code_blocks(Path(folder, "docs/operate/upgrade.md"), "sh")["# Upgrade a cluster"])
 
     def install(self, machines, page):
         first, _, last = machines

@@ -1,4 +1,4 @@
-"""Checks the Kubernetes manifest against the schemas, and runs the procedures of docs/kubernetes.md on its pods in Docker."""
+"""Checks the Kubernetes manifest against the schemas, and runs the procedures of docs/operate/kubernetes.md on its pods in Docker."""
 
 import copy
 import re
@@ -12,7 +12,7 @@ from cluster import wait_until
 from stateful_set import CONTAINER, DOCUMENTS, MANIFEST, POD, PORTS, SET, StatefulSet, pod_name
 from support import PROGRAM, REPOSITORY, TIMEOUT, Sandbox, base_image, code_blocks, docker, logs, palisade_image, retry, run
 
-PAGE = REPOSITORY / "docs/kubernetes.md"
+PAGE = REPOSITORY / "docs/operate/kubernetes.md"
 COMMANDS = code_blocks(PAGE, "sh")
 OLDEST_KUBERNETES = re.search(r"Kubernetes (\S+) or later", PAGE.read_text())[1]
 NEWEST_KUBERNETES = "1.37"

@@ -10,7 +10,7 @@ use palisade_proto::v1::{self, lock_event::Kind};
 use super::{Orders, hold_and_forget, prefix};
 use crate::live::{Live, WAIT_TIMEOUT, name, soon};
 
-/// `docs/floor-watch.md` says that a write is usually rejected within this time after the lease has expired. The test measures
+/// `docs/fence/floor-watch.md` says that a write is usually rejected within this time after the lease has expired. The test measures
 /// from the moment when its event watch reports the expiry.
 const USUAL_DELAY: Duration = Duration::from_millis(100);
 /// Slack for a busy machine. On its way to the resource, the floor passes through four async tasks and one connection.

@@ -142,7 +142,7 @@ kind: StorageClass
 metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
 provisioner: kubernetes.io/no-provisioner
 END
-    # Each volume serves only one claim, so a new claim always gets an empty one. docs/kubernetes.md makes 9 claims.
+    # Each volume serves only one claim, so a new claim always gets an empty one. docs/operate/kubernetes.md makes 9 claims.
     for number in {1..20}; do
         mkdir -p "/var/lib/volumes/$number"
         cat <<END

@@ -1,4 +1,4 @@
-"""Runs the blocks of docs/kubernetes.md in their order, and checks the outcome of each section.
+"""Runs the blocks of docs/operate/kubernetes.md in their order, and checks the outcome of each section.
 
 The script tests/kubernetes/run starts this one in an empty folder, with a kubeconfig for its own Kubernetes.
 """
@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-PAGE = REPOSITORY / "docs/kubernetes.md"
+PAGE = REPOSITORY / "docs/operate/kubernetes.md"
 # Maximum time for a block, in seconds. A restart of three pods needs more than 2 minutes.
 BLOCK_TIMEOUT = 420
 # Maximum time for another command or a condition, in seconds.

@@ -10,7 +10,7 @@ import yaml
 from cluster import REPOSITORY, wait_until
 
 FOLDER = REPOSITORY / "deploy/monitoring"
-PAGE = REPOSITORY / "docs/monitoring.md"
+PAGE = REPOSITORY / "docs/operate/monitoring.md"
 RULE_TESTS = Path(__file__).with_name("rules.yml")
 
 

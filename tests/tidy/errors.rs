@@ -1,4 +1,4 @@
-//! Checks that `docs/errors.md` has the same rows as the table of errors in the code.
+//! Checks that `docs/reference/errors.md` has the same rows as the table of errors in the code.
 
 use std::fs;
 
@@ -28,10 +28,12 @@ fn check(page: &str) -> Vec<String> {
     let rows: Vec<&str> = page.lines().filter(|line| is_row(line)).collect();
     let known: Vec<String> = ErrorName::ALL.map(expected).into();
     let missing = known.iter().filter(|row| !rows.iter().any(|found| found == row));
-    let missing = missing.map(|row| format!("docs/errors.md has no row {row}"));
+    let missing = missing.map(|row| format!("docs/reference/errors.md has no row {row}"));
     let stale = rows.iter().filter(|found| !known.iter().any(|row| row == *found));
     missing
-        .chain(stale.map(|row| format!("the code has no error for this row of docs/errors.md: {row}")))
+        .chain(
+            stale.map(|row| format!("the code has no error for this row of docs/reference/errors.md: {row}")),
+        )
         .collect()
 }
 
@@ -43,7 +45,7 @@ fn is_row(line: &str) -> bool {
 
 #[test]
 fn every_error_is_documented() {
-    assert_none(&check(&fs::read_to_string(root().join("docs/errors.md")).unwrap()));
+    assert_none(&check(&fs::read_to_string(root().join("docs/reference/errors.md")).unwrap()));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Checks that `docs/metrics.md` lists exactly the metrics of a node, with their types and the values of their labels.
+//! Checks that `docs/reference/metrics.md` lists exactly the metrics of a node, with their types and the values of their labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -47,10 +47,10 @@ fn unknown_names<'a>(page: &'a str, rows: &BTreeMap<String, String>) -> Vec<&'a 
 
 #[test]
 fn docs_list_all_metrics_with_their_labels() {
-    let page = fs::read_to_string(root().join("docs/metrics.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
     let rows = rows(&Metrics::default().text());
     let missing = rows.values().filter(|row| !page.contains(*row));
-    let missing = missing.map(|row| format!("docs/metrics.md has no row that begins with {row}"));
+    let missing = missing.map(|row| format!("docs/reference/metrics.md has no row that begins with {row}"));
     let unknown = unknown_names(&page, &rows).into_iter().map(|name| format!("no node exposes {name}"));
     assert_none(&missing.chain(unknown).collect::<Vec<_>>());
 }

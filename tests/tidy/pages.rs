@@ -24,7 +24,7 @@ fn check_code(page: &Text, examples: &[Text]) -> Vec<String> {
 }
 
 /// Returns the Rust items in `text` that a page must quote, each with the path of that page. Such an item starts
-/// after a comment like `// docs/fencing.md shows this.`, and ends at the next closing brace that isn't indented.
+/// after a comment like `// docs/fence/README.md shows this.`, and ends at the next closing brace that isn't indented.
 fn quoted_items(text: &str) -> impl Iterator<Item = (&str, &str)> {
     const SHOWS: &str = ".md shows this";
     text.match_indices(SHOWS).filter_map(|(at, _)| {
@@ -135,7 +135,7 @@ fn a_dead_link_and_uncompiled_code_are_found() {
     assert_eq!(links("[b](b.md#x) [c](https://example.org/c)").collect::<Vec<_>>(), ["b.md#x"]);
     assert!(check_link(&page(""), "b.md#a-title-of-b", read).is_none());
     assert!(check_link(&page(""), "../docs/b.md", read).is_none());
-    assert_eq!(resolve("docs/adapters", "../../crates/a.sql"), "crates/a.sql");
+    assert_eq!(resolve("docs/fence", "../../crates/a.sql"), "crates/a.sql");
     assert_eq!(resolve("", "docs/b.md"), "docs/b.md");
     assert!(check_link(&page(""), "b.md#another", read).is_some());
     assert!(check_link(&page(""), "c.md", read).is_some());

@@ -1,4 +1,4 @@
-// Sends the three calls of docs/http.md: lock, renew and unlock. Each hold has its own session, identified by a random key.
+// Sends the three calls of docs/use/http.md: lock, renew and unlock. Each hold has its own session, identified by a random key.
 
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,4 @@
-// Finds and reads contexts, as docs/contexts.md describes. The client reads its context again for each new connection, which
+// Finds and reads contexts, as docs/use/contexts.md describes. The client reads its context again for each new connection, which
 // a keepalive may need. So the files are read synchronously: an asynchronous read uses Node's thread pool, and would delay the
 // keepalive while the program keeps that pool busy.
 

@@ -1,4 +1,4 @@
-"""Acquires, renews and releases one lock, with the HTTP calls `lock`, `renew` and `unlock` (docs/http.md).
+"""Acquires, renews and releases one lock, with the HTTP calls `lock`, `renew` and `unlock` (docs/use/http.md).
 
 A random session key identifies the acquisition in all three calls. The calls run in the client's background event loop
 (_engine.py). `start` and `end` can be called from any thread, and the futures `granted` and `ended` deliver their results.

@@ -238,7 +238,7 @@ mod tests {
     fn every_variable_is_documented() {
         let files = super::super::CommandFiles::new(Some(""), true).unwrap();
         let values = LockEnv { files: files.environment(), ..LockEnv::example() };
-        let page = include_str!("../../../docs/holder.md");
+        let page = include_str!("../../../docs/use/holder.md");
         for (variable, _) in ExposedLock::new(values).unwrap().environment() {
             assert!(page.contains(&format!("| `{variable}` |")), "{variable}");
             assert!(include_str!("../commands/lock.rs").contains(&format!("  {variable} ")), "{variable}");

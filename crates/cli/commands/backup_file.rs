@@ -1,4 +1,4 @@
-//! Reads and writes backup files (docs/backup.md).
+//! Reads and writes backup files (docs/operate/backup.md).
 //!
 //! Each line of a file is a JSON object. The first line is the header, and one line follows for each item. The last line has
 //! the number of items and the checksum of everything before it.

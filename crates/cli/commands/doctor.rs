@@ -14,7 +14,7 @@ use crate::output::{Output, Tone};
 
 pub(crate) const HELP: &str = "\
 Checks members, versions, disks, limits of open files, clocks, keys, and the endpoints of your context. It changes nothing. \
-docs/doctor.md explains each problem.
+docs/operate/doctor.md explains each problem.
 
 Exit codes: 0 no problems or only warnings, 1 a check failed, 3 no response in time.";
 

@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn all_documented_exit_codes_have_a_meaning() {
-        let page = include_str!("../../../docs/errors.md");
+        let page = include_str!("../../../docs/reference/errors.md");
         let codes = page.split("## Exit codes").nth(1).unwrap().split("\n## ").next().unwrap();
         let cells = codes.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
         let mut seen = 0;

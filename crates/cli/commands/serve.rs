@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn operations_page_lists_every_option() {
-        let page = include_str!("../../../docs/operations.md");
+        let page = include_str!("../../../docs/reference/server.md");
         let serve = ServeArgs::augment_args(clap::Command::new("serve"));
         for flag in serve.get_arguments() {
             let long = flag.get_long().unwrap();

@@ -1,4 +1,4 @@
-//! Manages principals and their rights (`docs/access.md`). Every change needs the right `admin`.
+//! Manages principals and their rights (`docs/secure/access.md`). Every change needs the right `admin`.
 
 use std::time::Duration;
 

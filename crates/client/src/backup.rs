@@ -1,4 +1,4 @@
-//! Reads and restores the lines of a backup (`docs/backup.md`). Both calls need the right `admin`.
+//! Reads and restores the lines of a backup (`docs/operate/backup.md`). Both calls need the right `admin`.
 
 use palisade_proto::v1;
 

@@ -1,6 +1,6 @@
 //! Reads and writes contexts. A context is a JSON file with everything that a client needs to connect to a cluster.
 //!
-//! `docs/contexts.md` describes the file. [`ContextFolder`] is the folder in which a user keeps named contexts.
+//! `docs/use/contexts.md` describes the file. [`ContextFolder`] is the folder in which a user keeps named contexts.
 
 use std::fmt;
 use std::io::{self, Write};

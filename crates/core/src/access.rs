@@ -1,4 +1,4 @@
-//! Callers, and the replicated state of each principal (docs/access.md).
+//! Callers, and the replicated state of each principal (docs/secure/access.md).
 //!
 //! The state contains no secret. An access token contains a principal, a *generation* and a MAC of both, which nodes
 //! verify with the cluster key. The generation identifies the log entry that issued the access token. The lock table

@@ -1,4 +1,4 @@
-//! Rights: what a principal may do with which locks (docs/access.md).
+//! Rights: what a principal may do with which locks (docs/secure/access.md).
 //!
 //! A [`Right`] is a verb and a pattern, such as `acquire orders/*`. Rights only allow, so their order doesn't matter.
 

@@ -88,7 +88,7 @@ pub enum OpenError {
     /// The stored data differs from what was written, or a part is missing.
     #[error(
         "{path} is damaged: {why}. This node may have lost confirmed entries, so it must not continue with this data \
-         (see \"A node lost its data\" in docs/repair.md)",
+         (see \"A node lost its data\" in docs/operate/repair.md)",
         path = path.display()
     )]
     Damaged { path: PathBuf, why: String },

@@ -1,4 +1,4 @@
-//! Compiles and tests the code in `docs/adapters`.
+//! Compiles and tests the code in `docs/fence/adapters`.
 //!
 //! If a comment says that a page "shows this", the code below the comment appears literally in that page.
 //! `tests/tidy/pages.rs` compares the two, so change them together.
@@ -49,7 +49,7 @@ async fn database(name: &str) -> (Arc<server::Server>, Client) {
     (server, client)
 }
 
-// docs/adapters/postgresql.md shows this.
+// docs/fence/adapters/postgresql.md shows this.
 async fn pay(
     orders: &Fence<PostgresMarks>,
     db: &mut Client,
@@ -91,7 +91,7 @@ fn futures_of_a_fence_can_be_spawned() {
 
 #[test]
 fn code_in_postgresql_page_works() {
-    let page = include_str!("../../../docs/adapters/postgresql.md");
+    let page = include_str!("../../../docs/fence/adapters/postgresql.md");
     let cluster = SigningCluster::new(1);
     run(async {
         let (_server, mut db) = database("page").await;
@@ -115,7 +115,7 @@ fn code_in_postgresql_page_works() {
     });
 }
 
-// docs/adapters/README.md shows this.
+// docs/fence/adapters/README.md shows this.
 /// High-water marks in a table of your own: `CREATE TABLE marks (lock text PRIMARY KEY, mark bigint NOT NULL)`.
 struct TableMarks;
 
@@ -170,7 +170,7 @@ fn adapter_in_overview_page_works() {
     });
 }
 
-// docs/adapters/redis.md shows this.
+// docs/fence/adapters/redis.md shows this.
 fn push(
     orders: &Fence<RedisMarks>,
     redis: &mut Connection,
@@ -202,7 +202,7 @@ fn code_in_redis_page_works() {
     assert!(push(&orders, &mut redis, &cluster.exclusive(LOCK, 34), "stale").unwrap_err().is_stale());
 }
 
-// docs/adapters/object-stores.md shows this.
+// docs/fence/adapters/object-stores.md shows this.
 async fn publish(
     manifest: &Fence<ObjectResource>,
     held: &impl HeldLock,

@@ -216,7 +216,7 @@ fn invalid_mark_rejects_every_token_until_it_is_reset() {
     assert_eq!(read(&mut connection).unwrap(), None);
 }
 
-/// The server runs with `appendfsync always`, as `docs/adapters/redis.md` recommends.
+/// The server runs with `appendfsync always`, as `docs/fence/adapters/redis.md` recommends.
 #[test]
 fn marks_survive_a_server_crash() {
     let server = Arc::new(start());

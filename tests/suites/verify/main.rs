@@ -1,4 +1,4 @@
-//! Tests the sample programs in `docs/verify`, which verify sequencers (signed JWTs) in other languages. A verifier reads one
+//! Tests the sample programs in `docs/fence/verify`, which verify sequencers (signed JWTs) in other languages. A verifier reads one
 //! sequencer per line, and prints its token or a line that starts with `rejected`.
 //!
 //! `tls/` checks that programs in other languages can connect to a node with TLS.
@@ -55,7 +55,7 @@ impl Keys {
     fn verify(&self, (name, run, file): (&str, &[&str], &str), lock: &str, texts: &[String]) -> Vec<String> {
         let mut child = Command::new(run[0])
             .args(&run[1..])
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/verify").join(file))
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/fence/verify").join(file))
             .arg(&self.path)
             .args([&self.cluster, lock])
             .stdin(Stdio::piped())

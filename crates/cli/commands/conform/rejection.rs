@@ -1,4 +1,4 @@
-//! The status codes with which a service must reject a write, as described in docs/adapters/services.md.
+//! The status codes with which a service must reject a write, as described in docs/fence/adapters/services.md.
 
 use tonic::Code;
 

@@ -168,7 +168,7 @@ pub enum AcquireError {
     /// No effect: the cluster refused the request for another reason.
     #[error("the cluster refused the request ({name}): {message}")]
     Refused {
-        /// The stable name of the error. `docs/errors.md` lists them.
+        /// The stable name of the error. `docs/reference/errors.md` lists them.
         name: String,
         /// An explanation for people.
         message: String,
@@ -201,7 +201,7 @@ impl AcquireError {
         )
     }
 
-    /// Returns the stable name of the error. `docs/errors.md` lists them.
+    /// Returns the stable name of the error. `docs/reference/errors.md` lists them.
     pub fn name(&self) -> &str {
         let name = match self {
             Self::Refused { name, .. } => return name,

@@ -27,7 +27,7 @@ pub enum ReleaseError {
     /// No effect: the cluster refused the request for another reason.
     #[error("the cluster refused the request ({name}): {message}")]
     Refused {
-        /// The stable name of the error. `docs/errors.md` lists them.
+        /// The stable name of the error. `docs/reference/errors.md` lists them.
         name: String,
         /// An explanation for people.
         message: String,
@@ -96,7 +96,7 @@ pub enum HoldError {
     /// No effect: the cluster refused the request for another reason.
     #[error("the cluster refused the request ({name}): {message}")]
     Refused {
-        /// The stable name of the error. `docs/errors.md` lists them.
+        /// The stable name of the error. `docs/reference/errors.md` lists them.
         name: String,
         /// An explanation for people.
         message: String,

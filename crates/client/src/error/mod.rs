@@ -82,7 +82,7 @@ pub enum OpenError {
     /// No effect: the cluster refused the request.
     #[error("could not open a session ({name}): {message}")]
     Refused {
-        /// The stable name of the error. `docs/errors.md` lists them.
+        /// The stable name of the error. `docs/reference/errors.md` lists them.
         name: String,
         /// An explanation for people.
         message: String,
@@ -132,7 +132,7 @@ pub enum CallError {
     /// then have taken effect, although the cluster refuses the second.
     #[error("the request failed ({name}): {message}")]
     Refused {
-        /// The stable name of the error. `docs/errors.md` lists them.
+        /// The stable name of the error. `docs/reference/errors.md` lists them.
         name: String,
         /// An explanation for people.
         message: String,

@@ -1,4 +1,4 @@
-//! The items of a backup, and the command that restores them (docs/backup.md).
+//! The items of a backup, and the command that restores them (docs/operate/backup.md).
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Restores the items of a backup: settings, lock-delay rules, checkpoints and principals (docs/backup.md).
+//! Restores the items of a backup: settings, lock-delay rules, checkpoints and principals (docs/operate/backup.md).
 //!
 //! Each item has a *change number*: the token base plus the index of the log entry that last changed it (`backup.rs`).
 //! An item is restored only if it is newer than what the table has. Each item gets its own result, so a refused item

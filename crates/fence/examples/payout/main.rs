@@ -100,7 +100,7 @@ async fn connect(database: &str) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-/// Returns triggers that reject writes without a token check, see docs/adapters/postgresql.md.
+/// Returns triggers that reject writes without a token check, see docs/fence/adapters/postgresql.md.
 fn triggers(cluster: &str, lock: &LockName) -> String {
     let lock = lock.as_str().replace('\'', "''");
     let on = |table: &str| {

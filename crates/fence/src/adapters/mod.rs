@@ -26,7 +26,7 @@ use crate::error::FenceError;
 /// A store that keeps data together with the high-water marks of its locks.
 ///
 /// The store only has to run `step` atomically. [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock,
-/// slot and mode, looks up the token floor, counts decisions, and reports rejected holders. `docs/adapters/README.md` shows a
+/// slot and mode, looks up the token floor, counts decisions, and reports rejected holders. `docs/fence/adapters/README.md` shows a
 /// complete implementation.
 ///
 /// `T` is what callers pass to each step, usually their own database transaction. It is `()` if the store runs its own.

@@ -3,7 +3,7 @@
 //!
 //! Marks and data are only as durable as Redis is. With its default settings, a crash loses all writes since the last snapshot,
 //! which can be 1 h old. A failover can lose all writes that were not replicated yet. If Redis loses a raised mark in this way,
-//! it accepts the token of an earlier holder again. `docs/adapters/redis.md` says what to configure. If the whole hash is
+//! it accepts the token of an earlier holder again. `docs/fence/adapters/redis.md` says what to configure. If the whole hash is
 //! missing, all claims and writes fail.
 
 use std::mem;

@@ -16,7 +16,7 @@ pub const PAUSE: Duration = Duration::from_secs(2);
 /// Default of [`RefreshTiming::max_age`].
 ///
 /// A key that was removed from the cluster is still trusted for about this time, or longer if fetches fail. During a key
-/// rotation, the admin waits this long before the new key signs, so that all resources have fetched it (docs/key-rotation.md).
+/// rotation, the admin waits this long before the new key signs, so that all resources have fetched it (docs/secure/key-rotation.md).
 pub const AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Limits how often the keys are fetched.

@@ -87,7 +87,7 @@ pub(crate) enum Decision {
 
 impl FenceStats {
     /// Creates the statistics of a resource with a name. It should be the name that holders list in `fenced_by` when
-    /// they acquire a lock (docs/floor-watch.md).
+    /// they acquire a lock (docs/fence/floor-watch.md).
     pub fn for_resource(resource: ResourceName) -> Self {
         Self { resource: Some(resource), ..Self::default() }
     }

@@ -1,4 +1,4 @@
-//! Compiles and tests the code in `docs/adapters`.
+//! Compiles and tests the code in `docs/fence/adapters`.
 
 use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::LockName;
@@ -22,7 +22,7 @@ fn scope(cluster: &SigningCluster) -> Scope {
     Scope::new(cluster.id(), LockName::new(LOCK).unwrap())
 }
 
-// docs/adapters/sqlite.md shows this.
+// docs/fence/adapters/sqlite.md shows this.
 fn pay(
     orders: &Fence<SqliteMarks>,
     db: &mut Connection,
@@ -38,7 +38,7 @@ fn pay(
 
 #[test]
 fn code_in_sqlite_page_works() {
-    let page = include_str!("../../../../docs/adapters/sqlite.md");
+    let page = include_str!("../../../../docs/fence/adapters/sqlite.md");
     let cluster = SigningCluster::new(1);
     let mut db = Connection::open_in_memory().unwrap();
     let orders = Fence::new(SqliteMarks::create(&db).unwrap(), scope(&cluster));
@@ -56,7 +56,7 @@ fn code_in_sqlite_page_works() {
     assert_eq!(paid, 2);
 }
 
-// docs/adapters/sled.md shows this.
+// docs/fence/adapters/sled.md shows this.
 fn sell(
     orders: &Fence<SledMarks>,
     trees: &(Tree, Tree),
@@ -87,7 +87,7 @@ fn code_in_sled_page_works() {
     assert_eq!((trees.0.len(), trees.1.len()), (1, 0));
 }
 
-// docs/adapters/files.md shows this.
+// docs/fence/adapters/files.md shows this.
 fn add(orders: &Fence<FileResource>, held: &impl HeldLock, line: &str) -> Result<(), FenceError> {
     orders.claim_and_read(held, |file| file.read())?; // from now on, older holders are rejected
     orders.write(held, |file| file.append(line.as_bytes())) // fails if a newer holder has claimed or written

@@ -1,5 +1,5 @@
 //! Converts the requests that manage principals to log commands, and builds the errors for callers that aren't
-//! authenticated or lack a right (docs/access.md).
+//! authenticated or lack a right (docs/secure/access.md).
 
 use palisade_core::access::{Account, Denial, Target};
 use palisade_core::command::{AccessChange, ChangeAccess, Command, NewCredential, NewLimits};

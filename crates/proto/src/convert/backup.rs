@@ -1,4 +1,4 @@
-//! Converts between the lines of a backup file and the items of the lock table (docs/backup.md).
+//! Converts between the lines of a backup file and the items of the lock table (docs/operate/backup.md).
 //!
 //! Each line is a JSON object. Start with `Line`: a backup creates it from a `BackupItem`, and a restore checks it and
 //! converts it back with `Line::to_item`. The `Saved…` types define how values look in the file.

@@ -1,5 +1,5 @@
 //! Converts the messages of floor watches. A floor watch streams the token floor of each slot to a resource: the lowest
-//! token that can still be valid (docs/floor-watch.md).
+//! token that can still be valid (docs/fence/floor-watch.md).
 
 use palisade_core::floors::{FloorState, SlotFloor};
 use palisade_core::ids::{LockName, ResourceName, Slot};

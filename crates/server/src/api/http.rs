@@ -1,4 +1,4 @@
-//! Routes all requests on the client port, and implements the HTTP API (docs/http.md).
+//! Routes all requests on the client port, and implements the HTTP API (docs/use/http.md).
 //!
 //! `POST /v1/<operation>` takes the request message of an operation as JSON. Operations that only read also accept `GET` with a
 //! query string. The other paths serve health checks, metrics, the web console and the public keys.
@@ -92,7 +92,9 @@ async fn not_found(request: Request) -> Response {
 }
 
 fn unknown_call(method: &Method, path: &str) -> v1::Error {
-    error::unknown_call(format!("there is no {method} {path}; see docs/http.md for the list of operations"))
+    error::unknown_call(format!(
+        "there is no {method} {path}; see docs/use/http.md for the list of operations"
+    ))
 }
 
 /// The request of an operation, as it was received.

@@ -1,4 +1,4 @@
-//! Implements `lock` and `renew`, which scripts and small programs use instead of sessions (docs/http.md).
+//! Implements `lock` and `renew`, which scripts and small programs use instead of sessions (docs/use/http.md).
 //!
 //! `lock` opens a session with the caller's `key`, a secret that the caller has chosen. Then it acquires the lock, always with
 //! the same request number. Both steps are idempotent, so the caller can retry a call, even at another node.

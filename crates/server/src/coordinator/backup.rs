@@ -1,4 +1,4 @@
-//! Reads the pages of a backup, and proposes restores (docs/backup.md).
+//! Reads the pages of a backup, and proposes restores (docs/operate/backup.md).
 //!
 //! A backup is not a consistent snapshot: the table can change between two pages. That does no harm, because the items don't
 //! depend on each other. Each item says when it was changed, and a restore keeps the newest version.

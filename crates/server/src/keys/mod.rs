@@ -1,4 +1,4 @@
-//! The cluster key, and everything that a node derives from it (`docs/security.md`).
+//! The cluster key, and everything that a node derives from it (`docs/secure/README.md`).
 //!
 //! Read [`ClusterKey`] first: it is the content of the file `cluster.key`, which is the same on all nodes. The file has one
 //! secret, or two during a rotation. From each secret, a node derives:

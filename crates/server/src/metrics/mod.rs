@@ -1,4 +1,4 @@
-//! The metrics of a node. [`Metrics`] declares each one; `docs/metrics.md` explains them to users.
+//! The metrics of a node. [`Metrics`] declares each one; `docs/reference/metrics.md` explains them to users.
 //!
 //! Every node applies every log entry, but only the leader counts the entry's events, such as grants. So the sum over all nodes
 //! counts each event once. A restarted node applies old entries again, but it doesn't lead at that time, so it counts nothing

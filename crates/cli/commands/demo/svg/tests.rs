@@ -20,11 +20,11 @@ fn structure(picture: &str) -> Vec<String> {
 
 #[test]
 fn the_picture_in_the_docs_is_up_to_date() {
-    let picture = include_str!("../../../../../docs/paused-holder.svg");
+    let picture = include_str!("../../../../../docs/images/paused-holder.svg");
     assert_eq!(
         structure(picture),
         structure(&draw(&recording())),
-        "update the picture: palisade demo --svg docs/paused-holder.svg"
+        "update the picture: palisade demo --svg docs/images/paused-holder.svg"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Tests of principals, their credentials and their rights (docs/access.md).
+//! Tests of principals, their credentials and their rights (docs/secure/access.md).
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
 //! a lock.

@@ -1,4 +1,4 @@
-//! Tests of restoring a backup (docs/backup.md).
+//! Tests of restoring a backup (docs/operate/backup.md).
 //!
 //! Most tests take a backup of the cluster `old`, and restore it into the cluster `new`, which was bootstrapped later.
 //! The field `changed` of an item is its version: the token base plus the index of the entry that last changed it.

@@ -15,12 +15,12 @@ pub struct Row {
     /// The exit code of the CLI. Commands that run another program, such as `palisade lock`, have their own codes.
     pub exit: u8,
     pub meaning: &'static str,
-    /// What the caller should do, as Markdown for `docs/errors.md`.
+    /// What the caller should do, as Markdown for `docs/reference/errors.md`.
     pub advice: &'static str,
 }
 
 impl ErrorName {
-    /// Returns the row of an error. `docs/errors.md` has the same rows.
+    /// Returns the row of an error. `docs/reference/errors.md` has the same rows.
     pub const fn row(self) -> Row {
         match self {
             Self::SessionUnknown => Row {

@@ -1,3 +1,3 @@
-# Prepares the test of docs/first-cluster.md. The functions are in tests/suites/docs/machine.sh.
+# Prepares the test of docs/start.md. The functions are in tests/suites/docs/machine.sh.
 add_three_machines
 run_servers_in_background

@@ -11,7 +11,7 @@ import java.util.Set;
 import java.util.stream.Stream;
 
 /**
- * The content of a context file and of the files that it names (docs/contexts.md). Missing fields are empty strings.
+ * The content of a context file and of the files that it names (docs/use/contexts.md). Missing fields are empty strings.
  *
  * @param file the absolute path, or null if the client has only endpoints
  */

@@ -6,7 +6,7 @@ import java.util.Map;
 /**
  * A request that takes effect only once, however often it is sent.
  *
- * @param operation the last part of the path, such as {@code renew} for {@code /v1/renew} (docs/http.md)
+ * @param operation the last part of the path, such as {@code renew} for {@code /v1/renew} (docs/use/http.md)
  * @param hedgeDelayMillis how long to wait for one node before asking the next one as well
  */
 record Request(String operation, Map<String, Object> fields, long hedgeDelayMillis) {

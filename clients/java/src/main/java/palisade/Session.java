@@ -13,7 +13,7 @@ import java.util.function.Consumer;
 import palisade.Call.Persistence;
 
 /**
- * The session of one lock, from the first request until the release. It makes the calls lock, renew and unlock (docs/http.md),
+ * The session of one lock, from the first request until the release. It makes the calls lock, renew and unlock (docs/use/http.md),
  * which identify the session by a random key. After the grant, {@link Lock} decides when to renew and to release.
  */
 final class Session {

@@ -1,4 +1,4 @@
-# Prepares the test that runs the commands of docs/drill.md.
+# Prepares the test that runs the commands of docs/fence/drill.md.
 
 # The first command of the page needs a cluster, a service and a job.
 start_dev_cluster

@@ -1,4 +1,4 @@
-# Starts Redis for the test that runs the commands of docs/adapters/redis.md.
+# Starts Redis for the test that runs the commands of docs/fence/adapters/redis.md.
 redis-server --save '' &> redis.log &
 wait_until redis-cli ping
 # Without -e, redis-cli exits with 0 even if Redis returns an error.

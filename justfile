@@ -28,9 +28,9 @@ seed SEED:
 # Run the long tests: more seeds and cases, and every checker on broken code; takes hours on two cores
 nightly:
     PALISADE_SIM_SEEDS=200 PALISADE_PROPERTY_CASES=200000 PALISADE_FENCE_RUNS=10000 PALISADE_STORE_RUNS=500 .ci/run
-    tests/kubernetes/run
+    tests/suites/kubernetes/run
     for prove in scripts/prove-*.sh; do "$prove" || exit 1; done
-    tests/migrating/consul
+    tests/suites/migrating/consul
     just deny
     just peers
     cargo run --release --locked -- demo

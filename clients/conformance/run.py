@@ -8,6 +8,9 @@ import signal
 import sys
 import time
 import traceback
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support"))
 
 # Each import adds its scenarios.
 import locking  # noqa: F401

@@ -9,7 +9,7 @@
 //! - `steps` draws random steps, `commands` turns them into commands, and `compare` compares the results.
 //! - [`reference`] has the state of the reference. The remaining files implement its commands and queries.
 //!
-//! `scripts/prove-properties.sh` breaks the lock table on purpose and checks that this test notices.
+//! `tests/mutants/prove` breaks the lock table on purpose and checks that this test notices.
 
 mod admin;
 mod commands;

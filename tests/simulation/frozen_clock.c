@@ -1,5 +1,5 @@
 // Makes `clock_gettime` return a constant time in a process that loads this library with LD_PRELOAD. The simulation needs this
-// to be repeatable, because a dependency reads the real clock. See `build_frozen_clock` in tests/simulation.rs.
+// to be repeatable, because a dependency reads the real clock. See `build_frozen_clock` in tests/simulation/main.rs.
 
 #include <time.h>
 

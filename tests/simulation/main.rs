@@ -57,8 +57,10 @@ fn check(seed: u64) {
 /// and then answers late frames differently. So with a running clock, a run would depend on the speed of the machine.
 fn build_frozen_clock() -> TempDir {
     let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (source, library) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frozen_clock.c"), folder.path().join("frozen_clock.so"));
+    let (source, library) = (
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/frozen_clock.c"),
+        folder.path().join("frozen_clock.so"),
+    );
     assert!(
         Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status().unwrap().success()
     );

@@ -3,7 +3,7 @@
 Tests in Python use `Cluster`. For other tests, this script starts a cluster and runs a command, which finds the cluster through
 PALISADE_CONTEXT:
 
-    python3 clients/conformance/cluster.py COMMAND...
+    python3 tests/support/cluster.py COMMAND...
 
 PALISADE_BIN names the program `palisade`. The default is the debug build.
 """

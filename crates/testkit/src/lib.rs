@@ -1,6 +1,7 @@
 //! Tools for tests and benchmarks. The product doesn't contain this crate.
 //!
 //! - `cluster` runs nodes as real processes, which a test can kill or pause. [`process`] runs a single one.
+//! - `live` starts such a cluster for a test, and has the clients that talk to it.
 //! - `sim` runs a whole cluster with clients on a simulated network, clock and disk.
 //! - `history` checks what happened in a simulation.
 //! - [`measure`] records latencies and the resources that processes use.
@@ -9,6 +10,8 @@
 pub mod cluster;
 #[cfg(feature = "simulation")]
 pub mod history;
+#[cfg(feature = "simulation")]
+pub mod live;
 pub mod measure;
 pub mod process;
 #[cfg(feature = "simulation")]

@@ -6,12 +6,12 @@ use std::process::Command;
 
 use futures_util::future::join_all;
 use palisade_client::{Client, ClientConfig, Context};
+use palisade_testkit::live::{Live, Script, eventually, hold};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::live::{Live, Script, eventually, hold};
-use crate::security::principals::{HOUR, add, call, lock_as, start_with_worker};
-use crate::security::secrets::forms;
+use crate::cluster::security::principals::{HOUR, add, call, lock_as, start_with_worker};
+use crate::cluster::security::secrets::forms;
 
 /// Runs a command and checks its exit code. Returns its stdout and its stderr.
 pub(super) async fn output_of(command: Command, code: i32) -> (String, String) {

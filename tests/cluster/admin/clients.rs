@@ -12,10 +12,9 @@ use palisade_client::{
     CallError, Client, ClientConfig, Context, CredentialKind, LostReason, OpenError, Principal, SessionState,
     Watch,
 };
+use palisade_testkit::live::{Live, eventually, hold, name, soon};
 use tokio::process::Command;
 use tokio::time::timeout;
-
-use crate::live::{Live, eventually, hold, name, soon};
 
 const TTL: Duration = Duration::from_secs(60);
 /// A client tries all nodes several times in this time.

@@ -8,8 +8,7 @@ use std::time::Duration;
 use palisade_client::{Client, LockGuard, Session};
 use palisade_core::token::Token;
 use palisade_proto::v1;
-
-use crate::live::{Live, eventually, hold};
+use palisade_testkit::live::{Live, eventually, hold};
 
 /// A client that holds a lock during a whole test. It shows that changes of the members lose no lock and never lower the tokens.
 pub(super) struct Witness {

@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, palisade};
+
 use super::backup::{
     assert_fails, assert_work_continues, configure, items, output_of, run, save_checkpoints,
 };
-use crate::live::{Live, WAIT_TIMEOUT, eventually, palisade};
-use crate::security::principals::{HOUR, start_with_worker};
+use crate::cluster::security::principals::{HOUR, start_with_worker};
 
 /// Runs the commands of one step of the help page, on n1.
 async fn follow_step(live: &Live, number: u32) {

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, eventually, hold};
 use serde_json::Value;
-
-use crate::live::{Live, eventually, hold};
 
 /// Runs `palisade` with the arguments in `line`. Returns its exit code, and its stdout followed by its stderr.
 pub(super) async fn run(live: &Live, line: &str) -> (i32, String) {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually};
+
 use super::status::{wait_for_output, wait_ready};
-use crate::faults::load::Load;
-use crate::live::{Live, WAIT_TIMEOUT, eventually};
+use crate::cluster::faults::load::Load;
 
 /// The words to put before `palisade serve` so that it runs as the current release, which supports only cluster version 1.
 const OLD: &[&str] = &[];

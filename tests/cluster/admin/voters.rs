@@ -6,10 +6,10 @@ use std::process::Output;
 use std::time::Duration;
 
 use palisade_proto::v1::{self, lock_service_client::LockServiceClient};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually};
 use tokio::time::timeout;
 
 use super::joining::Witness;
-use crate::live::{Live, WAIT_TIMEOUT, eventually};
 
 /// Runs `palisade admin`.
 async fn admin(live: &Live, line: &str) -> Output {

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use palisade_proto::v1;
+use palisade_testkit::live::{Http, Live, eventually, get, name, new_key, soon};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-use crate::live::{Http, Live, eventually, get, name, new_key, soon};
-use crate::security::principals::{HOUR, add, call, lock_as};
+use crate::cluster::security::principals::{HOUR, add, call, lock_as};
 
 /// Sends a request with these headers, and without an access token.
 async fn send(live: &Live, request: &str, headers: &str) -> Http {

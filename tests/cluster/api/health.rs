@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use palisade_fence::keys::KeySet;
 use palisade_fence::verifier::Verifier;
+use palisade_testkit::live::{Live, eventually, get, hold, name};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::live::{Live, eventually, get, hold, name};
-
 /// Returns the metrics that `docs/reference/metrics.md` lists.
 fn documented_metrics() -> Vec<String> {
-    let page = include_str!("../docs/reference/metrics.md");
+    let page = include_str!("../../../docs/reference/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `palisade_"));
     rows.filter_map(|row| Some(format!("palisade_{}", row.split_once('`')?.0))).collect()
 }

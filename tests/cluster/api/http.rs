@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{
+    Http, Live, Script, eventually, get, hold, holder, name, new_key, post, post_as, soon,
+};
 use serde_json::{Value, json};
-
-use crate::live::{Http, Live, Script, eventually, get, hold, holder, name, new_key, post, post_as, soon};
 
 /// Returns the status and the name of an error.
 fn status_and_error(response: &Http) -> (u16, String) {

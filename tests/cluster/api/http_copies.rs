@@ -2,10 +2,9 @@
 //! (`key`) if a node responds slowly, so several copies of the call can be in flight. Together, they must act as one request.
 
 use futures_util::future::join_all;
+use palisade_testkit::live::{Http, Live, eventually, get, merged, new_key, post};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-
-use crate::live::{Http, Live, eventually, get, merged, new_key, post};
 
 /// The TTL is so long that no lease ends during a test. With the option `poll`, a call that is still waiting returns status 202
 /// after a third of the TTL. That doesn't happen during a test either.

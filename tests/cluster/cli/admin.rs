@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use palisade_client::LostReason;
 use palisade_core::reply::EndReason;
+use palisade_testkit::live::{Live, hold, name, soon};
 use serde_json::Value;
 
 use super::palisade;
-use crate::live::{Live, hold, name, soon};
 
 fn admin(live: &Live, arguments: &[&str]) -> Output {
     let mut command = palisade();

@@ -1,8 +1,7 @@
 //! Tests `palisade bench` on a real cluster. The test checks that the command works, not how fast the cluster is.
 
+use palisade_testkit::live::{Live, eventually};
 use serde_json::Value;
-
-use crate::live::{Live, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_workload_is_measured_and_leaves_no_locks() {

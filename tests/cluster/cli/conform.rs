@@ -9,10 +9,10 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::Output;
 
+use palisade_testkit::live::{Live, Service};
 use serde_json::Value;
 
 use super::palisade;
-use crate::live::{Live, Service};
 
 const LOCK: &str = "orders/shard-7";
 

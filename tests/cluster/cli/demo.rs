@@ -3,13 +3,13 @@
 
 use std::process::{Output, Stdio};
 
+use palisade_testkit::live::{Turn, eventually, get, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::AsyncBufReadExt;
 
 use super::palisade;
-use crate::live::{Turn, eventually, get, soon};
 
 /// Runs the demo. Its temporary files are below the returned directory.
 fn demo(arguments: &[&str]) -> (Output, TempDir) {

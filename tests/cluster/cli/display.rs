@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, hold};
+
 use super::terminal::{COLUMNS, Terminal};
-use crate::live::{Live, hold};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn top_filters_by_prefix_and_restores_the_terminal() {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::process::Output;
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, name};
 use serde_json::Value;
 
 use super::palisade;
-use crate::live::{Live, name};
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
 const LEFT_OUT: [&str; 17] = [

@@ -8,12 +8,12 @@
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use palisade_testkit::live::{Live, Service, eventually, example, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::wrapper::count_processes;
-use crate::live::{Live, Service, eventually, example, soon};
 
 const LOCK: &str = "orders/shard-7";
 /// By default, the drill freezes the first run after 1 s. This flag gives the run enough time to freeze itself or to end.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use palisade_core::ids::Slot;
 use palisade_core::token::Token;
+use palisade_testkit::live::{Live, eventually, name};
 use serde_json::Value;
 
 use super::wrapper::Wrapper;
-use crate::live::{Live, eventually, name};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn observer_sees_each_leader_with_its_value_and_token() {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use palisade_core::ids::Slot;
 use palisade_core::token::Token;
+use palisade_testkit::live::{Live, eventually, hold, holder, name};
 
 use super::palisade;
 use super::wrapper::{WRAPPERS, Wrapper};
-use crate::live::{Live, eventually, hold, holder, name};
 
 /// Starts `palisade`. Each of its writes to stderr fails.
 fn start_with_failing_stderr(live: &Live, arguments: &[&str]) -> Wrapper {

@@ -7,11 +7,10 @@
 use std::time::{Duration, Instant};
 
 use palisade_client::Client;
+use palisade_testkit::live::{Live, eventually, holder, name};
 
 use super::wrapper::{WRAPPERS, Wrapper, run_lock, run_wrapper};
 use palisade_proto::v1;
-
-use crate::live::{Live, eventually, holder, name};
 
 async fn is_held(client: &Client, lock: &str) -> bool {
     holder(&client.get_lock(&name(lock)).await.unwrap()).is_some()

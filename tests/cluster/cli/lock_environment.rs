@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, holder, name};
+
 use super::palisade;
 use super::wrapper::Wrapper;
-use crate::live::{Live, holder, name};
 
 /// Prints the environment, and the content and permissions of the sequencer file. Then it runs `palisade check` (`$0` is the
 /// program), which must find the sequencer and the cluster in the environment. An empty line ends the output.

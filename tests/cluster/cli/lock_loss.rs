@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, eventually, name};
 use rustix::process::Signal;
 
 use super::wrapper::{Wrapper, count_processes};
-use crate::live::{Live, eventually, name};
 
 /// A command with a child process. Both ignore SIGTERM. The command prints its process ID, which is also the ID of its group, and
 /// takes a path as its argument `$0`. When the lock is lost, the pipe `PALISADE_LOST_FD` is closed. Then `cat` ends, and the
@@ -53,12 +53,16 @@ async fn palisade_paused_past_its_lease_stops_its_command() {
     wrapper.signal(Signal::STOP);
     // The paused process sends no keepalives, so its lease ends and another client gets the lock.
     let session = client.open_session().await.unwrap();
-    let guard = crate::live::hold(&session, "jobs").await;
+    let guard = palisade_testkit::live::hold(&session, "jobs").await;
     wrapper.signal(Signal::CONT);
     assert_eq!(wrapper.code().await, Some(123));
     assert_eq!(count_processes(|_, process_group| process_group == group), 0);
     let view = client.get_lock(guard.lock()).await.unwrap();
-    assert_eq!(crate::live::holder(&view).unwrap().1, guard.token().get(), "the new holder keeps the lock");
+    assert_eq!(
+        palisade_testkit::live::holder(&view).unwrap().1,
+        guard.token().get(),
+        "the new holder keeps the lock"
+    );
     client.close().await;
 }
 
@@ -84,6 +88,6 @@ async fn command_does_not_outlive_palisade() {
     })
     .await;
     let view = client.get_lock(&name("jobs")).await.unwrap();
-    assert!(crate::live::holder(&view).is_some(), "{view:?}");
+    assert!(palisade_testkit::live::holder(&view).is_some(), "{view:?}");
     client.close().await;
 }

@@ -3,12 +3,12 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, soon};
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 
 use super::palisade;
 use super::wrapper::{Wrapper, code_and_stderr};
-use crate::live::{Live, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nested_request_for_the_same_lock_fails() {

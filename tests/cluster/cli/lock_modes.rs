@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use palisade_client::Client;
 use palisade_proto::v1;
+use palisade_testkit::live::{Live, eventually, name};
 use serde_json::Value;
 
 use super::wrapper::{Wrapper, run_lock};
-use crate::live::{Live, eventually, name};
 
 async fn view(client: &Client, lock: &str) -> v1::Lock {
     client.get_lock(&name(lock)).await.unwrap()

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, eventually, hold, name};
 use rustix::process::Signal;
 
 use super::wrapper::{WRAPPERS, Wrapper};
-use crate::live::{Live, eventually, hold, name};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signals_are_forwarded_to_the_command() {
@@ -57,6 +57,6 @@ async fn signal_ends_the_wait_and_leaves_the_queue() {
     guard.check().unwrap();
     guard.release().await.unwrap();
     let view = client.get_lock(&name("jobs")).await.unwrap();
-    assert_eq!(crate::live::holder(&view), None, "an ended process gets no lock");
+    assert_eq!(palisade_testkit::live::holder(&view), None, "an ended process gets no lock");
     client.close().await;
 }

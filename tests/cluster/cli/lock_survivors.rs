@@ -8,10 +8,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use palisade_testkit::live::{Live, eventually, holder, name};
 use rustix::process::{Pid, Signal};
 
 use super::wrapper::{WRAPPERS, Wrapper, count_processes};
-use crate::live::{Live, eventually, holder, name};
 
 /// The reason why `palisade lock` ends.
 #[derive(Clone, Copy, Debug)]

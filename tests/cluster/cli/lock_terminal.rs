@@ -4,11 +4,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, eventually, hold, holder, name, soon};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::terminal::Terminal;
 use super::wrapper::{Wrapper, code_and_stderr};
-use crate::live::{Live, eventually, hold, holder, name, soon};
 
 /// A script that reads a line, and prints it in angle brackets. So tests can distinguish it from the typed text, which the
 /// terminal shows as well.

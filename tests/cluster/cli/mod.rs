@@ -26,4 +26,4 @@ mod watching;
 mod without_cluster;
 mod wrapper;
 
-use crate::live::palisade;
+use palisade_testkit::live::palisade;

@@ -9,9 +9,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::pty::{Winsize, openpty};
+use palisade_testkit::live::{Live, eventually, soon};
 use parking_lot::Mutex;
-
-use crate::live::{Live, eventually, soon};
 
 /// The width of the terminal.
 pub(super) const COLUMNS: u16 = 70;
@@ -87,7 +86,7 @@ impl Terminal {
         // Give up before `eventually` does, so that the message contains the screen.
         tokio::select! {
             () = eventually(text, shown) => {}
-            () = tokio::time::sleep(crate::live::WAIT_TIMEOUT / 2) => panic!("no {text:?} in: {}", seen()),
+            () = tokio::time::sleep(palisade_testkit::live::WAIT_TIMEOUT / 2) => panic!("no {text:?} in: {}", seen()),
         }
     }
 

@@ -4,12 +4,12 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use palisade_testkit::live::{Live, eventually, get, hold, holder, name, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::palisade;
-use crate::live::{Live, eventually, get, hold, holder, name, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_option_prints_each_json_result_on_one_line() {

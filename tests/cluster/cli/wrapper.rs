@@ -3,11 +3,10 @@
 
 use std::process::{Command, Stdio};
 
+use palisade_testkit::live::{Live, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr, ChildStdout};
-
-use crate::live::{Live, soon};
 
 /// A running `palisade lock` or `palisade elect`. Dropping it kills the process.
 pub(super) struct Wrapper {

@@ -6,8 +6,9 @@ use palisade_proto::v1;
 use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-
-use crate::live::{Live, Received, WAIT, acquire, eventually, get, hold, holder, name, open_session, soon};
+use palisade_testkit::live::{
+    Live, Received, WAIT, acquire, eventually, get, hold, holder, name, open_session, soon,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_whose_session_expired_is_skipped() {

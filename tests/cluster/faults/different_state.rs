@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use palisade_raft::{FileSnapshots, SnapshotStore};
-
-use crate::live::{Live, eventually, hold};
+use palisade_testkit::live::{Live, eventually, hold};
 
 /// Changes "original" to "Original" in the newest snapshot of a stopped node, and gives the file valid checksums.
 fn alter_snapshot(live: &Live, node: usize) {

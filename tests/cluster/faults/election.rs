@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use palisade_client::{Client, ClientConfig, Leader, Leadership};
+use palisade_testkit::live::{Live, eventually, name};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-
-use crate::live::{Live, eventually, name};
 
 const CANDIDATES: usize = 5;
 /// Duration of the test in seconds. The environment variable `PALISADE_ELECTION_SECONDS` overrides it.

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use palisade_client::AcquireError;
 use palisade_proto::v1::request::Op;
-
-use crate::live::{Live, TRY, acquire, eventually, hold, holder, name, open_session, soon};
+use palisade_testkit::live::{Live, TRY, acquire, eventually, hold, holder, name, open_session, soon};
 
 /// The lock-delay of the killed holder. The leader must be killed before it has passed.
 const LOCK_DELAY: Duration = Duration::from_secs(4);

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use crate::live::{Live, eventually, hold};
+use palisade_testkit::live::{Live, eventually, hold};
 
 fn number(document: &serde_json::Value, field: &str) -> u64 {
     document[field].as_u64().unwrap_or_else(|| panic!("{field}: {document}"))

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use palisade_client::{AcquireError, LostReason, Session};
 use palisade_core::ids::TaskName;
 use palisade_core::reply::EndReason;
-
-use crate::live::{Live, eventually, hold, name, soon};
+use palisade_testkit::live::{Live, eventually, hold, name, soon};
 
 const TTL: Duration = Duration::from_secs(60);
 

@@ -6,8 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use palisade_testkit::cluster::ProcessCluster;
-
-use crate::live::{Live, eventually};
+use palisade_testkit::live::{Live, eventually};
 
 /// A node with a wrong configuration.
 struct Misconfigured {
@@ -93,6 +92,6 @@ async fn a_single_node_logs_that_it_has_no_redundancy() {
     assert!(live.cluster.log(0).contains("has only one node"), "{}", live.cluster.log(0));
     let client = live.client(Duration::from_secs(10));
     let session = client.open_session().await.unwrap();
-    crate::live::hold(&session, "orders").await.release().await.unwrap();
+    palisade_testkit::live::hold(&session, "orders").await.release().await.unwrap();
     client.close().await;
 }

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
-
-use crate::live::{
+use palisade_testkit::live::{
     Live, Received, TRY, acknowledges, acquire, error_name, eventually, get, open_session, soon,
 };
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use palisade_testkit::live::Live;
+
 use super::load::Load;
-use crate::live::Live;
 
 const KILLS: usize = 10;
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-
-use crate::live::{Live, WAIT, acquire, error_name, hold, holder, open_session, release};
+use palisade_testkit::live::{Live, WAIT, acquire, error_name, hold, holder, open_session, release};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_release_fails_and_names_the_new_holder() {

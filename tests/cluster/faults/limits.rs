@@ -7,15 +7,14 @@ use std::time::Duration;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
+use palisade_testkit::live::{
+    Live, Raw, Received, TRY, WAIT, WAIT_TIMEOUT, acquire, error_name, eventually, get, hold, name, new_key,
+    open_session, post, post_as, soon,
+};
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tonic::Code;
-
-use crate::live::{
-    Live, Raw, Received, TRY, WAIT, WAIT_TIMEOUT, acquire, error_name, eventually, get, hold, name, new_key,
-    open_session, post, post_as, soon,
-};
 
 /// Checks that the node is ready, and that a client can acquire and release a lock.
 async fn assert_unharmed(live: &Live, what: &str) {

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use palisade_client::{AcquireError, Client, LockGuard, ReleaseError};
 use palisade_core::ids::AcquisitionId;
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually, holder, name};
 use tokio::task::JoinSet;
-
-use crate::live::{Live, WAIT_TIMEOUT, eventually, holder, name};
 
 /// Much longer than a failover, so no session expires.
 const TTL: Duration = Duration::from_secs(60);

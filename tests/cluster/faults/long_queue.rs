@@ -8,9 +8,8 @@ use palisade_client::{Client, ClientConfig, Session, Watch};
 use palisade_core::ids::AcquisitionId;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_event::Kind;
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, hold, name, soon};
 use tokio::task::JoinSet;
-
-use crate::live::{Live, WAIT_TIMEOUT, hold, name, soon};
 
 const WAITERS: usize = 1_000;
 /// The leader is killed after this number of grants.

@@ -5,9 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use palisade_testkit::live::{Caller, Job, Live, RawSession, Script, TRY, acquire, new_key, status_name};
 use serde_json::json;
-
-use crate::live::{Caller, Job, Live, RawSession, Script, TRY, acquire, new_key, status_name};
 
 /// Starts `palisade lock` with a lease that outlives the test.
 fn lock(live: &Live, script: &str) -> Job {

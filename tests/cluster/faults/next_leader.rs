@@ -6,9 +6,8 @@
 use std::time::{Duration, Instant};
 
 use palisade_client::Session;
+use palisade_testkit::live::{Live, eventually, hold, name, soon};
 use rustix::process::Signal;
-
-use crate::live::{Live, eventually, hold, name, soon};
 
 /// With this TTL, the client sends a keepalive only every 20 s, and it probes its connection after 10 s. Both come too late for
 /// these tests, so the client must notice the stopped leader in another way.

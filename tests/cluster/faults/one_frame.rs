@@ -7,8 +7,9 @@ use palisade_proto::v1;
 use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-
-use crate::live::{Live, RawSession, Received, WAIT, WAIT_TIMEOUT, acquire, open_session, release};
+use palisade_testkit::live::{
+    Live, RawSession, Received, WAIT, WAIT_TIMEOUT, acquire, open_session, release,
+};
 
 /// Number of sessions on the stream.
 const SESSIONS: usize = 333;

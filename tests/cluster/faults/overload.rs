@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, Session, SessionState};
+use palisade_testkit::live::{Live, get, hold, name};
 use tokio::task::JoinSet;
-
-use crate::live::{Live, get, hold, name};
 
 /// Number of clients that flood the cluster, distributed over the nodes.
 const FLOOD_CLIENTS: usize = 9;

@@ -18,11 +18,11 @@ use palisade_raft::{Engine, FlushMeter, Identity, Observer, OpenError, Replica};
 use palisade_server::{
     Failure, InitialMember, KeySource, Node, NodeStorage, ServerConfig, Storage, keep_running,
 };
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, eventually};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::load::Load;
-use crate::live::{Live, WAIT_TIMEOUT, eventually};
 
 /// The index of the node that panics. It runs in the process of the test, so that the test can wrap its storage engine. The
 /// other nodes are separate processes.

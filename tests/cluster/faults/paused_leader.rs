@@ -6,8 +6,7 @@
 use std::time::{Duration, Instant};
 
 use palisade_proto::v1::request::Op;
-
-use crate::live::{
+use palisade_testkit::live::{
     Live, Received, TRY, WAIT_TIMEOUT, acknowledges, acquire, error_name, eventually, hold, holder,
     open_session,
 };

@@ -3,8 +3,9 @@
 //! A real power failure also loses data that was written but not yet flushed to the disk. This test doesn't, because the
 //! operating system keeps running. The test suite `durability` checks the flushes.
 
+use palisade_testkit::live::Live;
+
 use super::load::Load;
-use crate::live::Live;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_all_nodes_loses_nothing_acknowledged() {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use palisade_proto::v1;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-
-use crate::live::{
+use palisade_testkit::live::{
     Caller, Live, WAIT, acquire, error_name, eventually, hold, holder, name, open_session, release, soon,
 };
 

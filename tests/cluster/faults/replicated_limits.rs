@@ -5,9 +5,8 @@
 //!
 //! A `Script` is a session that a test uses through the HTTP API.
 
+use palisade_testkit::live::{Http, Live, Script, eventually, get, merged, new_key, post};
 use serde_json::{Value, json};
-
-use crate::live::{Http, Live, Script, eventually, get, merged, new_key, post};
 
 async fn call(live: &Live, operation: &str, body: Value) -> Http {
     post(live.address(0), &format!("/v1/{operation}"), &body).await.expect("a response")

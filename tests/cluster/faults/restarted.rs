@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, LockGuard, Session};
 use palisade_host::LockedFile;
+use palisade_testkit::live::{Live, eventually, hold, soon};
 use tokio::runtime::{Builder, Runtime};
-
-use crate::live::{Live, eventually, hold, soon};
 
 /// Stands for a client process. Dropping it ends all its tasks without any clean-up.
 struct Process {

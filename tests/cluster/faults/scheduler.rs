@@ -3,9 +3,8 @@
 
 use std::path::Path;
 
+use palisade_testkit::live::{Job, Live, example};
 use rustix::process::Signal;
-
-use crate::live::{Job, Live, example};
 
 fn start(live: &Live, name: &str, file: &Path, more: &[&str]) -> Job {
     let context = live.save(&live.root_context()).display().to_string();

@@ -6,8 +6,7 @@ use std::time::Duration;
 use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
-
-use crate::live::{Live, eventually, name, soon};
+use palisade_testkit::live::{Live, eventually, name, soon};
 
 /// Number of sequencers in one call.
 const BATCH: usize = 32;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::live::{Live, eventually, hold, holder};
+use palisade_testkit::live::{Live, eventually, hold, holder};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
@@ -33,7 +33,7 @@ async fn sessions_and_locks_survive_a_restart_of_all_nodes() {
     assert_eq!(view.queue.len(), 1, "the waiter is still in the queue");
     let before = guard.token();
     guard.release().await.unwrap();
-    let next = crate::live::soon("the waiter is granted", waiting).await.unwrap().unwrap();
+    let next = palisade_testkit::live::soon("the waiter is granted", waiting).await.unwrap().unwrap();
     assert!(next.token() > before);
     client.close().await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::live::{Live, WAIT_TIMEOUT};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT};
 
 /// How long the leader runs between two pauses.
 const RUN_TIME: Duration = Duration::from_millis(40);

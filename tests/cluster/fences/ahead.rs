@@ -12,11 +12,11 @@ use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::keys::KeySet;
 use palisade_fence::trusted::TrustedToken;
 use palisade_fence::verifier::Verifier;
+use palisade_testkit::live::{Live, WAIT, acquire, eventually, name, open_session, soon};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::prefix;
-use crate::live::{Live, WAIT, acquire, eventually, name, open_session, soon};
 
 /// The documentation promises that, with early fencing, the next holder gets the lock within this time after the lease has
 /// expired.

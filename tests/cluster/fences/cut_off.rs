@@ -7,9 +7,9 @@ use palisade_fence::adapters::memory::MemoryResource;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::keys::KeySet;
 use palisade_fence::verifier::Verifier;
+use palisade_testkit::live::{Live, eventually, hold, name, soon};
 
 use super::{Orders, TTL, floor, hold_and_forget, prefix};
-use crate::live::{Live, eventually, hold, name, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_majority_keeps_rejecting_old_tokens() {

@@ -6,9 +6,9 @@ use palisade_client::WatchedFloor;
 use palisade_client::watch::{Filter, From, WatchUpdate};
 use palisade_core::ids::Slot;
 use palisade_proto::v1::{self, lock_event::Kind};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, name, soon};
 
 use super::{Orders, hold_and_forget, prefix};
-use crate::live::{Live, WAIT_TIMEOUT, name, soon};
 
 /// `docs/fence/floor-watch.md` says that a write is usually rejected within this time after the lease has expired. The test measures
 /// from the moment when its event watch reports the expiry.

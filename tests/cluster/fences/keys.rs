@@ -17,8 +17,7 @@ use palisade_fence::conformance::SigningCluster;
 use palisade_fence::error::FenceError;
 use palisade_fence::keys::{KeyRefresh, KeySet, RefreshTiming};
 use palisade_fence::verifier::Verifier;
-
-use crate::live::{Live, eventually, get, name, soon};
+use palisade_testkit::live::{Live, eventually, get, name, soon};
 
 /// How often the resource fetches the keys: at most every 500 ms, and at least every 2 s.
 const REFRESH_TIMING: RefreshTiming =

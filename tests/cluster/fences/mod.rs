@@ -20,8 +20,7 @@ use palisade_fence::adapters::memory::MemoryResource;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Floor, Scope};
 use palisade_fence::trusted::TrustedToken;
-
-use crate::live::{Live, Raw, WAIT, acquire, name, open_session};
+use palisade_testkit::live::{Live, Raw, WAIT, acquire, name, open_session};
 
 /// The shortest lease.
 const TTL: Duration = Duration::from_secs(2);

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use palisade_client::LockGuard;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, resync::Reason, watch_floors_response::Event};
+use palisade_testkit::live::{Live, hold, soon};
 
 use super::{floor, prefix};
-use crate::live::{Live, hold, soon};
 
 const TTL: std::time::Duration = std::time::Duration::from_secs(60);
 

@@ -16,9 +16,10 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
+use palisade_testkit::live::{
+    Live, WAIT_TIMEOUT, error_name, eventually, get, hold, name, post, status_name,
+};
 use serde_json::{Value, json};
-
-use crate::live::{Live, WAIT_TIMEOUT, error_name, eventually, get, hold, name, post, status_name};
 
 const LOCK: &str = "reported/orders";
 

@@ -9,12 +9,12 @@ use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
+use palisade_testkit::live::{
+    Live, Received, TRY, WAIT, error_name, eventually, get, insist, open_session, post, status_name,
+};
 use serde_json::{Value, json};
 
 use super::{TTL, acquire, caller, part};
-use crate::live::{
-    Live, Received, TRY, WAIT, error_name, eventually, get, insist, open_session, post, status_name,
-};
 
 /// Calls an operation of the HTTP API, and repeats the call while the node is unavailable. Returns the status and the body.
 async fn post_json(live: &Live, node: usize, operation: &str, body: Value) -> (u16, Value) {

@@ -5,10 +5,10 @@
 //! instead of waiting. `insist` repeats a call after transient errors, such as a missing leader.
 
 use palisade_proto::v1;
+use palisade_testkit::live::{Live, TRY, eventually, get, insist, release, status_name};
 use serde_json::json;
 
 use super::{acquire, caller, part};
-use crate::live::{Live, TRY, eventually, get, insist, release, status_name};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_holder_gets_the_checkpoint() {

@@ -11,8 +11,7 @@ mod watching;
 use std::time::Duration;
 
 use palisade_proto::v1;
-
-use crate::live::{Caller, Live, open_session};
+use palisade_testkit::live::{Caller, Live, open_session};
 
 /// Longer than each test, so no session expires.
 const TTL: Duration = Duration::from_secs(60);

@@ -10,13 +10,13 @@ use palisade_proto::v1;
 use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-use serde_json::json;
-
-use super::{TTL, acquire, caller, part};
-use crate::live::{
+use palisade_testkit::live::{
     Live, Received, TRY, WAIT, acknowledges, error_name, eventually, get, open_session, release, soon,
     status_name,
 };
+use serde_json::json;
+
+use super::{TTL, acquire, caller, part};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missed_progress_report_ends_the_hold_only() {

@@ -4,9 +4,9 @@
 //! instead of waiting.
 
 use palisade_proto::v1;
+use palisade_testkit::live::{Live, TRY, WAIT, eventually, insist, release};
 
 use super::{acquire, caller, part};
-use crate::live::{Live, TRY, WAIT, eventually, insist, release};
 
 fn shared(lock: &str) -> Vec<v1::LockPart> {
     vec![v1::LockPart { mode: v1::Mode::Shared.into(), ..part(lock) }]

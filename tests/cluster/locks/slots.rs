@@ -5,10 +5,10 @@
 
 use palisade_proto::convert::error::error_of;
 use palisade_proto::v1;
+use palisade_testkit::live::{Live, TRY, WAIT, eventually, get, insist, release, status_name};
 use serde_json::json;
 
 use super::{acquire, caller, part, slots};
-use crate::live::{Live, TRY, WAIT, eventually, get, insist, release, status_name};
 
 /// Returns the parts of a request for `slots` slots of a semaphore that has `capacity` slots.
 fn semaphore(lock: &str, capacity: u32, slots: u32) -> Vec<v1::LockPart> {

@@ -1,11 +1,10 @@
 //! Watches locks over HTTP, with server-sent events. The locks are acquired by a `Script`, a test client that uses the HTTP
 //! API.
 
+use palisade_testkit::live::{Live, Script, get, soon};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
-
-use crate::live::{Live, Script, get, soon};
 
 /// Reads server-sent events as a browser does.
 struct Reader {

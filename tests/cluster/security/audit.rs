@@ -1,10 +1,10 @@
 //! Tests that the audit log says who did what, and that a flood of refusals can't fill it.
 
 use palisade_proto::v1::{self, request::Op};
+use palisade_testkit::live::{Live, Raw, eventually, name, new_key};
 use serde_json::{Value, json};
 
 use super::principals::{WORKER, call, lock_as, principal, start_with_worker};
-use crate::live::{Live, Raw, eventually, name, new_key};
 
 /// Returns the lines of a node's audit log that have all these fields.
 fn lines_with(live: &Live, node: usize, fields: &Value) -> Vec<Value> {

@@ -6,8 +6,7 @@ use palisade_client::watch::{Filter, From};
 use palisade_client::{CallError, Client, ClientConfig, Context, OpenError, Slot};
 use palisade_host::Host;
 use palisade_server::ClusterKey;
-
-use crate::live::{Live, hold, name, soon};
+use palisade_testkit::live::{Live, hold, name, soon};
 
 /// Returns a client whose timeout is longer than any test. So an error can't come from the timeout.
 pub(super) fn client_with_long_timeout(config: ClientConfig) -> Client {

@@ -8,8 +8,7 @@ use std::time::Duration;
 use palisade_client::CheckResult;
 use palisade_host::Host;
 use palisade_server::ClusterKey;
-
-use crate::live::{Live, eventually, hold, palisade};
+use palisade_testkit::live::{Live, eventually, hold, palisade};
 
 const TTL: Duration = Duration::from_secs(30);
 

@@ -7,11 +7,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use palisade_client::Context;
+use palisade_testkit::live::{Live, Turn, palisade, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
-
-use crate::live::{Live, Turn, palisade, soon};
 
 const STATUS: &str = "status --wait-ready --timeout 30s";
 

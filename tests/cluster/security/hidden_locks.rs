@@ -4,10 +4,10 @@
 use palisade_client::WatchUpdate;
 use palisade_client::watch::{Filter, From};
 use palisade_proto::v1::{self, resync::Reason};
+use palisade_testkit::live::{Live, eventually, name, new_key, soon};
 use serde_json::json;
 
 use super::principals::{WORKER, add, call, lock_as, principal, rights, start_with_worker};
-use crate::live::{Live, eventually, name, new_key, soon};
 
 /// Gives `orders/1` and `billing/1` each a holder, an incident, a rejected write and a lock-delay rule. Then queues one request
 /// for both locks.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, request::Op, response, watch_response::Event};
+use palisade_testkit::live::{
+    Channel, Live, Raw, RawSession, Received, TRY, WAIT_TIMEOUT, acquire, error_name, eventually, name,
+    new_key, release, soon,
+};
 use prost::Message;
 use tonic::Streaming;
 
 use super::principals::{is_temporary, start_with_worker};
-use crate::live::{
-    Channel, Live, Raw, RawSession, Received, TRY, WAIT_TIMEOUT, acquire, error_name, eventually, name,
-    new_key, release, soon,
-};
 
 /// Returns metadata or a checkpoint of the maximum size.
 fn largest_text() -> String {

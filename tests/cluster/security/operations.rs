@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use palisade_proto::v1::{self, request::Op};
+use palisade_testkit::live::{
+    Channel, Live, Raw, Received, error_name, eventually, hold, new_key, status_name,
+};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tonic_prost::ProstCodec;
 
 use super::principals::{add, call, is_temporary, start_with_worker};
-use crate::live::{Channel, Live, Raw, Received, error_name, eventually, hold, new_key, status_name};
 
 // Lists of the callers that may use a method. The caller `admin` may use all methods, so it isn't listed. The callers `observe`,
 // `acquire`, `fence` and `break` each have the right of that name for `orders/*`. `foreign` may do all of this, but only for
@@ -187,7 +189,7 @@ async fn every_method_needs_the_right_of_its_row() {
     check_leader_operations(&mut matrix, session.id().0).await;
     check_node_operations(&mut matrix).await;
 
-    let protocol = include_str!("../../proto/palisade/v1/lock_service.proto");
+    let protocol = include_str!("../../../proto/palisade/v1/lock_service.proto");
     let methods = protocol.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
     assert_eq!(matrix.checked, methods.collect(), "each method needs a row in this test");
 }

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use palisade_client::{Client, ClientConfig, Context};
 use palisade_host::tls::{Certificate, ClientTls};
 use palisade_host::{Host, host_of};
+use palisade_testkit::live::{Live, eventually, hold};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
 use super::peer_port::{connect, identify};
-use crate::live::{Live, eventually, hold};
 
 const WORKER: &str = "spiffe://example.org/shop/worker";
 

@@ -11,11 +11,10 @@ use palisade_proto::raft::v1::peer_client::PeerClient;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{Body, IdentifyRequest, NodeStatusRequest};
 use palisade_server::ClusterKey;
+use palisade_testkit::live::{Live, eventually};
 use tokio::io::AsyncReadExt;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-
-use crate::live::{Live, eventually};
 
 /// Returns a network whose connections present the peer certificate of `name`, and expect the certificate of `n1`.
 fn net_of(name: &str, certificate: Certificate, authorities: &str) -> SharedNet {

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use palisade_client::{Client, CredentialKind, Principal, Right};
+use palisade_testkit::live::{Http, Live, eventually, new_key, soon};
 use serde_json::{Value, json};
 use tonic::{Status, Streaming};
-
-use crate::live::{Http, Live, eventually, new_key, soon};
 
 pub(super) const WORKER: &str = "orders-worker";
 /// A TTL or overlap that lasts longer than any test.

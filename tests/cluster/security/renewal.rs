@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use palisade_client::watch::{Filter, From};
 use palisade_client::{AcquireError, CallError, Client, ClientConfig, Context, CredentialKind, WatchUpdate};
+use palisade_testkit::live::{eventually, hold, name, soon};
 
 use super::client::{assert_all_refused, client_with_long_timeout};
 use super::contexts::exits_with;
 use super::principals::{WORKER, principal, rights, start_with_worker};
-use crate::live::{eventually, hold, name, soon};
 
 /// Returns a new access token for the worker.
 async fn renew(root: &Client, overlap: Duration) -> String {

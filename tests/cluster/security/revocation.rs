@@ -10,11 +10,11 @@ use palisade_host::Host;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_server::ClusterKey;
+use palisade_testkit::live::{Live, eventually, name, new_key};
 use serde_json::json;
 use tonic::{Code, Streaming};
 
 use super::principals::{HOUR, WORKER, add, call, end_of, lock_as, principal, start_with_worker};
-use crate::live::{Live, eventually, name, new_key};
 
 /// Returns the HTTP status of a call that the node answers without the leader.
 async fn status_at(live: &Live, node: usize, token: &str) -> u16 {

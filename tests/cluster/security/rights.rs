@@ -4,11 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 
 use palisade_client::AcquireError;
 use palisade_proto::v1::{self, request::Op};
+use palisade_testkit::live::{Live, Raw, error_name, eventually, hold, name, new_key, soon};
 use serde_json::json;
 
 use super::operations::over_stream;
 use super::principals::{WORKER, add, call, lock_as, principal, rights, start_with_worker};
-use crate::live::{Live, Raw, error_name, eventually, hold, name, new_key, soon};
 
 #[tokio::test]
 async fn a_right_allows_only_the_locks_of_its_pattern() {

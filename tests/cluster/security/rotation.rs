@@ -10,9 +10,9 @@ use palisade_client::{CheckResult, Client, ClientConfig, Context};
 use palisade_host::Host;
 use palisade_host::tls::{ClientTls, NODE_NAME};
 use palisade_server::ClusterKey;
+use palisade_testkit::live::{Live, eventually, hold};
 
 use super::peer_port::{connect_as, identify};
-use crate::live::{Live, eventually, hold};
 
 /// An admin with root's context and a copy of the key, `admin.key`.
 struct Admin {

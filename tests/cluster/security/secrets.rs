@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use palisade_testkit::live::eventually;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::principals::{WORKER, lock_as, start_with_worker};
-use crate::live::eventually;
 
 fn files_below(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(path) else { return vec![path.to_owned()] };

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use palisade_client::{CallError, Slot};
+use palisade_testkit::live::{Live, name, new_key};
 use palisade_testkit::process::{Process, serve};
 use serde_json::json;
 
 use super::contexts::exits_with;
-use crate::live::{Live, name, new_key};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_palisade");
 

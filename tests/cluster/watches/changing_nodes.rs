@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use palisade_client::watch::{From, WatchUpdate};
 use palisade_proto::v1::{self, lock_event::Kind};
+use palisade_testkit::live::{Live, hold};
 
 use super::{TTL, first_position, next_entry, next_update, of_lock, with_prefix};
-use crate::faults::load::Load;
-use crate::live::{Live, hold};
+use crate::cluster::faults::load::Load;
 
 /// Minimum number of events that the watch in the test `b98_…` must receive.
 const EVENTS: usize = 10_000;
@@ -145,7 +145,7 @@ async fn b95_no_event_is_missing_after_a_snapshot() {
     };
     let [lock] = &locks[..] else { panic!("{locks:?}") };
     assert_eq!(
-        (lock.name.as_str(), crate::live::holder(lock).unwrap().1),
+        (lock.name.as_str(), palisade_testkit::live::holder(lock).unwrap().1),
         ("state/held", guard.token().get())
     );
     // Starting the watch at the log index that `list_locks` returns works in the same way.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use palisade_proto::v1;
+use palisade_testkit::live::{Live, eventually, hold, name, open_session};
 
 use super::TTL;
-use crate::live::{Live, eventually, hold, name, open_session};
 
 /// Returns the history of a lock, and checks that all nodes agree.
 async fn history(live: &Live, lock: &str) -> v1::GetHistoryResponse {
@@ -72,7 +72,7 @@ async fn an_incident_names_the_lost_hold_and_the_next_one() {
     let lost = open_session(live.channel(0), Duration::from_secs(2), "lost").await;
     let mut raw = live.raw(0).await;
     raw.bind(&lost).await;
-    let acquire = crate::live::acquire(1, "lost/l", crate::live::WAIT);
+    let acquire = palisade_testkit::live::acquire(1, "lost/l", palisade_testkit::live::WAIT);
     let token = raw.granted(lost.id, acquire).await.parts[0].token;
     let next = hold(&session, "lost/l").await;
     // A hold that is released normally must not become an incident.

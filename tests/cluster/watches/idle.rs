@@ -3,9 +3,9 @@
 use palisade_client::watch::{From, WatchUpdate};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
+use palisade_testkit::live::{Live, hold, soon};
 
 use super::{TTL, first_position, next_update, of_lock};
-use crate::live::{Live, hold, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b100_an_idle_watch_gets_progress_notifications() {

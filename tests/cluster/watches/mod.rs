@@ -12,8 +12,7 @@ use std::time::Duration;
 use palisade_client::Watch;
 use palisade_client::watch::{Filter, Position, WatchUpdate};
 use palisade_proto::v1;
-
-use crate::live::{name, soon};
+use palisade_testkit::live::{name, soon};
 
 fn of_lock(lock: &str) -> Filter {
     Filter::Lock(name(lock))

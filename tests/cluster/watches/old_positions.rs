@@ -8,9 +8,9 @@ use palisade_client::watch::{From, Position, WatchUpdate};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::resync::Reason;
+use palisade_testkit::live::{Live, eventually, hold, holder};
 
 use super::{TTL, first_position, next_entry, next_update, of_lock};
-use crate::live::{Live, eventually, hold, holder};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_too_old_log_position_gets_a_snapshot() {

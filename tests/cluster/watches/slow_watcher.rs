@@ -4,9 +4,9 @@
 use palisade_client::watch::{Filter, From, Position};
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, watch_response::Event};
+use palisade_testkit::live::{Live, eventually, get, hold, soon};
 
 use super::{TTL, first_position, next_entry, with_prefix};
-use crate::live::{Live, eventually, get, hold, soon};
 
 /// Long lock names fill the buffers of the connection quickly. Then the node must buffer the events itself, up to its limit.
 const NAME_BYTES: usize = 500;

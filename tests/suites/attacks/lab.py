@@ -19,7 +19,7 @@ import venv
 from pathlib import Path
 
 CASES = {}
-REPOSITORY = Path(__file__).resolve().parents[2]
+REPOSITORY = Path(__file__).resolve().parents[3]
 INSIDE = "LAB_DIR" in os.environ  # true in the inner process, which has the namespaces and the Python packages
 DIR = Path(os.environ.get("LAB_DIR", "."))  # the temporary directory, once `main` has prepared it
 BINARY = DIR / "palisade"

@@ -1,6 +1,6 @@
 """Opens the console in Chromium. Tests derive from `ConsoleTest`, and fail if the browser reports an error.
 
-The module `cluster`, which starts the nodes, is clients/conformance/cluster.py.
+The module `cluster`, which starts the nodes, is tests/support/cluster.py.
 """
 
 import contextlib

@@ -10,8 +10,6 @@
 
 mod cluster;
 mod docker;
-#[path = "../../live/example.rs"]
-mod example;
 mod grants;
 mod image;
 mod outages;

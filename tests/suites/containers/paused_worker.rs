@@ -8,6 +8,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
+use palisade_testkit::live::example;
 use rustix::process::{getgid, getuid};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::docker::docker;
-use crate::example::example;
 use crate::{WAIT_TIMEOUT, wait_until};
 
 /// The directory of the examples in a container.

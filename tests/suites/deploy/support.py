@@ -15,7 +15,7 @@ import time
 import uuid
 from pathlib import Path
 
-REPOSITORY = Path(__file__).resolve().parents[2]
+REPOSITORY = Path(__file__).resolve().parents[3]
 PROGRAM = Path(os.environ["PALISADE_BIN"])
 # Maximum time for a command or a condition, in seconds.
 TIMEOUT = 180

@@ -105,7 +105,7 @@ class Monitoring(unittest.TestCase):
             retry(lambda: get(f"http://{alertmanager}/api/v2/status"))
             project.shell(stop)
             retry(lambda: self.assertEqual(instances(prometheus, "up == 0"), ["n2:7172", "n3:7172"]))
-            # The alert fires after it has been pending for a minute. tests/monitoring checks that it arrives.
+            # The alert fires after it has been pending for a minute. tests/suites/monitoring checks that it arrives.
             retry(lambda: self.assertTrue(query(prometheus, 'ALERTS{alertname="PalisadeNoQuorum"}')))
 
 

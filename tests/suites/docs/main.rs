@@ -8,9 +8,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod compare;
-#[allow(dead_code, reason = "this suite builds all examples at once")]
-#[path = "../../live/example.rs"]
-mod example;
 mod inline;
 mod page;
 mod scripts;
@@ -21,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread;
 
+use palisade_testkit::live::example;
 use terminal::Terminal;
 
 /// Number of pages that are checked at the same time. Each has its own cluster, which needs enough CPU time.

@@ -7,9 +7,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use palisade_testkit::live::{Job, Live};
 use rustix::process::Signal;
 
-use super::live::{Job, Live};
 use super::{drill, example, run, text};
 
 const LOCK: &str = "orders/shard-7";

@@ -7,9 +7,6 @@
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod compaction;
-#[path = "../../live/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "other tests use the rest")]
-mod live;
 mod payout;
 #[path = "../stores/server.rs"]
 #[allow(dead_code, reason = "the suite `stores` uses the rest")]
@@ -19,7 +16,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use self::live::Live;
+use palisade_testkit::live::{self, Live};
 
 /// Builds an example of `palisade-fence`, and returns the path of its binary.
 fn example(name: &str) -> PathBuf {

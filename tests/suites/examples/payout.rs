@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use palisade_testkit::live::{Job, Live};
 use rustix::process::Signal;
 
-use super::live::{Job, Live};
 use super::server::{Server, postgres, psql};
 use super::{drill, example, run, text};
 

@@ -6,7 +6,7 @@
 # There is no kube-proxy, because the manifest has only a headless Service. Nothing enforces a NetworkPolicy.
 set -euo pipefail
 if (($$ != 1)); then
-    echo "this script would change your mounts and your network; use tests/kubernetes/run" >&2
+    echo "this script would change your mounts and your network; use tests/suites/kubernetes/run" >&2
     exit 2
 fi
 work=$1 cgroup=$2 plugins=$3

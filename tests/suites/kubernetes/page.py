@@ -1,6 +1,6 @@
 """Runs the blocks of docs/operate/kubernetes.md in their order, and checks the outcome of each section.
 
-The script tests/kubernetes/run starts this one in an empty folder, with a kubeconfig for its own Kubernetes.
+The script tests/suites/kubernetes/run starts this one in an empty folder, with a kubeconfig for its own Kubernetes.
 """
 
 import base64
@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-REPOSITORY = Path(__file__).resolve().parents[2]
+REPOSITORY = Path(__file__).resolve().parents[3]
 PAGE = REPOSITORY / "docs/operate/kubernetes.md"
 # Maximum time for a block, in seconds. A restart of three pods needs more than 2 minutes.
 BLOCK_TIMEOUT = 420
@@ -140,7 +140,7 @@ class Reader:
         expect_voters(5)
 
     def check_config_map(self):
-        # The pods read `address` from this ConfigMap. tests/deploy checks that pods without data then create no new cluster.
+        # The pods read `address` from this ConfigMap. tests/suites/deploy checks that pods without data then create no new cluster.
         expect("kubectl -n locks get configmap palisade-join -o jsonpath={.data.address}", ":7171$")
 
     def check_application(self):
@@ -198,5 +198,5 @@ if __name__ == "__main__":
     assert list(sections) == list(SECTIONS), f"SECTIONS must list the sections with blocks, which are {list(sections)}"
     if sys.argv[1:] != ["--check-sections"]:
         # The page deletes volumes, so it must never run with your own kubeconfig.
-        assert os.getppid() == 1 and os.uname().nodename == "machine", "use tests/kubernetes/run to start this script"
+        assert os.getppid() == 1 and os.uname().nodename == "machine", "use tests/suites/kubernetes/run to start this script"
         Reader(sections).follow()

@@ -1,4 +1,4 @@
-"""Causes each alert on a real cluster, and checks that it arrives at a webhook. Start it with tests/monitoring/run.
+"""Causes each alert on a real cluster, and checks that it arrives at a webhook. Start it with tests/suites/monitoring/run.
 
 This file uses `sleep` only to make a fault last for some time, and never to wait for a result.
 """

@@ -1,6 +1,6 @@
 # Tests the times and thresholds of the alerts with `promtool test rules`. Each check lists all alerts that fire.
 # In `values`, `a+bxn` stands for the value a and n more samples that each add b. `stale` means that the series disappears.
-rule_files: [../../deploy/monitoring/alerts.yml]
+rule_files: [../../../deploy/monitoring/alerts.yml]
 evaluation_interval: 15s
 tests:
   - name: one expired hold fires the alert for 10 minutes, even if the node that counted it dies

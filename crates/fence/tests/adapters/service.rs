@@ -1,4 +1,4 @@
-//! Tests the layer for HTTP services. `tests/cli/conform.rs` tests a gRPC service.
+//! Tests the layer for HTTP services. `tests/cluster/cli/conform.rs` tests a gRPC service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Tests of the key file and of access tokens. `tests/security` tests the certificates with real nodes.
+//! Tests of the key file and of access tokens. `tests/cluster/security` tests the certificates with real nodes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

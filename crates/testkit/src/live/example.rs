@@ -1,21 +1,26 @@
-//! Builds the examples of this repository, so that tests can run them as processes.
+//! Finds the tested program and builds the examples of this repository, so that tests can run them as processes.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+/// Returns the path of `palisade`. Cargo builds it for the integration tests, which are in the folder `deps` next to it.
+pub fn program() -> PathBuf {
+    std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("palisade")
+}
+
 /// Builds an example of the workspace, and returns the path of the program.
-pub(crate) fn example(name: &str) -> PathBuf {
+pub fn example(name: &str) -> PathBuf {
     built(name, &["--workspace"])
 }
 
 /// Builds an example, unless this process has built it already. `selected` has Cargo's flags for packages and features. Pass
 /// the flags with which the test itself was built, so that Cargo doesn't compile the dependencies again.
-pub(crate) fn built(name: &str, selected: &[&str]) -> PathBuf {
+pub fn built(name: &str, selected: &[&str]) -> PathBuf {
     static BUILT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = Path::new(env!("CARGO_BIN_EXE_palisade")).parent().unwrap();
+    let folder = program().parent().unwrap().to_owned();
     let program = folder.join("examples").join(name);
     if built.contains(&program) {
         return program;
@@ -34,13 +39,15 @@ pub(crate) fn built(name: &str, selected: &[&str]) -> PathBuf {
 /// Returns a `cargo build` command without the environment variables that Cargo sets for a test. The build script of the crate
 /// `ring` runs again whenever they change. So with them, this build and the next `cargo test` would each compile `ring` and
 /// most of the workspace again.
-pub(crate) fn cargo_build() -> Command {
+pub fn cargo_build() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
             cargo.env_remove(name);
         }
     }
-    cargo.args(["build", "--quiet", "--offline", "--locked"]).current_dir(env!("CARGO_MANIFEST_DIR"));
+    cargo
+        .args(["build", "--quiet", "--offline", "--locked"])
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     cargo
 }

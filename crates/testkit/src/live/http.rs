@@ -11,41 +11,41 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(10);
 
 /// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Http {
-    pub(crate) status: u16,
+pub struct Http {
+    pub status: u16,
     /// The status line and the headers, in lower case.
-    pub(crate) head: String,
-    pub(crate) body: String,
+    pub head: String,
+    pub body: String,
 }
 
 impl Http {
     /// Parses the body as JSON.
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 }
 
 /// Sends a GET request without TLS.
-pub(crate) async fn get(address: &str, path: &str) -> Option<Http> {
+pub async fn get(address: &str, path: &str) -> Option<Http> {
     HttpClient::plain(address).get(path).await
 }
 
 /// Sends a POST request with a JSON body, without TLS.
-pub(crate) async fn post(address: &str, path: &str, body: &Value) -> Option<Http> {
+pub async fn post(address: &str, path: &str, body: &Value) -> Option<Http> {
     HttpClient::plain(address).post(path, body).await
 }
 
 /// Sends a POST request with any content type, without TLS.
-pub(crate) async fn post_as(address: &str, path: &str, content_type: &str, body: &str) -> Option<Http> {
+pub async fn post_as(address: &str, path: &str, content_type: &str, body: &str) -> Option<Http> {
     HttpClient::plain(address).post_as(path, content_type, body).await
 }
 
 /// Sends requests to one address, each on a new connection. All methods return `None` if there is no response.
-pub(crate) struct HttpClient {
-    pub(crate) net: SharedNet,
-    pub(crate) address: String,
+pub struct HttpClient {
+    pub net: SharedNet,
+    pub address: String,
     /// The access token.
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
 }
 
 impl HttpClient {
@@ -53,21 +53,21 @@ impl HttpClient {
         Self { net: Host::system().net, address: address.to_owned(), token: None }
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Option<Http> {
+    pub async fn get(&self, path: &str) -> Option<Http> {
         self.send(&format!("GET {path} HTTP/1.1\r\n{}\r\n", self.headers())).await
     }
 
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Option<Http> {
+    pub async fn post(&self, path: &str, body: &Value) -> Option<Http> {
         self.post_as(path, "application/json", &body.to_string()).await
     }
 
-    pub(crate) async fn post_as(&self, path: &str, content_type: &str, body: &str) -> Option<Http> {
+    pub async fn post_as(&self, path: &str, content_type: &str, body: &str) -> Option<Http> {
         let content = format!("Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len());
         self.send(&format!("POST {path} HTTP/1.1\r\n{}{content}\r\n{body}", self.headers())).await
     }
 
     /// Sends a complete request as it is.
-    pub(crate) async fn send(&self, request: &str) -> Option<Http> {
+    pub async fn send(&self, request: &str) -> Option<Http> {
         tokio::time::timeout(RESPONSE_WAIT, exchange(&self.net, &self.address, request)).await.ok()?
     }
 

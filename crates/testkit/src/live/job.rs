@@ -10,13 +10,13 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::{eventually, is_stopped, soon};
 
 /// A running program. It is killed when this is dropped.
-pub(crate) struct Job {
+pub struct Job {
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
 }
 
 impl Job {
-    pub(crate) fn start(program: &Path, arguments: &[&str]) -> Self {
+    pub fn start(program: &Path, arguments: &[&str]) -> Self {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
@@ -25,7 +25,7 @@ impl Job {
     }
 
     /// Waits for a line of output that begins with `start`, and returns it. Earlier lines are dropped.
-    pub(crate) async fn wait_for_line(&mut self, start: &str) -> String {
+    pub async fn wait_for_line(&mut self, start: &str) -> String {
         let line = async {
             while let Some(line) = self.output.next_line().await.unwrap() {
                 if line.starts_with(start) {
@@ -38,19 +38,19 @@ impl Job {
     }
 
     /// Waits until the program has stopped itself with SIGSTOP. The examples announce that with "stopped right before".
-    pub(crate) async fn stopped(&mut self) {
+    pub async fn stopped(&mut self) {
         self.wait_for_line("stopped right before").await;
         let id = self.child.id().unwrap();
         eventually("the process is stopped", async || is_stopped(id).then_some(())).await;
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let id = self.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         kill_process(id.unwrap(), signal).unwrap();
     }
 
     /// Waits until the program has ended. Returns its exit code and the rest of its output.
-    pub(crate) async fn end(mut self) -> (Option<i32>, String) {
+    pub async fn end(mut self) -> (Option<i32>, String) {
         let mut rest = String::new();
         let ended = async {
             while let Some(line) = self.output.next_line().await.unwrap() {

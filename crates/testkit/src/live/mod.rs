@@ -6,8 +6,9 @@
 //!
 //! At most two clusters run at the same time. With more, tests would fail because the machine is busy. Every helper that waits
 //! for a condition has a deadline; see `eventually` and `soon`.
+#![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-pub(crate) mod example;
+pub mod example;
 mod http;
 mod job;
 mod nodes;
@@ -18,7 +19,6 @@ mod service;
 mod unary;
 
 use std::future::Future;
-use std::path::Path;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
@@ -27,24 +27,25 @@ use palisade_core::ids::LockName;
 use palisade_host::Host;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
-use palisade_testkit::cluster::ProcessCluster;
 
-pub(crate) use example::example;
-pub(crate) use http::{Http, get, post, post_as};
-pub(crate) use job::Job;
-pub(crate) use raw::{
+use crate::cluster::ProcessCluster;
+
+pub use example::{example, program};
+pub use http::{Http, get, post, post_as};
+pub use job::Job;
+pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
 };
-pub(crate) use script::{Script, merged};
-pub(crate) use secure::{Channel, palisade};
-pub(crate) use unary::{Caller, insist, status_name};
+pub use script::{Script, merged};
+pub use secure::{Channel, palisade};
+pub use unary::{Caller, insist, status_name};
 
-pub(crate) use service::Service;
+pub use service::Service;
 
 /// Maximum number of clusters that run at the same time.
 const CLUSTERS_MAX: u32 = 2;
 /// The deadline of all waits. A healthy cluster does everything much faster, even on a slow machine.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a condition is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A running node responds within this time. A node that was stopped with SIGSTOP doesn't.
@@ -54,18 +55,18 @@ static RUNNING_CLUSTERS: Mutex<u32> = Mutex::new(0);
 static CLUSTER_ENDED: Condvar = Condvar::new();
 
 /// The permission to run a cluster. Dropping it lets the next test start one.
-pub(crate) struct Turn;
+pub struct Turn(());
 
 impl Turn {
     /// Waits until fewer than [`CLUSTERS_MAX`] clusters run. A test must hold only one `Turn` at a time. Two tests that each
     /// hold one and wait for a second would block each other forever.
-    pub(crate) fn wait() -> Self {
+    pub fn wait() -> Self {
         let running = RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let mut running = CLUSTER_ENDED
             .wait_while(running, |running| *running >= CLUSTERS_MAX)
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         *running += 1;
-        Self
+        Self(())
     }
 }
 
@@ -77,8 +78,8 @@ impl Drop for Turn {
 }
 
 /// A cluster, and a connection to each of its nodes.
-pub(crate) struct Live {
-    pub(crate) cluster: ProcessCluster,
+pub struct Live {
+    pub cluster: ProcessCluster,
     /// Whether the nodes use TLS and access tokens. Then all helpers act as root, unless they take an access token.
     is_secure: bool,
     channels: Vec<Channel>,
@@ -88,26 +89,25 @@ pub(crate) struct Live {
 
 impl Live {
     /// Prepares a cluster of `count` nodes without starting them.
-    pub(crate) fn prepare(count: usize) -> Self {
+    pub fn prepare(count: usize) -> Self {
         Self::prepare_with(count, &[])
     }
 
     fn prepare_with(count: usize, flags: &[&str]) -> Self {
         let turn = Turn::wait();
-        let binary = Path::new(env!("CARGO_BIN_EXE_palisade"));
         let cluster =
-            ProcessCluster::new(binary, count).unwrap().with_arguments(&[&["--audit"], flags].concat());
+            ProcessCluster::new(&program(), count).unwrap().with_arguments(&[&["--audit"], flags].concat());
         let channels = cluster.endpoints().iter().map(|address| channel(address)).collect();
         Self { cluster, is_secure: false, channels, _turn: turn }
     }
 
     /// Starts a cluster of `count` nodes and waits until all are ready.
-    pub(crate) async fn start(count: usize) -> Self {
+    pub async fn start(count: usize) -> Self {
         Self::start_with(count, &[]).await
     }
 
     /// Like [`Live::start`], with additional flags for each node.
-    pub(crate) async fn start_with(count: usize, flags: &[&str]) -> Self {
+    pub async fn start_with(count: usize, flags: &[&str]) -> Self {
         let mut live = Self::prepare_with(count, flags);
         live.cluster.start_all().unwrap();
         live.ready().await;
@@ -115,14 +115,14 @@ impl Live {
     }
 
     /// Waits until all nodes are ready.
-    pub(crate) async fn ready(&self) {
+    pub async fn ready(&self) {
         for node in 0..self.cluster.nodes().len() {
             self.node_ready(node).await;
         }
     }
 
     /// Waits until a node is ready.
-    pub(crate) async fn node_ready(&self, node: usize) {
+    pub async fn node_ready(&self, node: usize) {
         eventually("the node is ready", async || {
             self.http(node).get("/readyz").await.is_some_and(|response| response.status == 200).then_some(())
         })
@@ -130,17 +130,17 @@ impl Live {
     }
 
     /// Returns the address of a node for clients.
-    pub(crate) fn address(&self, node: usize) -> &str {
+    pub fn address(&self, node: usize) -> &str {
         &self.cluster.nodes()[node].client_address
     }
 
     /// Returns a connection to one node.
-    pub(crate) fn channel(&self, node: usize) -> Channel {
+    pub fn channel(&self, node: usize) -> Channel {
         self.channels[node].clone()
     }
 
     /// Returns the status that a node reports without asking the others, or `None` if it doesn't respond.
-    pub(crate) async fn status(&self, node: usize) -> Option<v1::GetStatusResponse> {
+    pub async fn status(&self, node: usize) -> Option<v1::GetStatusResponse> {
         let mut client = LockServiceClient::new(self.channel(node));
         let response = client.get_status(v1::GetStatusRequest { local: true });
         Some(tokio::time::timeout(STATUS_WAIT, response).await.ok()?.ok()?.into_inner())
@@ -148,7 +148,7 @@ impl Live {
 
     /// Returns the current leader and its term, without waiting for one. If several nodes report that they lead and serve
     /// requests, it returns the one with the highest term.
-    pub(crate) async fn leader_now(&self) -> Option<(usize, u64)> {
+    pub async fn leader_now(&self) -> Option<(usize, u64)> {
         let mut found = None;
         for node in 0..self.channels.len() {
             let Some(status) = self.status(node).await else { continue };
@@ -161,37 +161,37 @@ impl Live {
     }
 
     /// Waits for a leader, and returns its node and term.
-    pub(crate) async fn leader_and_term(&self) -> (usize, u64) {
+    pub async fn leader_and_term(&self) -> (usize, u64) {
         eventually("there is a leader", async || self.leader_now().await).await
     }
 
     /// Waits for a leader.
-    pub(crate) async fn leader(&self) -> usize {
+    pub async fn leader(&self) -> usize {
         self.leader_and_term().await.0
     }
 
     /// Waits for a leader with a higher term than `term`.
-    pub(crate) async fn leader_after(&self, term: u64) -> usize {
+    pub async fn leader_after(&self, term: u64) -> usize {
         let later = async || self.leader_now().await.filter(|(_, newer)| *newer > term);
         eventually("there is a new leader", later).await.0
     }
 
     /// Returns the two followers of a cluster of three.
-    pub(crate) async fn followers(&self) -> [usize; 2] {
+    pub async fn followers(&self) -> [usize; 2] {
         let leader = self.leader().await;
         let mut others = (0..self.channels.len()).filter(|node| *node != leader);
         [others.next().unwrap(), others.next().unwrap()]
     }
 
     /// Returns a client that knows all nodes.
-    pub(crate) fn client(&self, ttl: Duration) -> Client {
+    pub fn client(&self, ttl: Duration) -> Client {
         let mut config = ClientConfig::from_context(self.root_context());
         config.ttl = ttl;
         Client::new(config).unwrap()
     }
 
     /// Returns a client that uses one node only.
-    pub(crate) fn client_of(&self, node: usize) -> Client {
+    pub fn client_of(&self, node: usize) -> Client {
         let mut config = ClientConfig::from_context(self.root_context());
         config.endpoints = vec![self.address(node).to_owned()];
         config.follow_leader = false;
@@ -199,12 +199,12 @@ impl Live {
     }
 
     /// Opens a stream to one node. The test sends and receives the frames itself.
-    pub(crate) async fn raw(&self, node: usize) -> Raw {
+    pub async fn raw(&self, node: usize) -> Raw {
         eventually("the node accepts a stream", async || Raw::connect(self.channel(node)).await).await
     }
 
     /// Stops the process of a node with SIGSTOP, and waits until all its threads have stopped.
-    pub(crate) async fn pause(&self, node: usize) {
+    pub async fn pause(&self, node: usize) {
         self.cluster.pause(node);
         let pid = self.cluster.pid(node).unwrap();
         eventually("the process is stopped", async || is_stopped(pid).then_some(())).await;
@@ -228,12 +228,12 @@ fn is_stopped(_: u32) -> bool {
 }
 
 /// Returns a connection without TLS. It reconnects after each loss.
-pub(crate) fn channel(address: &str) -> Channel {
+pub fn channel(address: &str) -> Channel {
     secure::channel_over(Host::system().net, address, None)
 }
 
 /// Calls `probe` until it returns a value, and panics after [`WAIT_TIMEOUT`]. `what` describes the awaited condition.
-pub(crate) async fn eventually<T>(what: &str, probe: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(what: &str, probe: impl AsyncFnMut() -> Option<T>) -> T {
     within(WAIT_TIMEOUT, what, probe).await
 }
 
@@ -250,23 +250,23 @@ async fn within<T>(timeout: Duration, what: &str, mut probe: impl AsyncFnMut() -
 }
 
 /// Waits for a future, and panics after [`WAIT_TIMEOUT`]. `what` describes the awaited event.
-pub(crate) async fn soon<T>(what: &str, waited: impl Future<Output = T>) -> T {
+pub async fn soon<T>(what: &str, waited: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIMEOUT, waited)
         .await
         .unwrap_or_else(|_| panic!("{what}: not within {WAIT_TIMEOUT:?}"))
 }
 
-pub(crate) fn name(lock: &str) -> LockName {
+pub fn name(lock: &str) -> LockName {
     LockName::new(lock).unwrap()
 }
 
 /// Acquires a lock, and waits for it if necessary.
-pub(crate) async fn hold(session: &Session, lock: &str) -> LockGuard {
+pub async fn hold(session: &Session, lock: &str) -> LockGuard {
     soon("the lock is granted", session.lock(name(lock)).acquire()).await.unwrap()
 }
 
 /// Returns the first holder of a lock, and its token.
-pub(crate) fn holder(lock: &v1::Lock) -> Option<(v1::Holder, u64)> {
+pub fn holder(lock: &v1::Lock) -> Option<(v1::Holder, u64)> {
     let held = lock.slots.first()?.held.as_ref()?;
     Some((held.holders.first()?.clone(), held.token))
 }

@@ -7,7 +7,7 @@ use super::{Live, channel, eventually, soon};
 
 impl Live {
     /// Prepares one more node without starting it, and returns its index.
-    pub(crate) fn add_node(&mut self) -> usize {
+    pub fn add_node(&mut self) -> usize {
         let node = self.cluster.add_node().unwrap();
         self.channels.push(match self.is_secure {
             true => self.channel_as(node, Some(&self.root_token())),
@@ -17,7 +17,7 @@ impl Live {
     }
 
     /// Starts one more node, and waits until it is ready.
-    pub(crate) async fn join_node(&mut self) -> usize {
+    pub async fn join_node(&mut self) -> usize {
         let node = self.add_node();
         self.cluster.start_node(node).unwrap();
         self.node_ready(node).await;
@@ -25,7 +25,7 @@ impl Live {
     }
 
     /// Returns the members as one node sees them.
-    pub(crate) async fn members_at(&self, node: usize) -> Option<Vec<v1::Node>> {
+    pub async fn members_at(&self, node: usize) -> Option<Vec<v1::Node>> {
         let mut client = LockServiceClient::new(self.channel(node));
         let status =
             soon("the node responds", client.get_status(v1::GetStatusRequest { local: false })).await;
@@ -33,7 +33,7 @@ impl Live {
     }
 
     /// Waits until the cluster has exactly these voters and learners, and all of them run. The arguments are node indexes.
-    pub(crate) async fn wait_for_members(&self, voters: &[usize], learners: &[usize]) {
+    pub async fn wait_for_members(&self, voters: &[usize], learners: &[usize]) {
         eventually(&format!("the voters are {voters:?} and the learners {learners:?}"), async || {
             let members = self.members_at(self.leader_now().await?.0).await?;
             let has = |node: &usize, roles: &[Role]| {
@@ -49,7 +49,7 @@ impl Live {
     }
 
     /// Waits until a node has exited with code 2, and has logged this reason.
-    pub(crate) async fn wait_for_refusal(&mut self, node: usize, reason: &str) {
+    pub async fn wait_for_refusal(&mut self, node: usize, reason: &str) {
         let code = eventually("the node exits", async || self.cluster.ended(node)).await;
         let log = self.cluster.log(node);
         assert!(code == Some(2) && log.contains(reason), "{code:?}: {log}");

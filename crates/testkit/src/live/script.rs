@@ -6,18 +6,18 @@ use super::http::{Http, post};
 use super::{eventually, new_key};
 
 /// A session at the node with this address. `open` gives it a TTL of 60 s, and nothing renews it automatically.
-pub(crate) struct Script {
-    pub(crate) address: String,
-    pub(crate) session: u64,
-    pub(crate) key: String,
+pub struct Script {
+    pub address: String,
+    pub session: u64,
+    pub key: String,
 }
 
 impl Script {
-    pub(crate) async fn open(address: &str) -> Self {
+    pub async fn open(address: &str) -> Self {
         Self::open_with(address, &new_key()).await
     }
 
-    pub(crate) async fn open_with(address: &str, key: &str) -> Self {
+    pub async fn open_with(address: &str, key: &str) -> Self {
         let open = json!({ "key": key, "client": "a script", "ttl_ms": 60_000 });
         let opened = post(address, "/v1/open_session", &open).await.unwrap();
         assert_eq!(opened.status, 200, "{opened:?}");
@@ -26,14 +26,14 @@ impl Script {
     }
 
     /// Calls `/v1/{operation}`. The body has the session's key and the fields of `more`.
-    pub(crate) async fn call(&self, operation: &str, more: Value) -> Http {
+    pub async fn call(&self, operation: &str, more: Value) -> Http {
         post(&self.address, &format!("/v1/{operation}"), &merged(json!({ "key": self.key }), &more))
             .await
             .expect("a response")
     }
 
     /// Like [`Script::call`], but repeats the request while there is no leader.
-    pub(crate) async fn insist(&self, operation: &str, more: Value) -> Http {
+    pub async fn insist(&self, operation: &str, more: Value) -> Http {
         eventually("a response", async || {
             let response = self.call(operation, more.clone()).await;
             (![503, 504].contains(&response.status)).then_some(response)
@@ -43,18 +43,18 @@ impl Script {
 
     /// Acquires one lock, by default "orders/shard-7" without a lock-delay. The fields of `part` are added to the entry in
     /// `locks`, and override these defaults. The fields of `more` are added to the request.
-    pub(crate) async fn acquire(&self, number: u64, part: Value, more: Value) -> Http {
+    pub async fn acquire(&self, number: u64, part: Value, more: Value) -> Http {
         let part = merged(json!({ "lock": "orders/shard-7", "lock_delay_ms": 0 }), &part);
         self.insist("acquire", merged(json!({ "number": number, "locks": [part] }), &more)).await
     }
 
-    pub(crate) async fn release(&self, grant: &Value) -> Http {
+    pub async fn release(&self, grant: &Value) -> Http {
         self.insist("release", json!({ "number": grant["number"], "token": grant["token"] })).await
     }
 }
 
 /// Adds the fields of `more` to a JSON object.
-pub(crate) fn merged(mut object: Value, more: &Value) -> Value {
+pub fn merged(mut object: Value, more: &Value) -> Value {
     let fields = object.as_object_mut().unwrap();
     fields.extend(more.as_object().unwrap().clone());
     object

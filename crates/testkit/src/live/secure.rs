@@ -11,14 +11,14 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
-use super::Live;
 use super::http::HttpClient;
+use super::{Live, program};
 
 /// A gRPC connection that sends its access token, if it has one, with each call.
-pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
+pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
 
 #[derive(Clone)]
-pub(crate) struct Bearer(Option<String>);
+pub struct Bearer(Option<String>);
 
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -36,8 +36,8 @@ pub(super) fn channel_over(net: SharedNet, address: &str, token: Option<&str>) -
 
 /// Returns a command that runs the tested program. It ignores the user's contexts. It also ignores the variables that `palisade
 /// lock` sets, in case the tests themselves run under a lock.
-pub(crate) fn palisade() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_palisade"));
+pub fn palisade() -> Command {
+    let mut command = Command::new(program());
     for variable in ["PALISADE_CONTEXT", "PALISADE_ENDPOINTS", "PALISADE_SEQUENCER", "PALISADE_HELD"] {
         command.env_remove(variable);
     }
@@ -48,17 +48,17 @@ pub(crate) fn palisade() -> Command {
 
 impl Live {
     /// Prepares a secure cluster of `count` nodes without starting them.
-    pub(crate) fn prepare_secure(count: usize) -> Self {
+    pub fn prepare_secure(count: usize) -> Self {
         Self::prepare(count).secure()
     }
 
     /// Starts a secure cluster of `count` nodes and waits until all are ready.
-    pub(crate) async fn start_secure(count: usize) -> Self {
+    pub async fn start_secure(count: usize) -> Self {
         Self::start_secure_with(count, &[]).await
     }
 
     /// Like [`Live::start_secure`], with additional flags for each node.
-    pub(crate) async fn start_secure_with(count: usize, flags: &[&str]) -> Self {
+    pub async fn start_secure_with(count: usize, flags: &[&str]) -> Self {
         let mut live = Self::prepare_with(count, flags).secure();
         live.cluster.start_all().unwrap();
         live.ready().await;
@@ -72,12 +72,12 @@ impl Live {
         live
     }
 
-    pub(crate) fn root_token(&self) -> String {
+    pub fn root_token(&self) -> String {
         self.cluster.key().root_token()
     }
 
     /// Returns a context with all nodes and this access token.
-    pub(crate) fn context(&self, token: &str) -> Context {
+    pub fn context(&self, token: &str) -> Context {
         Context {
             endpoints: self.cluster.endpoints(),
             authority: Some(self.cluster.key().authority()),
@@ -88,7 +88,7 @@ impl Live {
     }
 
     /// Returns a context that may do everything. If the cluster isn't secure, it only has the endpoints.
-    pub(crate) fn root_context(&self) -> Context {
+    pub fn root_context(&self) -> Context {
         if self.is_secure {
             return self.context(&self.root_token());
         }
@@ -96,28 +96,28 @@ impl Live {
     }
 
     /// Writes a context with this access token to a new file.
-    pub(crate) fn context_file(&self, token: &str) -> PathBuf {
+    pub fn context_file(&self, token: &str) -> PathBuf {
         self.save(&self.context(token))
     }
 
     /// Writes a context to a new file, which is removed with the cluster.
-    pub(crate) fn save(&self, context: &Context) -> PathBuf {
+    pub fn save(&self, context: &Context) -> PathBuf {
         let path = tempfile::tempdir_in(self.cluster.directory()).unwrap().keep().join("context.json");
         context.write(&path).unwrap();
         path
     }
 
-    pub(crate) fn client_as(&self, token: &str) -> Client {
+    pub fn client_as(&self, token: &str) -> Client {
         Client::new(ClientConfig::from_context(self.context(token))).unwrap()
     }
 
     /// Returns a new TLS connection to one node, for unary calls and raw streams.
-    pub(crate) fn channel_as(&self, node: usize, token: Option<&str>) -> Channel {
+    pub fn channel_as(&self, node: usize, token: Option<&str>) -> Channel {
         channel_over(self.tls().over(Host::system().net), self.address(node), token)
     }
 
     /// Returns an HTTP client for one node that may do everything.
-    pub(crate) fn http(&self, node: usize) -> HttpClient {
+    pub fn http(&self, node: usize) -> HttpClient {
         if self.is_secure {
             return self.http_as(node, Some(&self.root_token()));
         }
@@ -125,18 +125,18 @@ impl Live {
     }
 
     /// Returns an HTTPS client for one node.
-    pub(crate) fn http_as(&self, node: usize, token: Option<&str>) -> HttpClient {
+    pub fn http_as(&self, node: usize, token: Option<&str>) -> HttpClient {
         let net = self.tls().for_http1().over(Host::system().net);
         HttpClient { net, address: self.address(node).to_owned(), token: token.map(str::to_owned) }
     }
 
     /// Returns a command that runs the tested program with [`Live::root_context`].
-    pub(crate) fn palisade(&self) -> Command {
+    pub fn palisade(&self) -> Command {
         self.palisade_as(&self.save(&self.root_context()))
     }
 
     /// Returns a command that runs the tested program with a context, in the directory of the cluster.
-    pub(crate) fn palisade_as(&self, context: &Path) -> Command {
+    pub fn palisade_as(&self, context: &Path) -> Command {
         let mut command = palisade();
         command.env("PALISADE_CONTEXT", context).current_dir(self.cluster.directory());
         command

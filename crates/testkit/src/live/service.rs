@@ -11,12 +11,12 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::{Live, example, soon};
 
 /// A running `fenced_service`. A shell loop starts it again whenever it ends. Dropping this value kills the loop and the service.
-pub(crate) struct Service {
+pub struct Service {
     /// The shell, which leads the process group.
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
-    pub(crate) address: String,
-    pub(crate) data: PathBuf,
+    pub address: String,
+    pub data: PathBuf,
     /// The file with the process ID of the current service process.
     pid: PathBuf,
 }
@@ -26,7 +26,7 @@ const RESTART_LOOP: &str = r#"pid=$1; shift; while :; do "$@" & echo $! > "$pid"
 
 impl Service {
     /// Starts the service. It stores its orders in the file `data`, protected by `lock`. `more` are further flags.
-    pub(crate) async fn start(live: &Live, lock: &str, data: &Path, more: &[&str]) -> Self {
+    pub async fn start(live: &Live, lock: &str, data: &Path, more: &[&str]) -> Self {
         // The loopback address is derived from the test's process ID. So no other process takes the port while the service
         // restarts.
         let [_, _, high, low] = std::process::id().to_be_bytes();
@@ -51,13 +51,13 @@ impl Service {
 
     /// Returns a shell command that ends the current process of the service, and waits for its end. The shell loop then
     /// starts a new process.
-    pub(crate) fn restart_command(&self) -> String {
+    pub fn restart_command(&self) -> String {
         let pid = self.pid.display();
         format!("p=$(cat {pid}) && kill $p && while kill -0 $p 2> /dev/null; do sleep 0.02; done")
     }
 
     /// Returns the stored orders, each with its token in front.
-    pub(crate) fn orders(&self) -> Vec<String> {
+    pub fn orders(&self) -> Vec<String> {
         std::fs::read_to_string(&self.data).unwrap_or_default().lines().map(str::to_owned).collect()
     }
 }

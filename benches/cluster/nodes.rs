@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use palisade_client::{Client, ClientConfig, Context};
 use palisade_core::ids::LockName;
-use palisade_host::tls::NODE_NAME;
 use palisade_proto::v1;
 use palisade_proto::v1::node::Role;
 use palisade_testkit::cluster::ProcessCluster;
@@ -35,16 +34,17 @@ impl Nodes {
     /// Starts three secure nodes with these arguments, and waits until they serve. Clients act as root.
     pub(crate) async fn start(arguments: &[String]) -> Result<Self> {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let cluster = ProcessCluster::new(Path::new(BINARY), NODES)?.with_arguments(&arguments).secure();
-        Self::start_with(root_context(&cluster), cluster).await
+        let cluster = ProcessCluster::new(Path::new(BINARY), NODES)?.with_arguments(&arguments);
+        Self::start_with(cluster).await
     }
 
     pub(crate) async fn start_insecure() -> Result<Self> {
-        let cluster = ProcessCluster::new(Path::new(BINARY), NODES)?;
-        Self::start_with(Context { endpoints: cluster.endpoints(), ..Context::default() }, cluster).await
+        let cluster = ProcessCluster::new(Path::new(BINARY), NODES)?.insecure();
+        Self::start_with(cluster).await
     }
 
-    async fn start_with(context: Context, mut cluster: ProcessCluster) -> Result<Self> {
+    async fn start_with(mut cluster: ProcessCluster) -> Result<Self> {
+        let context = cluster.root_context();
         cluster.start_all()?;
         let root = cluster.directory().join("root.json");
         context.write(&root)?;
@@ -72,7 +72,7 @@ impl Nodes {
 
     /// Creates root's context file again from the current cluster key. This is needed during a key rotation.
     pub(crate) fn write_root_context(&self) -> Result<()> {
-        Ok(root_context(&self.cluster).write(&self.root)?)
+        Ok(self.cluster.root_context().write(&self.root)?)
     }
 
     /// Runs `palisade` with root's context in the directory of the cluster, and returns its output.
@@ -135,23 +135,4 @@ impl Nodes {
     pub(crate) fn memory(&self) -> u64 {
         self.usage().iter().map(|node| node.anon_kb << 10).max().unwrap_or(0)
     }
-}
-
-fn root_context(cluster: &ProcessCluster) -> Context {
-    let key = cluster.key();
-    Context {
-        endpoints: cluster.endpoints(),
-        authority: Some(key.authority()),
-        server_name: Some(NODE_NAME.to_owned()),
-        token: Some(key.root_token()),
-        ..Context::default()
-    }
-}
-
-pub(crate) fn lock(name: &str) -> Result<LockName> {
-    LockName::new(name).with_context(|| format!("invalid lock name {name}"))
-}
-
-pub(crate) fn mib(bytes: u64) -> String {
-    format!("{} MiB", bytes >> 20)
 }

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use palisade_client::Context;
 use palisade_host::Host;
+use palisade_host::tls::{ClientTls, NODE_NAME};
 use palisade_server::ClusterKey;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -44,7 +46,8 @@ pub struct ProcessNode {
 }
 
 impl ProcessCluster {
-    /// Prepares `count` nodes without starting them. `binary` is the program under test.
+    /// Prepares `count` nodes without starting them. `binary` is the program under test. The nodes will use
+    /// TLS and access tokens, as those of users do.
     pub fn new(binary: &Path, count: usize) -> io::Result<Self> {
         let mut cluster = Self {
             nodes: Vec::new(),
@@ -52,7 +55,7 @@ impl ProcessCluster {
             number: CLUSTERS.fetch_add(1, Ordering::Relaxed),
             binary: binary.to_owned(),
             extra_arguments: Vec::new(),
-            is_secure: false,
+            is_secure: true,
             directory: tempfile::tempdir()?,
         };
         for _ in 0..count {
@@ -82,10 +85,31 @@ impl ProcessCluster {
         std::fs::remove_dir_all(self.data_directory(node))
     }
 
-    /// Turns on TLS and access tokens. Applies from the next start on.
-    pub fn secure(mut self) -> Self {
-        self.is_secure = true;
+    /// Lets the nodes run with `--insecure`, so without TLS and access tokens. Applies from the next start on.
+    pub fn insecure(mut self) -> Self {
+        self.is_secure = false;
         self
+    }
+
+    /// Returns a context with all nodes that may do everything. If the cluster is insecure, it only has the endpoints.
+    pub fn root_context(&self) -> Context {
+        let plain = Context { endpoints: self.endpoints(), ..Context::default() };
+        if !self.is_secure {
+            return plain;
+        }
+        let key = self.key();
+        Context {
+            authority: Some(key.authority()),
+            server_name: Some(NODE_NAME.to_owned()),
+            token: Some(key.root_token()),
+            ..plain
+        }
+    }
+
+    /// Returns the TLS settings of a client, or `None` if the cluster is insecure.
+    pub fn tls(&self) -> Option<ClientTls> {
+        let authority = self.root_context().authority?;
+        Some(ClientTls::new(&authority, Some(NODE_NAME), None).expect("the key has a valid authority"))
     }
 
     /// Returns the path of the cluster key, which all nodes share.

@@ -233,7 +233,7 @@ async fn history_of_a_backup_equals_that_of_the_cluster() {
     // A session holds 1,100 slots and ends, once by an admin and once by its client. Each time, the history gets more ended holds
     // than the 1,000 lines that fit on one page of a backup.
     for ending in ["end_session", "close_session"] {
-        let script = Script::open(live.address(0)).await;
+        let script = Script::open(live.http(0)).await;
         let part = json!({ "lock": "pool", "capacity": 1_100, "slots": 1_100 });
         assert_eq!(script.acquire(1, part, json!({})).await.status, 200);
         let request = match ending {

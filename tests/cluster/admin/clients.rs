@@ -54,9 +54,8 @@ async fn watch_until(watch: &mut Watch, token: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_contexts_survive_replacing_all_nodes() {
-    let mut live = Live::start_secure(3).await;
-    let (client, client_of_n1, context) =
-        (live.client(TTL), live.client_of(0), live.save(&live.root_context()));
+    let mut live = Live::start(3).await;
+    let (client, client_of_n1, context) = (live.client(TTL), live.client_of(0), live.root_context_file());
     let session = client.open_session().await.unwrap();
     let held = hold(&session, "held").await;
     let mut watch = client.watch(Filter::Lock(name("x")), From::Now);
@@ -119,8 +118,8 @@ fn exchange_disks(live: &mut Live) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
-    let mut live = Live::start_secure(3).await;
-    let context = live.save(&live.root_context());
+    let mut live = Live::start(3).await;
+    let context = live.root_context_file();
     let config = ClientConfig::from_context(live.root_context());
     let client = Client::new(ClientConfig { request_timeout: TIME_FOR_ALL_NODES, ..config }).unwrap();
     let mut watch = client.watch(Filter::Lock(name("x")), From::Now);
@@ -171,7 +170,7 @@ async fn two_old_nodes_with_a_quorum_cannot_win_clients_back() {
 /// still learn that its session is gone, long before its lease of 60 s ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_notices_that_the_cluster_lost_its_data() {
-    let mut live = Live::start_secure(1).await;
+    let mut live = Live::start(1).await;
     let (root, worker) = (live.client(TTL), Principal::new("worker").unwrap());
     let added =
         root.add_principal(&worker, &["acquire x".parse().unwrap()], CredentialKind::AccessToken).await;

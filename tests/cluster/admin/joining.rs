@@ -50,7 +50,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_disk_takes_its_old_place() {
-    let mut live = Live::start_secure_with(3, &["--snapshot-count=20", "--snapshot-catchup-entries=5"]).await;
+    let mut live = Live::start_with(3, &["--snapshot-count=20", "--snapshot-catchup-entries=5"]).await;
     let mut witness = Witness::start(&live).await;
     witness.work(40).await;
     // n1 has bootstrapped the cluster. With an empty disk, it must join that cluster instead of bootstrapping another one.
@@ -64,7 +64,7 @@ async fn a_node_that_lost_its_disk_takes_its_old_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_gets_a_new_address_only_if_its_node_has_stopped() {
-    let mut live = Live::start_secure(3).await;
+    let mut live = Live::start(3).await;
     let witness = Witness::start(&live).await;
     // Another node with other addresses starts under the name n2, while n2 still runs.
     let (second_n2, old_address) = (live.add_node(), live.cluster.nodes()[1].peer_address.clone());
@@ -89,7 +89,7 @@ async fn name_gets_a_new_address_only_if_its_node_has_stopped() {
 /// because the cluster relies on entries that it no longer has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_an_old_copy_of_its_disk_exits() {
-    let mut live = Live::start_secure(3).await;
+    let mut live = Live::start(3).await;
     let mut witness = Witness::start(&live).await;
     let [node, _] = live.followers().await;
     let (data, old) = (live.cluster.data_directory(node), live.cluster.directory().join("old"));

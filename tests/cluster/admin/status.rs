@@ -30,7 +30,7 @@ pub(super) async fn wait_ready(live: &Live) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_names_dead_voters_and_says_what_to_do() {
-    let mut live = Live::prepare_secure(3);
+    let mut live = Live::prepare(3);
     live.cluster.start_node(0).unwrap();
     wait_for_output(&live, "status", 1, &["Starting: n1 is not a member"]).await;
     live.cluster.start_all().unwrap();

@@ -59,7 +59,7 @@ async fn assert_exits_as_too_old(live: &mut Live, node: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_upgrade_raises_the_version_without_loss() {
-    let mut live = Live::start_secure_with(3, &["--upgrade-after=2s", "--snapshot-count=50"]).await;
+    let mut live = Live::start_with(3, &["--upgrade-after=2s", "--snapshot-count=50"]).await;
     let load = Load::start(&live, 2, 2).await;
     rolling_restart(&mut live, &[0, 1, 2], NEXT).await;
     wait_for_version(&live, 2, 2).await;

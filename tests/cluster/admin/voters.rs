@@ -43,7 +43,7 @@ async fn wait_until_voter(live: &Live, observer: usize, node: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_is_removed_once_another_one_has_joined() {
-    let mut live = Live::start_secure(3).await;
+    let mut live = Live::start(3).await;
     let witness = Witness::start(&live).await;
     // SIGKILL could end n3 before it has saved that it is a member. It would then return as a new node.
     assert_eq!(live.cluster.terminate(2, WAIT_TIMEOUT), Some(0));
@@ -66,7 +66,7 @@ async fn a_dead_node_is_removed_once_another_one_has_joined() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_to_five_voters_and_shrinks_again() {
-    let mut live = Live::start_secure(3).await;
+    let mut live = Live::start(3).await;
     let witness = Witness::start(&live).await;
     // n3 is down while n4 and n5 join. When it returns, it must follow the leader n5, which is not among the members that it
     // knows.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use palisade_proto::v1;
-use palisade_testkit::live::{Http, Live, eventually, get, name, new_key, soon};
+use palisade_testkit::live::{Http, HttpClient, Live, eventually, name, new_key, soon};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -24,7 +24,7 @@ async fn call_as_root(live: &Live, operation: &str, body: Value) -> Value {
 
 #[tokio::test]
 async fn every_file_of_the_console_is_served_without_a_token() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/server/ui");
     let names = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let files = names.filter(|name| !name.starts_with('.')).map(|name| (name.clone(), name));
@@ -62,7 +62,7 @@ async fn every_file_of_the_console_is_served_without_a_token() {
 /// site, unless the user follows a link. 401 means that the request passed this check and only lacks an access token.
 #[tokio::test]
 async fn other_sites_can_only_link_to_the_console() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     for (request, site, mode, status) in [
         ("GET /ui/lock?name=a", "cross-site", "navigate", 200),
         ("GET /ui/app.js", "same-origin", "cors", 200),
@@ -84,7 +84,12 @@ async fn the_metrics_port_has_no_console() {
     live.cluster = live.cluster.with_arguments(&["--metrics-listen", &address]);
     live.cluster.start_node(0).unwrap();
     for (path, status) in [("/livez", 200), ("/ui/", 404), ("/", 404)] {
-        assert_eq!(eventually("the port responds", async || get(&address, path).await).await.status, status);
+        assert_eq!(
+            eventually("the port responds", async || HttpClient::plain(&address).get(path).await)
+                .await
+                .status,
+            status
+        );
     }
 }
 
@@ -92,7 +97,7 @@ async fn the_metrics_port_has_no_console() {
 /// principal and the verbs that it may use on a lock.
 #[tokio::test]
 async fn a_printed_token_tells_what_its_principal_may_do() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let rights = ["acquire *", "break orders/*"];
     let context = live.context_file(&add(&live.client(HOUR), "ops", &rights).await);
     let printed = live.palisade_as(&context).args(["context", "token"]).output().unwrap().stdout;
@@ -106,7 +111,7 @@ async fn a_printed_token_tells_what_its_principal_may_do() {
 
 #[tokio::test]
 async fn the_busiest_locks_have_the_longest_queues() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let client = live.client(HOUR);
     let mut waits = tokio::task::JoinSet::new();
     for (lock, waiters) in [("a", 1), ("b", 0), ("c", 12)] {
@@ -129,7 +134,7 @@ async fn the_busiest_locks_have_the_longest_queues() {
 /// needs to show both: when the first holder was last heard from, and when the second one began to wait.
 #[tokio::test]
 async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let silent_holder =
         || json!({ "key": new_key(), "lock": "l", "ttl_ms": 2_000, "lock_delay_ms": 700, "wait": true });
     // On a slow machine, the lock can be free before the second client asks for it. Then the attempt is repeated.
@@ -156,7 +161,7 @@ async fn the_history_explains_a_lost_hold_and_the_wait_for_it() {
 
 #[tokio::test]
 async fn a_compact_snapshot_has_the_same_locks_in_fewer_bytes() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     lock_as(&live, &live.root_token(), "l").await;
     let snapshot = async |compact: bool| {
         let mut stream = live.http(0).net.connect(live.address(0)).await.unwrap();

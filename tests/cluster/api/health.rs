@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use palisade_fence::keys::KeySet;
 use palisade_fence::verifier::Verifier;
-use palisade_testkit::live::{Live, eventually, get, hold, name};
+use palisade_testkit::live::{Live, eventually, hold, name};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
@@ -36,10 +36,10 @@ async fn a_node_serves_health_metrics_and_public_keys() {
     let guard = session.lock(name("orders")).with_sequencer().acquire().await.unwrap();
     let sequencer = guard.sequencer().await.unwrap();
     for node in 0..3 {
-        assert_eq!(get(live.address(node), "/livez").await.unwrap().status, 200);
+        assert_eq!(live.http(node).get("/livez").await.unwrap().status, 200);
         wait_for_health(&live, node, ServingStatus::Serving).await;
 
-        let metrics = get(live.address(node), "/metrics").await.unwrap();
+        let metrics = live.http(node).get("/metrics").await.unwrap();
         assert_eq!(metrics.status, 200);
         assert!(metrics.head.contains("content-type: application/openmetrics-text"), "{}", metrics.head);
         assert!(metrics.body.ends_with("# EOF\n"));
@@ -51,7 +51,7 @@ async fn a_node_serves_health_metrics_and_public_keys() {
 
         // Every node that has applied the grant publishes the key that signed the sequencer.
         let keys = eventually("the node publishes the key", async || {
-            let keys = get(live.address(node), "/.well-known/jwks.json").await?;
+            let keys = live.http(node).get("/.well-known/jwks.json").await?;
             let document: serde_json::Value = serde_json::from_str(&keys.body).unwrap();
             (keys.status == 200 && !document["keys"].as_array()?.is_empty()).then_some(document)
         })
@@ -78,10 +78,10 @@ async fn a_node_serves_health_metrics_and_public_keys() {
     live.cluster.kill(leader);
     let last = (0..3).find(|node| live.cluster.pid(*node).is_some()).unwrap();
     eventually("the node is not ready", async || {
-        (get(live.address(last), "/readyz").await?.status == 503).then_some(())
+        (live.http(last).get("/readyz").await?.status == 503).then_some(())
     })
     .await;
-    assert_eq!(get(live.address(last), "/livez").await.unwrap().status, 200);
+    assert_eq!(live.http(last).get("/livez").await.unwrap().status, 200);
     wait_for_health(&live, last, ServingStatus::NotServing).await;
     live.cluster.start_all().unwrap();
     live.ready().await;

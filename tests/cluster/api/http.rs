@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_testkit::live::{
-    Http, Live, Script, eventually, get, hold, holder, name, new_key, post, post_as, soon,
-};
+use palisade_testkit::live::{Http, Live, Script, eventually, hold, holder, name, new_key, soon};
 use serde_json::{Value, json};
 
 /// Returns the status and the name of an error.
@@ -17,9 +15,9 @@ async fn a_script_uses_every_node() {
     let live = Live::start(3).await;
     let mut last = 0;
     for node in 0..3 {
-        let address = live.address(node);
-        let script = Script::open(address).await;
-        let again = Script::open_with(address, &script.key).await;
+        let http = live.http(node);
+        let script = Script::open(http.clone()).await;
+        let again = Script::open_with(http.clone(), &script.key).await;
         assert_eq!(script.session, again.session, "the same key finds the same session");
         let renewed = script.call("keep_alive", json!({})).await;
         assert_eq!((renewed.status, &renewed.json()["renew_ms"]), (200, &json!(20_000)));
@@ -32,13 +30,13 @@ async fn a_script_uses_every_node() {
         last = token;
         assert_eq!(script.acquire(1, json!({}), json!({ "want_sequencer": true })).await.json(), grant);
 
-        let lock = get(address, "/v1/get_lock?lock=orders%2Fshard-7").await.unwrap().json()["lock"].clone();
+        let lock = http.get("/v1/get_lock?lock=orders%2Fshard-7").await.unwrap().json()["lock"].clone();
         let client = &lock["slots"][0]["held"]["holders"][0]["client"];
         assert_eq!((&lock["token"], client), (&grant["token"], &json!("a script")));
         let item = json!({ "sequencer": grant["parts"][0]["sequencer"], "lock": "orders/shard-7" });
         let check = json!({ "items": [item] });
         let state = async || {
-            let response = post(address, "/v1/check", &check).await.unwrap().json();
+            let response = http.post("/v1/check", &check).await.unwrap().json();
             response["results"][0]["state"].as_str().unwrap().to_owned()
         };
         assert_eq!(state().await, "current");
@@ -51,7 +49,7 @@ async fn a_script_uses_every_node() {
         assert_eq!(status_and_error(&late), (410, "SESSION_CLOSED".to_owned()));
         assert!(late.head.contains("content-type: application/problem+json"), "{}", late.head);
     }
-    let status = get(live.address(0), "/v1/get_status").await.unwrap().json();
+    let status = live.http(0).get("/v1/get_status").await.unwrap().json();
     assert_eq!((&status["serving"], status["nodes"].as_array().unwrap().len()), (&json!(true), 3));
 }
 
@@ -62,11 +60,11 @@ async fn a_polling_client_keeps_its_queue_position() {
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders").await;
     let [follower, _] = live.followers().await;
-    let address = live.address(follower).to_owned();
+    let http = live.http(follower);
 
     let call = async |body: Value| {
         eventually("a response", async || {
-            let response = post(&address, "/v1/lock", &body).await?;
+            let response = http.post("/v1/lock", &body).await?;
             (response.status < 500).then_some(response)
         })
         .await
@@ -97,7 +95,7 @@ async fn a_polling_client_keeps_its_queue_position() {
     assert_eq!(granted.status, 200, "the request must keep its position in the queue: {granted:?}");
     let (_, token) = holder(&client.get_lock(&name("orders")).await.unwrap()).unwrap();
     assert_eq!(granted.json()["token"], token);
-    let unlocked = post(&address, "/v1/unlock", &json!({ "key": key })).await.unwrap();
+    let unlocked = http.post("/v1/unlock", &json!({ "key": key })).await.unwrap();
     assert_eq!(unlocked.status, 200, "{unlocked:?}");
     drop(soon("the next request gets the lock", later).await.unwrap());
     client.close().await;
@@ -109,7 +107,7 @@ async fn a_polling_client_keeps_its_queue_position() {
 async fn a_key_is_invalid_after_unlock_and_after_a_loss() {
     let live = Live::start(3).await;
     let call = async |node: usize, operation: &str, body: Value| {
-        post(live.address(node), &format!("/v1/{operation}"), &body).await.unwrap()
+        live.http(node).post(&format!("/v1/{operation}"), &body).await.unwrap()
     };
     let (key, late) = (new_key(), new_key());
     let lock = json!({ "key": key, "lock": "nightly" });
@@ -149,7 +147,7 @@ async fn waits_end_at_their_limit_and_when_cancelled() {
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "orders/shard-7").await;
-    let script = Script::open(live.address(0)).await;
+    let script = Script::open(live.http(0)).await;
     let timed_out = script.acquire(1, json!({}), json!({ "wait_ms": 200 })).await;
     assert_eq!(status_and_error(&timed_out), (409, "WAIT_TIMED_OUT".to_owned()));
     let cancelling = async {
@@ -162,7 +160,7 @@ async fn waits_end_at_their_limit_and_when_cancelled() {
     // The response has the state that the acquisition had before it was cancelled.
     assert_eq!((&cancelled["state"], &cancelled["ended"]), (&json!("waiting"), &Value::Null));
     assert_eq!(client.get_lock(guard.lock()).await.unwrap().queue.len(), 0);
-    let sessions = get(live.address(0), "/v1/list_sessions?client=a%20script").await.unwrap().json();
+    let sessions = live.http(0).get("/v1/list_sessions?client=a%20script").await.unwrap().json();
     let found = &sessions["sessions"][0];
     assert_eq!((&found["session"], &found["waiting"]), (&json!(script.session), &json!(0)));
     client.close().await;
@@ -171,33 +169,32 @@ async fn waits_end_at_their_limit_and_when_cancelled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_are_problem_documents() {
     let live = Live::start(1).await;
-    let address = live.address(0);
-    let script = Script::open(address).await;
+    let http = live.http(0);
+    let script = Script::open(http.clone()).await;
     let bad = (400, "BAD_ARGUMENT".to_owned());
     let unknown = script.acquire(1, json!({}), json!({ "wait_s": 5 })).await;
     assert_eq!(status_and_error(&unknown), bad);
     assert!(unknown.json()["detail"].as_str().unwrap().contains("did you mean \"wait"), "{unknown:?}");
     assert_eq!(status_and_error(&script.acquire(1, json!({ "lock": "a\u{1}" }), json!({})).await), bad);
-    let form = post_as(address, "/v1/open_session", "text/plain", "{}").await.unwrap();
+    let form = http.post_as("/v1/open_session", "text/plain", "{}").await.unwrap();
     assert_eq!(status_and_error(&form), bad, "text/plain must be refused, because any web page can send it");
     assert_eq!(
-        status_and_error(&post_as(address, "/v1/open_session", "application/json", "{").await.unwrap()),
+        status_and_error(&http.post_as("/v1/open_session", "application/json", "{").await.unwrap()),
         bad
     );
-    assert_eq!(status_and_error(&get(address, "/v1/get_lock?nam=x").await.unwrap()), bad);
-    let nobody = post(address, "/v1/keep_alive", &json!({ "key": new_key() })).await.unwrap();
+    assert_eq!(status_and_error(&http.get("/v1/get_lock?nam=x").await.unwrap()), bad);
+    let nobody = http.post("/v1/keep_alive", &json!({ "key": new_key() })).await.unwrap();
     assert_eq!(status_and_error(&nobody), (410, "SESSION_UNKNOWN".to_owned()));
     for (path, with_body) in [("/nothing", false), ("/v1/nothing", true), ("/v1/acquire", false)] {
-        let response =
-            if with_body { post(address, path, &json!({})).await } else { get(address, path).await };
+        let response = if with_body { http.post(path, &json!({})).await } else { http.get(path).await };
         assert_eq!(status_and_error(&response.unwrap()), (404, "UNKNOWN_CALL".to_owned()), "{path}");
     }
     // This path is a gRPC method, which accepts only gRPC requests.
-    let grpc = post(address, "/palisade.v1.LockService/BreakLock", &json!({})).await.unwrap();
+    let grpc = http.post("/palisade.v1.LockService/BreakLock", &json!({})).await.unwrap();
     assert_eq!(grpc.status, 415, "{grpc:?}");
     assert_eq!(script.call("keep_alive", json!({})).await.status, 200);
-    let locks = get(address, "/v1/list_locks").await.unwrap().json();
+    let locks = http.get("/v1/list_locks").await.unwrap().json();
     assert_eq!(locks["locks"], json!([]));
-    let health = get(address, "/health").await.unwrap();
+    let health = http.get("/health").await.unwrap();
     assert_eq!((health.status, &health.json()["ready"]), (200, &json!(true)));
 }

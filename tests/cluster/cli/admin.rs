@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::palisade;
 
 fn admin(live: &Live, arguments: &[&str]) -> Output {
-    let mut command = palisade();
-    command.args(["--endpoints", &live.cluster.endpoints().join(","), "-o", "json", "admin"]).args(arguments);
+    let mut command = live.palisade();
+    command.args(["-o", "json", "admin"]).args(arguments);
     command.stdin(Stdio::null()).output().unwrap()
 }
 

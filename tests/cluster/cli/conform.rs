@@ -114,7 +114,7 @@ async fn grpc_service_passes_and_each_fault_is_detected() {
 }
 
 async fn check_all_faults(api: &Api) {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
     let correct = (None, &[][..]);
     let faulty = FAULTS.iter().map(|(fault, must_fail)| (Some(*fault), *must_fail));
@@ -141,7 +141,7 @@ async fn check_all_faults(api: &Api) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scenarios_without_their_option_are_skipped() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(&live, LOCK, &folder.path().join("orders"), &[]).await;
     let output = conform(&live, &service, &HTTP, &[]).await;
@@ -190,7 +190,7 @@ fn closing_service() -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_count_if_the_service_closes_connections() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let url = format!("http://{}", closing_service());
     let mut command = live.palisade();
     command.args(["-o", "json", "conform", &url, "--lock", LOCK]);
@@ -224,7 +224,7 @@ fn unreachable_services_and_bad_arguments_have_exit_codes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_grpc_method_is_reported() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
     let service = Service::start(&live, LOCK, &folder.path().join("orders"), &[]).await;
     let absent = Api { write: "orders.v1.Orders/Absent", ..GRPC };

@@ -3,7 +3,7 @@
 
 use std::process::{Output, Stdio};
 
-use palisade_testkit::live::{Turn, eventually, get, soon};
+use palisade_testkit::live::{Turn, eventually, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;

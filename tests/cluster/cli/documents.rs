@@ -41,7 +41,7 @@ fn commands() -> BTreeSet<String> {
 }
 
 fn run(live: &Live, arguments: &[&str]) -> Output {
-    palisade().args(["--endpoints", live.address(0), "-o", "json"]).args(arguments).output().unwrap()
+    live.palisade().args(["-o", "json"]).args(arguments).output().unwrap()
 }
 
 /// Checks that all numbers are integers from 0 to 2^53 - 1, because many JSON parsers keep only 53 bits of a number.

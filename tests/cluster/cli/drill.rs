@@ -50,7 +50,7 @@ async fn drill_service(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_detects_whether_a_service_checks_tokens() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
 
     // The correct service rejects the late write, and the worker then exits with 4.
@@ -99,7 +99,7 @@ async fn drill_detects_whether_a_service_checks_tokens() {
 /// The console shows writes that were reported to the cluster. No resource reports any here, so the drill must do that itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_reports_both_writes_to_the_cluster() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let script = "[ $PALISADE_DRILL = second ] || { kill -STOP 0; exit 4; }";
     let output = drill(&live, &[STOP_LATE, "-o", "json"], &["sh", "-c", script]).await;
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -113,7 +113,7 @@ async fn drill_reports_both_writes_to_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drills_without_a_late_write_are_inconclusive() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let inconclusive_drill = async |flags: &[&str], script: &str| {
         let output = drill(&live, flags, &["sh", "-c", script]).await;
         let stdout = String::from_utf8(output.stdout).unwrap();
@@ -145,7 +145,7 @@ async fn drills_without_a_late_write_are_inconclusive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_drill_kills_its_command() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let mut drill = live.palisade();
     drill.args(["drill", LOCK, STOP_LATE, "--ttl", "60s", "--", "sh", "-c"]);
     drill

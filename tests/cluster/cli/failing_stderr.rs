@@ -13,8 +13,8 @@ use super::wrapper::{WRAPPERS, Wrapper};
 
 /// Starts `palisade`. Each of its writes to stderr fails.
 fn start_with_failing_stderr(live: &Live, arguments: &[&str]) -> Wrapper {
-    let mut command = palisade();
-    command.args(["--endpoints", &live.cluster.endpoints().join(",")]).args(arguments);
+    let mut command = live.palisade();
+    command.args(arguments);
     command.stderr(OpenOptions::new().write(true).open("/dev/full").unwrap());
     Wrapper::from_command(command)
 }

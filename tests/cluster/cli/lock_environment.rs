@@ -42,8 +42,8 @@ async fn environment_has_the_lock_token_session_and_sequencer() {
     wrapper.signal(rustix::process::Signal::TERM);
     assert_eq!(wrapper.code().await, Some(143));
     assert!(!Path::new(file).exists(), "the file is removed with the lock");
-    let mut check = palisade();
-    check.args(["check", &variables["PALISADE_SEQUENCER"], "--endpoints", live.address(0), "-o", "json"]);
+    let mut check = live.palisade();
+    check.args(["check", &variables["PALISADE_SEQUENCER"], "-o", "json"]);
     let output = check.output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -60,8 +60,8 @@ async fn sigterm_without_a_cluster_says_that_the_lock_stays_held() {
     let mut live = Live::start(1).await;
     // After SIGTERM, `palisade lock` must exit promptly. If it waited for `--timeout` or for the lease (5 minutes each), the
     // test would time out.
-    let mut command = palisade();
-    command.args(["--endpoints", live.address(0), "--timeout", "5m", "lock", "jobs", "--ttl", "5m"]);
+    let mut command = live.palisade();
+    command.args(["--timeout", "5m", "lock", "jobs", "--ttl", "5m"]);
     command.args(["--", "sh", "-c", "echo ready; exec sleep 1000"]).stderr(Stdio::piped());
     let mut wrapper = Wrapper::from_command(command);
     assert_eq!(wrapper.line().await.as_deref(), Some("ready"));

@@ -52,8 +52,8 @@ impl Terminal {
         // A background job of a script ignores Ctrl-C, and its children inherit that. The tests may run as such a job,
         // so `env` resets the signals.
         command.args(["--ctty", "env", "--default-signal=INT,QUIT"]).args(words);
-        command.env("PALISADE_ENDPOINTS", live.cluster.endpoints().join(",")).env_remove("PALISADE_HELD");
-        command.env_remove("PALISADE_CONTEXT");
+        command.env("PALISADE_CONTEXT", live.root_context_file()).env_remove("PALISADE_HELD");
+        command.env_remove("PALISADE_ENDPOINTS");
         command.env("TERM", "xterm");
         command.stdin(Stdio::from(pty.slave.try_clone().unwrap()));
         command.stdout(Stdio::from(pty.slave.try_clone().unwrap())).stderr(Stdio::from(pty.slave));

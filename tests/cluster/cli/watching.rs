@@ -4,7 +4,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use palisade_testkit::live::{Live, eventually, get, hold, holder, name, soon};
+use palisade_testkit::live::{Live, eventually, hold, holder, name, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -18,8 +18,8 @@ async fn watch_option_prints_each_json_result_on_one_line() {
     let session = client.open_session().await.unwrap();
     for command in [&["status"][..], &["locks"], &["who", "jobs"], &["sessions"]] {
         let guard = hold(&session, "jobs").await;
-        let mut watch = tokio::process::Command::from(palisade());
-        watch.args(["-o", "json", "--endpoints", live.address(0)]).args(command).args(["--watch", "50ms"]);
+        let mut watch = tokio::process::Command::from(live.palisade());
+        watch.args(["-o", "json"]).args(command).args(["--watch", "50ms"]);
         let mut watch = watch.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
         let mut next = async || -> Value {
@@ -43,8 +43,7 @@ async fn top_shows_the_cluster_its_locks_and_sessions() {
     let session = client.open_session().await.unwrap();
     let guard = hold(&session, "jobs").await;
     let top = |arguments: &[&str]| {
-        let output =
-            palisade().args(["--endpoints", live.address(0), "top"]).args(arguments).output().unwrap();
+        let output = live.palisade().arg("top").args(arguments).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
@@ -73,8 +72,8 @@ async fn repeating_commands_end_when_stdout_is_closed() {
         &["watch", "jobs", "--snapshot"],
     ];
     for arguments in commands {
-        let mut command = tokio::process::Command::from(palisade());
-        command.args(["--endpoints", live.address(0)]).args(arguments).kill_on_drop(true);
+        let mut command = tokio::process::Command::from(live.palisade());
+        command.args(arguments).kill_on_drop(true);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         let mut line = String::new();
@@ -145,7 +144,7 @@ async fn pauses_of_a_holder_appear_in_locks_sessions_and_metrics() {
     assert!(sessions.sessions.iter().any(|session| {
         session.health.as_ref().is_some_and(|health| health.pause_longest_ms == paused.pause_longest_ms)
     }));
-    let metrics = get(live.address(0), "/metrics").await.unwrap().body;
+    let metrics = live.http(0).get("/metrics").await.unwrap().body;
     let value = |metrics: &str, name: &str| -> f64 {
         let mut values = metrics.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         values.next().and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name}"))
@@ -156,7 +155,7 @@ async fn pauses_of_a_holder_appear_in_locks_sessions_and_metrics() {
     // This pause is longer than the lease, so the session expires while its command runs.
     wrapper.signal(Signal::STOP);
     eventually("the expiration is counted", async || {
-        let metrics = get(live.address(0), "/metrics").await?.body;
+        let metrics = live.http(0).get("/metrics").await?.body;
         (value(&metrics, "palisade_session_expirations_with_locks_total") >= 1.0).then_some(())
     })
     .await;

@@ -24,7 +24,8 @@ impl Wrapper {
     pub(super) fn start_as(wrapper: &str, live: &Live, arguments: &[&str]) -> Self {
         // If the tests run in the background of a shell, they ignore SIGINT and SIGQUIT. `env` resets that for `palisade`.
         let mut command = Command::new("env");
-        command.env_remove("PALISADE_CONTEXT").env_remove("PALISADE_SEQUENCER").env_remove("PALISADE_HELD");
+        command.env("PALISADE_CONTEXT", live.root_context_file());
+        command.env_remove("PALISADE_SEQUENCER").env_remove("PALISADE_HELD");
         command.args(["--default-signal=INT,QUIT,HUP,TERM", env!("CARGO_BIN_EXE_palisade")]);
         command
             .args(["--quiet", "--endpoints", &live.cluster.endpoints().join(","), wrapper])
@@ -75,8 +76,8 @@ impl Wrapper {
 
 /// Runs `palisade` until it ends, and returns its exit code and what it printed to stderr.
 pub(super) async fn code_and_stderr(live: &Live, arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = tokio::process::Command::from(super::palisade());
-    command.env("PALISADE_ENDPOINTS", live.cluster.endpoints().join(",")).args(arguments);
+    let mut command = tokio::process::Command::from(live.palisade());
+    command.args(arguments);
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = soon("the program ends", command.output()).await.unwrap();
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())

@@ -7,7 +7,7 @@ use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use palisade_testkit::live::{
-    Live, Received, WAIT, acquire, eventually, get, hold, holder, name, open_session, soon,
+    Live, Received, WAIT, acquire, eventually, hold, holder, name, open_session, soon,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +68,7 @@ async fn a_grant_to_a_killed_waiter_causes_no_lock_delay() {
     let dying = open_session(live.channel(node), Duration::from_secs(5), "dying").await;
     // The leader has one stream, that of `client`, before `raw` connects and after it is closed.
     let only_client_is_connected = async || {
-        let metrics = get(live.address(node), "/metrics").await?.body;
+        let metrics = live.http(node).get("/metrics").await?.body;
         metrics.contains("\npalisade_streams 1\n").then_some(())
     };
     eventually("the client is connected to the leader", only_client_is_connected).await;

@@ -22,7 +22,7 @@ fn alter_snapshot(live: &Live, node: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_different_lock_table_ends() {
-    let mut live = Live::start_secure_with(3, &["--snapshot-count=500"]).await;
+    let mut live = Live::start_with(3, &["--snapshot-count=500"]).await;
     let session = live.client(Duration::from_secs(60)).open_session().await.unwrap();
     let (marked, busy) = (hold(&session, "marked").await, hold(&session, "busy").await);
     marked.set_metadata("original").await.unwrap();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use palisade_client::{Client, ClientConfig, Leader, Leadership};
+use palisade_client::{Client, ClientConfig, Context, Leader, Leadership};
 use palisade_testkit::live::{Live, eventually, name};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -47,8 +47,8 @@ enum TermEnd {
 
 type Terms = Arc<Mutex<Vec<LeaderTerm>>>;
 
-fn client(endpoints: &[String]) -> Client {
-    let mut config = ClientConfig::new(endpoints.iter().cloned());
+fn client(context: &Context) -> Client {
+    let mut config = ClientConfig::from_context(context.clone());
     config.ttl = TTL;
     Client::new(config).unwrap()
 }
@@ -60,10 +60,10 @@ struct Candidate {
 
 impl Candidate {
     /// Starts a candidate. The test makes it resign by sending the token of its current term on `resigns`.
-    fn start(endpoints: Vec<String>, value: String, terms: Terms, mut resigns: watch::Receiver<u64>) -> Self {
+    fn start(context: Context, value: String, terms: Terms, mut resigns: watch::Receiver<u64>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         runtime.spawn(async move {
-            let client = client(&endpoints);
+            let client = client(&context);
             loop {
                 // This can fail while the cluster has no leader.
                 let Ok(session) = client.open_session().await else { continue };
@@ -163,17 +163,17 @@ async fn an_election_has_one_leader_at_a_time_for_all_observers() {
     let seconds = std::env::var("PALISADE_ELECTION_SECONDS").ok().and_then(|text| text.parse().ok());
     let until = Instant::now() + Duration::from_secs(seconds.unwrap_or(SECONDS));
     let mut live = Live::start(3).await;
-    let endpoints = live.cluster.endpoints();
+    let context = live.root_context();
     let terms = Terms::default();
     let (resign, resigns) = watch::channel(0);
     // `life` makes the value of a restarted candidate differ from its earlier ones.
     let start = |candidate: usize, life: usize| {
         let value = format!("candidate {candidate}, life {life}");
-        Candidate::start(endpoints.clone(), value, terms.clone(), resigns.clone())
+        Candidate::start(context.clone(), value, terms.clone(), resigns.clone())
     };
     let observed = Observed::default();
-    let observing = tokio::spawn(observe(client(&endpoints), observed.clone()));
-    let reader = client(&endpoints);
+    let observing = tokio::spawn(observe(client(&context), observed.clone()));
+    let reader = client(&context);
     let mut candidates: Vec<Candidate> = (0..CANDIDATES).map(|candidate| start(candidate, 0)).collect();
 
     let (mut last, mut killed_cluster_leader) = (0, false);

@@ -18,9 +18,9 @@ async fn a_leader_change_does_not_shorten_the_lock_delay() {
     let session = client.open_session().await.unwrap();
     let lock = name("orders");
 
-    let mut process = Command::new(env!("CARGO_BIN_EXE_palisade"))
-        .args(["lock", "orders", "--ttl", "2s", "--lock-delay", "4s", "--endpoints"])
-        .arg(live.cluster.endpoints().join(","))
+    let mut process = live
+        .palisade()
+        .args(["lock", "orders", "--ttl", "2s", "--lock-delay", "4s"])
         .args(["--", "sleep", "1000"])
         .stderr(Stdio::null())
         .spawn()

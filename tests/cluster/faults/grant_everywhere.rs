@@ -22,7 +22,7 @@ async fn a_token_is_the_index_of_the_grant_on_every_node() {
         assert!(token > last, "{token} after {last}");
         last = token;
 
-        let mut who = Command::new(env!("CARGO_BIN_EXE_palisade"));
+        let mut who = live.palisade();
         who.args(["who", &lock, "-o", "json", "--endpoints", live.address((node + 1) % 3)]);
         let output = who.output().unwrap();
         let document: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

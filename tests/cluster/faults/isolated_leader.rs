@@ -7,7 +7,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_testkit::live::{
-    Live, Received, TRY, acknowledges, acquire, error_name, eventually, get, open_session, soon,
+    Live, Received, TRY, acknowledges, acquire, error_name, eventually, open_session, soon,
 };
 
 /// How long the test sends keepalives to the isolated leader. This is several election timeouts.
@@ -59,8 +59,8 @@ async fn an_isolated_leader_acknowledges_nothing() {
     let refused = soon("the call fails", service.get_lock(request)).await;
     assert_eq!(refused.unwrap_err().code(), tonic::Code::Unavailable);
     assert!(began.elapsed() < FAILS_WITHIN, "failed after {:?}", began.elapsed());
-    assert_eq!(get(live.address(leader), "/readyz").await.unwrap().status, 503);
-    assert_eq!(get(live.address(leader), "/livez").await.unwrap().status, 200);
+    assert_eq!(live.http(leader).get("/readyz").await.unwrap().status, 503);
+    assert_eq!(live.http(leader).get("/livez").await.unwrap().status, 200);
 
     for follower in followers {
         live.cluster.wake(follower);

@@ -8,8 +8,8 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_testkit::live::{
-    Live, Raw, Received, TRY, WAIT, WAIT_TIMEOUT, acquire, error_name, eventually, get, hold, name, new_key,
-    open_session, post, post_as, soon,
+    Live, Raw, Received, TRY, WAIT, WAIT_TIMEOUT, acquire, error_name, eventually, hold, name, new_key,
+    open_session, soon,
 };
 use serde_json::json;
 use tokio::io::AsyncReadExt;
@@ -22,7 +22,7 @@ async fn assert_unharmed(live: &Live, what: &str) {
     let session = client.open_session().await.unwrap_or_else(|error| panic!("{what}: {error}"));
     hold(&session, "another").await.release().await.unwrap_or_else(|error| panic!("{what}: {error}"));
     client.close().await;
-    assert_eq!(get(live.address(0), "/readyz").await.unwrap().status, 200, "{what}");
+    assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 200, "{what}");
 }
 
 /// Starts a cluster of one node with these flags.
@@ -77,7 +77,7 @@ async fn limits_streams_and_unary_calls() {
     })
     .await;
     assert!(refused.message().starts_with("OVERLOADED"), "{refused}");
-    let over = get(live.address(0), "/v1/list_locks").await.unwrap();
+    let over = live.http(0).get("/v1/list_locks").await.unwrap();
     assert_eq!((over.status, &over.json()["title"]), (429, &json!("OVERLOADED")));
     assert!(over.head.contains("retry-after: 1"), "{}", over.head);
     waiting.abort();
@@ -108,11 +108,11 @@ async fn limits_message_size_body_size_and_sequencers() {
     assert!(service.check(items(1, 4_000)).await.is_ok());
     assert_eq!(service.check(items(1, 4_097)).await.unwrap_err().code(), Code::OutOfRange);
 
-    let address = live.address(0);
+    let http = live.http(0);
     let body = |bytes: usize| format!("{{}}{}", " ".repeat(bytes - 2));
-    let fits = post_as(address, "/v1/list_locks", "application/json", &body(1_000)).await.unwrap();
+    let fits = http.post_as("/v1/list_locks", "application/json", &body(1_000)).await.unwrap();
     assert_eq!(fits.status, 200, "{fits:?}");
-    let over = post_as(address, "/v1/list_locks", "application/json", &body(1_001)).await.unwrap();
+    let over = http.post_as("/v1/list_locks", "application/json", &body(1_001)).await.unwrap();
     assert_eq!(
         (over.status, &over.json()["title"], &over.json()["limit"]),
         (413, &json!("TOO_LARGE"), &json!(1_000))
@@ -141,7 +141,7 @@ async fn limits_connections() {
     assert!(closed < 24, "connections within the limit stay open");
     drop(open);
     eventually("connections are accepted again", async || {
-        (get(live.address(0), "/readyz").await?.status == 200).then_some(())
+        (live.http(0).get("/readyz").await?.status == 200).then_some(())
     })
     .await;
     assert_unharmed(&live, "connections").await;
@@ -150,12 +150,12 @@ async fn limits_connections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_requests_per_client() {
     let live = start_node(&["--client-requests-per-second", "2"]).await;
-    let address = live.address(0);
+    let http = live.http(0);
     let limited = eventually("the next request fails", async || {
         let mut asking = tokio::task::JoinSet::new();
         for _ in 0..16 {
-            let address = address.to_owned();
-            asking.spawn(async move { get(&address, "/v1/list_locks").await });
+            let http = http.clone();
+            asking.spawn(async move { http.get("/v1/list_locks").await });
         }
         asking.join_all().await.into_iter().flatten().find(|response| response.status == 429)
     })
@@ -170,12 +170,12 @@ async fn limits_requests_per_client() {
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert!(status.message().starts_with("RATE_LIMITED"), "{status}");
     // The limit doesn't apply to health checks.
-    assert_eq!(get(address, "/readyz").await.unwrap().status, 200);
+    assert_eq!(http.get("/readyz").await.unwrap().status, 200);
 
     // Each request of a stream counts, but keepalives don't.
     let key = new_key();
     let session = eventually("a session is opened", async || {
-        let opened = post(address, "/v1/open_session", &json!({ "key": key, "ttl_ms": 60_000 })).await?;
+        let opened = http.post("/v1/open_session", &json!({ "key": key, "ttl_ms": 60_000 })).await?;
         (opened.status == 200).then(|| opened.json()["session"].as_u64().unwrap())
     })
     .await;

@@ -21,9 +21,8 @@ const ALL_RELEASED: Duration = Duration::from_secs(120);
 
 /// Returns a client that connects to this node first. It stays with its node, even if that isn't the leader.
 fn client_at(live: &Live, node: usize) -> Client {
-    let mut endpoints = live.cluster.endpoints();
-    endpoints.rotate_left(node);
-    let mut config = ClientConfig::new(endpoints);
+    let mut config = live.client_config();
+    config.endpoints.rotate_left(node);
     (config.ttl, config.follow_leader) = (TTL, false);
     Client::new(config).unwrap()
 }

@@ -2,7 +2,6 @@
 //! stopped, and the new tokens must be higher than the old ones.
 
 use std::fs;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use palisade_testkit::live::{Caller, Job, Live, RawSession, Script, TRY, acquire, new_key, status_name};
@@ -10,9 +9,7 @@ use serde_json::json;
 
 /// Starts `palisade lock` with a lease that outlives the test.
 fn lock(live: &Live, script: &str) -> Job {
-    let endpoints = live.cluster.endpoints().join(",");
-    let arguments = ["--endpoints", &endpoints, "lock", "x", "--ttl", "60s", "--", "sh", "-c", script];
-    Job::start(Path::new(env!("CARGO_BIN_EXE_palisade")), &arguments)
+    Job::spawn(live.palisade(), &["lock", "x", "--ttl", "60s", "--", "sh", "-c", script])
 }
 
 /// Returns the token that the command has printed.
@@ -25,7 +22,7 @@ async fn losing_all_data_stops_holders_and_raises_tokens() {
     let mut live = Live::start(3).await;
     let mut holder = lock(&live, "echo token $PALISADE_TOKEN; exec sleep 300");
     let before = token(&mut holder).await;
-    let script = Script { address: live.address(0).to_owned(), session: 0, key: new_key() };
+    let script = Script { http: live.http(0), session: 0, key: new_key() };
     let opened = script.insist("open_session", json!({ "client": "script", "ttl_ms": 60_000 })).await;
     assert_eq!(opened.status, 200);
 

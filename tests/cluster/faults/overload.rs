@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, Session, SessionState};
-use palisade_testkit::live::{Live, get, hold, name};
+use palisade_testkit::live::{Live, hold, name};
 use tokio::task::JoinSet;
 
 /// Number of clients that flood the cluster, distributed over the nodes.
@@ -30,7 +30,7 @@ const PENDING_BYTES_MAX: u64 = 64 << 20;
 async fn a_flood_expires_no_session_and_fills_no_queue() {
     let live = Live::start(3).await;
     let client_at = |node: usize, ttl| {
-        let mut settings = ClientConfig::new(live.cluster.endpoints());
+        let mut settings = live.client_config();
         settings.endpoints.rotate_left(node);
         settings.follow_leader = false;
         settings.ttl = ttl;
@@ -103,7 +103,7 @@ async fn flood(client: Client, number: usize) {
 }
 
 async fn metric(live: &Live, node: usize, name: &str) -> u64 {
-    let page = get(live.address(node), "/metrics").await.expect("a response").body;
+    let page = live.http(node).get("/metrics").await.expect("a response").body;
     let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     // A counter that is still 0 may have no line.
     line.map_or(0, |value| value.parse::<f64>().unwrap() as u64)

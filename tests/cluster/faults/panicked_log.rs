@@ -120,7 +120,7 @@ fn config(live: &Live) -> ServerConfig {
     let in_process = &live.cluster.nodes()[IN_PROCESS];
     let name = NodeName::new(&in_process.name).unwrap();
     let mut config = ServerConfig::new(name, ClusterName::new("test").unwrap(), members.collect());
-    (config.key, config.insecure) = (Some(KeySource::File(live.cluster.key_file())), true);
+    config.key = Some(KeySource::File(live.cluster.key_file()));
     config.listen = in_process.client_address.clone();
     config.peer_listen = in_process.peer_address.clone();
     config.storage = Storage::Disk { directory: live.cluster.data_directory(IN_PROCESS), engine: None };

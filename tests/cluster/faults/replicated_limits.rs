@@ -5,11 +5,11 @@
 //!
 //! A `Script` is a session that a test uses through the HTTP API.
 
-use palisade_testkit::live::{Http, Live, Script, eventually, get, merged, new_key, post};
+use palisade_testkit::live::{Http, Live, Script, eventually, merged, new_key};
 use serde_json::{Value, json};
 
 async fn call(live: &Live, operation: &str, body: Value) -> Http {
-    post(live.address(0), &format!("/v1/{operation}"), &body).await.expect("a response")
+    live.http(0).post(&format!("/v1/{operation}"), &body).await.expect("a response")
 }
 
 async fn set_limit(live: &Live, limit: &str, to: u64) {
@@ -25,7 +25,7 @@ fn assert_limit(response: &Http, max: u64) {
 }
 
 async fn lock_of(live: &Live, lock: &str) -> Value {
-    get(live.address(0), &format!("/v1/get_lock?lock={lock}")).await.unwrap().json()["lock"].take()
+    live.http(0).get(&format!("/v1/get_lock?lock={lock}")).await.unwrap().json()["lock"].take()
 }
 
 /// Acquires a lock that is free.
@@ -55,15 +55,15 @@ async fn assert_unharmed(live: &Live, first: &Script, number: u64) {
     let granted = acquire(first, number, "another").await;
     assert_eq!(granted.status, 200, "{granted:?}");
     assert_eq!(first.release(&granted.json()).await.status, 200);
-    assert_eq!(get(live.address(0), "/readyz").await.unwrap().status, 200);
+    assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exceeding_a_cluster_limit_fails_without_side_effects() {
     let live = Live::start(1).await;
-    let first = Script::open(live.address(0)).await;
+    let first = Script::open(live.http(0)).await;
     assert_eq!(acquire(&first, 1, "first").await.status, 200);
-    let second = Script::open(live.address(0)).await;
+    let second = Script::open(live.http(0)).await;
 
     // Invalid settings are refused as a whole.
     let invalid = json!({ "settings": { "sessions_max": 0, "locks_max": 1 } });
@@ -76,7 +76,7 @@ async fn exceeding_a_cluster_limit_fails_without_side_effects() {
     }
     assert_unharmed(&live, &first, 2).await;
     set_limit(&live, "sessions_max", 200_000).await;
-    let third = Script::open(live.address(0)).await;
+    let third = Script::open(live.http(0)).await;
 
     set_limit(&live, "locks_max", 2).await;
     assert_eq!(acquire(&second, 1, "second").await.status, 200);
@@ -124,7 +124,7 @@ async fn exceeding_a_cluster_limit_fails_without_side_effects() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_checkpoints_and_deadlock_searches() {
     let live = Live::start(1).await;
-    let first = Script::open(live.address(0)).await;
+    let first = Script::open(live.http(0)).await;
     set_limit(&live, "checkpoint_bytes_max", 4_096).await;
     let long = "b".repeat(4_000);
     for (number, lock) in [(2, "old"), (3, "new")] {
@@ -136,7 +136,7 @@ async fn limits_checkpoints_and_deadlock_searches() {
     // Both checkpoints together exceed the limit, so the cluster has dropped the older one.
     assert_eq!(lock_of(&live, "old").await["slots"][0]["checkpoint"], "");
     assert_eq!(lock_of(&live, "new").await["slots"][0]["checkpoint"], long);
-    let metrics = get(live.address(0), "/metrics").await.unwrap().body;
+    let metrics = live.http(0).get("/metrics").await.unwrap().body;
     assert!(metrics.contains("\npalisade_checkpoint_bytes 4000\n"), "{metrics}");
 
     // Three tasks each hold one lock and wait for the next one, which is a deadlock. The search for it gives up at its limit.
@@ -144,7 +144,7 @@ async fn limits_checkpoints_and_deadlock_searches() {
     set_limit(&live, "deadlock_search_max", 1).await;
     let mut scripts = Vec::new();
     for at in 0..3 {
-        let script = Script::open(live.address(0)).await;
+        let script = Script::open(live.http(0)).await;
         let own = json!({ "lock": format!("ring/{at}") });
         assert_eq!(script.acquire(1, own, json!({ "task": format!("task {at}") })).await.status, 200);
         scripts.push(script);
@@ -154,7 +154,7 @@ async fn limits_checkpoints_and_deadlock_searches() {
         script.acquire(2, next, json!({ "task": format!("task {at}"), "wait": true }))
     });
     let counted = eventually("the search is counted", async || {
-        let metrics = get(live.address(0), "/metrics").await?.body;
+        let metrics = live.http(0).get("/metrics").await?.body;
         let aborted = "palisade_deadlock_searches_aborted_total";
         let line = metrics.lines().find(|line| line.starts_with(aborted))?;
         (!line.ends_with(" 0")).then_some(())
@@ -168,7 +168,7 @@ async fn limits_checkpoints_and_deadlock_searches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exceeding_a_request_limit_fails_without_side_effects() {
     let live = Live::start(1).await;
-    let first = Script::open(live.address(0)).await;
+    let first = Script::open(live.http(0)).await;
     let part = |part: Value| json!({ "locks": [part] });
     let with = |lock: &str, more: Value| merged(json!({ "locks": [{ "lock": lock }] }), &more);
     let parts = |count: usize| json!({ "locks": (0..count).map(|at| json!({ "lock": format!("many/{at}") })).collect::<Vec<_>>() });
@@ -236,5 +236,5 @@ async fn exceeding_a_request_limit_fails_without_side_effects() {
             status
         );
     }
-    assert_eq!(get(live.address(0), "/readyz").await.unwrap().status, 200);
+    assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 200);
 }

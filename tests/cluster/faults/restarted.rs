@@ -43,7 +43,7 @@ async fn start_and_acquire(config: ClientConfig) -> (Client, Session, LockGuard)
 async fn a_restarted_process_gets_its_lock_back_immediately() {
     let live = Live::start(3).await;
     let path = live.cluster.directory().join("client-state");
-    let mut config = ClientConfig::new(live.cluster.endpoints()).state_file(&path);
+    let mut config = live.client_config().state_file(&path);
     // Much longer than this test, so the lock can't become free because the lease expires.
     config.ttl = Duration::from_secs(3_600);
     let first = Process::start();

@@ -7,7 +7,7 @@ use palisade_testkit::live::{Job, Live, example};
 use rustix::process::Signal;
 
 fn start(live: &Live, name: &str, file: &Path, more: &[&str]) -> Job {
-    let context = live.save(&live.root_context()).display().to_string();
+    let context = live.root_context_file().display().to_string();
     let file = file.to_str().unwrap();
     let arguments = [file, "--name", name, "--context", &context, "--every", "1", "--ttl", "2"];
     Job::start(&example("scheduler"), &[&arguments, more].concat())
@@ -36,7 +36,7 @@ async fn pause_first_until_second_leads(live: &Live, file: &Path, more: &[&str])
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_writes_nothing() {
-    let mut live = Live::start_secure(3).await;
+    let mut live = Live::start(3).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("runs.txt");
     let (mut first, mut second) = pause_first_until_second_leads(&live, &file, &[]).await;
@@ -71,7 +71,7 @@ async fn a_paused_leader_writes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_fence_a_paused_leader_overwrites() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("runs.txt");
     let (mut first, _second) = pause_first_until_second_leads(&live, &file, &["--unfenced"]).await;

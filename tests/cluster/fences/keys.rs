@@ -17,7 +17,7 @@ use palisade_fence::conformance::SigningCluster;
 use palisade_fence::error::FenceError;
 use palisade_fence::keys::{KeyRefresh, KeySet, RefreshTiming};
 use palisade_fence::verifier::Verifier;
-use palisade_testkit::live::{Live, eventually, get, name, soon};
+use palisade_testkit::live::{Live, eventually, name, soon};
 
 /// How often the resource fetches the keys: at most every 500 ms, and at least every 2 s.
 const REFRESH_TIMING: RefreshTiming =
@@ -40,12 +40,12 @@ impl Resource {
     /// Creates a resource that fetches keys from the nodes in turn, since some of them may be down.
     fn new(live: &Live, cluster: ClusterId) -> Self {
         let verifier = Arc::new(Verifier::new(cluster, KeySet::default()));
-        let (runtime, endpoints) = (tokio::runtime::Handle::current(), live.cluster.endpoints());
+        let runtime = tokio::runtime::Handle::current();
+        let nodes: Vec<_> = (0..NODES).map(|node| live.http_as(node, None)).collect();
         let mut attempts = 0;
         let fetch = move || {
             attempts += 1;
-            let node: &str = &endpoints[attempts % NODES];
-            let answer = runtime.block_on(get(node, "/.well-known/jwks.json"))?;
+            let answer = runtime.block_on(nodes[attempts % NODES].get("/.well-known/jwks.json"))?;
             KeySet::from_jwks(&answer.body).ok()
         };
         let refresh = KeyRefresh::start(Arc::clone(&verifier), REFRESH_TIMING, fetch).unwrap();

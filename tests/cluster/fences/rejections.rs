@@ -16,9 +16,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
-use palisade_testkit::live::{
-    Live, WAIT_TIMEOUT, error_name, eventually, get, hold, name, post, status_name,
-};
+use palisade_testkit::live::{Live, WAIT_TIMEOUT, error_name, eventually, hold, name, status_name};
 use serde_json::{Value, json};
 
 const LOCK: &str = "reported/orders";
@@ -53,7 +51,7 @@ impl Service {
 
 /// Acquires and releases the lock. Returns the sequencer and the token.
 async fn hold_once(live: &Live, client: &str) -> (String, u64) {
-    let mut config = ClientConfig::new(live.cluster.endpoints());
+    let mut config = live.client_config();
     config.name = ClientName::new(client).unwrap();
     let client = Client::new(config).unwrap();
     let session = client.open_session().await.unwrap();
@@ -66,7 +64,7 @@ async fn hold_once(live: &Live, client: &str) -> (String, u64) {
 
 /// Returns the first stale holder that a node reports for the lock.
 async fn first_rejection(live: &Live, node: usize) -> Option<Value> {
-    let answer = get(live.address(node), &format!("/v1/get_lock?lock={LOCK}")).await?;
+    let answer = live.http(node).get(&format!("/v1/get_lock?lock={LOCK}")).await?;
     answer.json()["lock"]["rejections"].get(0).cloned()
 }
 
@@ -74,7 +72,7 @@ async fn first_rejection(live: &Live, node: usize) -> Option<Value> {
 async fn sum(live: &Live, series: &str) -> f64 {
     let mut sum = 0.0;
     for node in 0..live.cluster.nodes().len() {
-        let Some(page) = get(live.address(node), "/metrics").await else { continue };
+        let Some(page) = live.http(node).get("/metrics").await else { continue };
         let values =
             page.body.lines().filter_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
         sum += values.sum::<f64>();
@@ -83,8 +81,8 @@ async fn sum(live: &Live, series: &str) -> f64 {
 }
 
 fn palisade(live: &Live, node: usize, arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_palisade"));
-    command.env_remove("PALISADE_ENDPOINTS").args(["--endpoints", live.address(node), "--color", "never"]);
+    let mut command = live.palisade();
+    command.args(["--endpoints", live.address(node), "--color", "never"]);
     let output = command.args(arguments).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
@@ -184,7 +182,7 @@ async fn reports_are_rate_limited_for_each_resource() {
     assert_eq!(status_name(&flooded), "RATE_LIMITED");
     let over_http = eventually("the next report over HTTP fails", async || {
         let body = json!({ "resource": "orders-db", "others": [{ "reason": "forged", "count": 1 }] });
-        let answer = post(live.address(0), "/v1/report_rejections", &body).await?;
+        let answer = live.http(0).post("/v1/report_rejections", &body).await?;
         (answer.status == 429).then_some(answer)
     })
     .await;
@@ -259,7 +257,7 @@ async fn reports_survive_a_killed_leader() {
     for _ in 0..3 {
         let before = applied(&client).await;
         let send = async || {
-            post(live.address(0), "/v1/report_rejections", &body).await.filter(|sent| sent.status == 200)
+            live.http(0).post("/v1/report_rejections", &body).await.filter(|sent| sent.status == 200)
         };
         eventually("the leader accepts the report", send).await;
         eventually("the log has grown", async || (applied(&client).await > before).then_some(())).await;

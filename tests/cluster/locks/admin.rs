@@ -10,7 +10,7 @@ use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use palisade_testkit::live::{
-    Live, Received, TRY, WAIT, error_name, eventually, get, insist, open_session, post, status_name,
+    Live, Received, TRY, WAIT, error_name, eventually, insist, open_session, status_name,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ use super::{TTL, acquire, caller, part};
 /// Calls an operation of the HTTP API, and repeats the call while the node is unavailable. Returns the status and the body.
 async fn post_json(live: &Live, node: usize, operation: &str, body: Value) -> (u16, Value) {
     let response = eventually("a response", async || {
-        let response = post(live.address(node), &format!("/v1/{operation}"), &body).await?;
+        let response = live.http(node).post(&format!("/v1/{operation}"), &body).await?;
         (response.status != 503).then_some(response)
     })
     .await;
@@ -154,14 +154,14 @@ async fn a_confirmed_floor_ends_the_lock_delay() {
     let grant = dead.acquire(acquire(1, vec![fenced], TRY)).await.unwrap();
     let end = json!({ "session": dead.session.id });
     assert_eq!(post_json(&live, node, "end_session", end).await.1, json!({ "holding": 1, "waiting": 0 }));
-    let response = get(live.address(node), "/v1/get_lock?lock=orders%2F7").await.unwrap().json();
+    let response = live.http(node).get("/v1/get_lock?lock=orders%2F7").await.unwrap().json();
     let delay = &response["lock"]["slots"][0]["lock_delay"];
     assert_eq!(delay["resources"], json!(["orders-db"]));
     let began = delay["begin_index"].as_u64().unwrap();
     assert!(began > grant.parts[0].token);
     let confirm = async |resource: &str, floor: u64| {
         let body = json!({ "resource": resource, "lock": "orders/7", "floor": floor });
-        post(live.address(node), "/v1/confirm_floor", &body).await.unwrap()
+        live.http(node).post("/v1/confirm_floor", &body).await.unwrap()
     };
     // `began` is the token base plus the log index at which the lock-delay began. All earlier tokens are below it, so the floor
     // must be at least `began`.

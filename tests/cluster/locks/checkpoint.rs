@@ -5,7 +5,7 @@
 //! instead of waiting. `insist` repeats a call after transient errors, such as a missing leader.
 
 use palisade_proto::v1;
-use palisade_testkit::live::{Live, TRY, eventually, get, insist, release, status_name};
+use palisade_testkit::live::{Live, TRY, eventually, insist, release, status_name};
 use serde_json::json;
 
 use super::{acquire, caller, part};
@@ -45,7 +45,7 @@ async fn the_next_holder_gets_the_checkpoint() {
     let late = v1::SetMetadataRequest { revision: 1, metadata: "10.0.0.6:80".to_owned(), ..metadata.clone() };
     assert_eq!(insist("a late copy", async || holder.set_metadata(late.clone()).await).await.unwrap(), 2);
     let answer = eventually("the lock", async || {
-        let answer = get(live.address(other_follower), "/v1/get_lock?lock=primary").await?;
+        let answer = live.http(other_follower).get("/v1/get_lock?lock=primary").await?;
         (answer.status == 200).then(|| answer.json())
     })
     .await;

@@ -11,8 +11,7 @@ use palisade_proto::v1::event::Event as Kind;
 use palisade_proto::v1::request::Op;
 use palisade_proto::v1::response::Result as ResponseBody;
 use palisade_testkit::live::{
-    Live, Received, TRY, WAIT, acknowledges, error_name, eventually, get, open_session, release, soon,
-    status_name,
+    Live, Received, TRY, WAIT, acknowledges, error_name, eventually, open_session, release, soon, status_name,
 };
 use serde_json::json;
 
@@ -75,7 +74,7 @@ async fn a_missed_progress_report_ends_the_hold_only() {
     let Some(ResponseBody::Error(late)) = late.result else { panic!("{late:?}") };
     assert_eq!((late.name.as_str(), late.superseded_by), ("OVERDUE", next.parts[0].token));
     assert!(acknowledges(&stream.renew(1, &[session.id]).await, session.id), "the session must still exist");
-    let incidents = get(live.address(follower), "/v1/list_incidents?prefix=export").await.unwrap().json();
+    let incidents = live.http(follower).get("/v1/list_incidents?prefix=export").await.unwrap().json();
     assert_eq!(incidents["incidents"][0]["lost"]["ended"], json!("overdue"), "{incidents}");
 }
 
@@ -117,7 +116,7 @@ async fn keepalives_of_long_leases_are_written_to_the_log() {
     }
     stream.ask(closed.id, Op::CloseSession(v1::CloseSessionRequest::default())).await;
     let commit_index = async || {
-        let nodes = get(live.address(follower), "/v1/get_status").await?.json();
+        let nodes = live.http(follower).get("/v1/get_status").await?.json();
         let nodes = nodes["nodes"].as_array()?.clone();
         nodes.iter().filter_map(|node| node["committed"].as_u64()).max()
     };

@@ -5,7 +5,7 @@
 
 use palisade_proto::convert::error::error_of;
 use palisade_proto::v1;
-use palisade_testkit::live::{Live, TRY, WAIT, eventually, get, insist, release, status_name};
+use palisade_testkit::live::{Live, TRY, WAIT, eventually, insist, release, status_name};
 use serde_json::json;
 
 use super::{acquire, caller, part, slots};
@@ -34,7 +34,7 @@ async fn several_locks_are_granted_together_or_not_at_all() {
     let all = [vec![part("left"), part("right")], semaphore("pool", 3, 1)].concat();
     let waiting = tokio::spawn(three.clone().wait_for(acquire(1, all, WAIT)));
     let right = eventually("the request waits", async || {
-        let answer = get(live.address(follower), "/v1/get_lock?lock=right").await?.json();
+        let answer = live.http(follower).get("/v1/get_lock?lock=right").await?.json();
         (!answer["lock"]["queue"].as_array()?.is_empty()).then(|| answer["lock"].clone())
     })
     .await;
@@ -91,7 +91,7 @@ async fn a_deadlock_fails_and_names_all_participants() {
     assert_eq!(slots(&waiting.await.unwrap().unwrap()), [("down", 0)]);
     let metrics = {
         let leader = live.leader().await;
-        get(live.address(leader), "/metrics").await.unwrap().body
+        live.http(leader).get("/metrics").await.unwrap().body
     };
     assert!(
         metrics.contains("palisade_deadlocks_total{detected_by=\"acquire\"} 1"),

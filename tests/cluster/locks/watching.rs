@@ -1,14 +1,13 @@
 //! Watches locks over HTTP, with server-sent events. The locks are acquired by a `Script`, a test client that uses the HTTP
 //! API.
 
-use palisade_testkit::live::{Live, Script, get, soon};
+use palisade_testkit::live::{HttpClient, Live, Script, soon};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
 
 /// Reads server-sent events as a browser does.
 struct Reader {
-    lines: Lines<BufReader<TcpStream>>,
+    lines: Lines<BufReader<Box<dyn AsyncRead + Unpin>>>,
 }
 
 #[derive(Debug)]
@@ -20,11 +19,13 @@ struct ServerSentEvent {
 }
 
 impl Reader {
-    async fn open(address: &str, query: &str, last_event_id: Option<&str>) -> Self {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+    async fn open(http: &HttpClient, query: &str, last_event_id: Option<&str>) -> Self {
+        let mut stream = http.net.connect(&http.address).await.unwrap();
         let header = last_event_id.map_or_else(String::new, |id| format!("Last-Event-ID: {id}\r\n"));
-        let request = format!("GET /v1/watch?{query} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n");
+        let request = format!("GET /v1/watch?{query} HTTP/1.1\r\n{}{header}\r\n", http.headers());
         stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let stream: Box<dyn AsyncRead + Unpin> = Box::new(stream);
         Self { lines: BufReader::new(stream).lines() }
     }
 
@@ -69,8 +70,8 @@ async fn an_event_stream_continues_at_another_node() {
     let mut live = Live::start(3).await;
     let [follower, other_follower] = live.followers().await;
     let leader = live.leader().await;
-    let script = Script::open(live.address(follower)).await;
-    let mut reader = Reader::open(live.address(leader), "prefix=orders%2F", None).await;
+    let script = Script::open(live.http(follower)).await;
+    let mut reader = Reader::open(&live.http(leader), "prefix=orders%2F", None).await;
     let initial = reader.next().await;
     assert_eq!(initial.event, "progress");
     assert!(initial.id.ends_with(&initial.data["index"].to_string()), "{initial:?}");
@@ -88,12 +89,12 @@ async fn an_event_stream_continues_at_another_node() {
     live.cluster.kill(leader);
     live.leader_after(term).await;
     assert_eq!(script.release(&granted).await.json()["ended"], "released");
-    let mut reader = Reader::open(live.address(other_follower), "prefix=orders%2F", Some(&first.id)).await;
+    let mut reader = Reader::open(&live.http(other_follower), "prefix=orders%2F", Some(&first.id)).await;
     let next = reader.next_entry().await;
     assert_eq!(events(&next.data), [("hold_ended", token)]);
     // A client that can't set the header sends the log position in the query.
     let after = format!("prefix=orders%2F&after={}", first.id);
-    let mut again = Reader::open(live.address(follower), &after, None).await;
+    let mut again = Reader::open(&live.http(follower), &after, None).await;
     assert_eq!(again.next_entry().await.id, next.id);
 }
 
@@ -102,26 +103,26 @@ async fn an_event_stream_continues_at_another_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_log_position_gets_a_snapshot() {
     let live = Live::start_with(1, &["--watch-history", "8", "--watches-max", "2"]).await;
-    let address = live.address(0);
-    let script = Script::open(address).await;
-    let old_position = Reader::open(address, "prefix=", None).await.next().await.id;
+    let http = live.http(0);
+    let script = Script::open(http.clone()).await;
+    let old_position = Reader::open(&http, "prefix=", None).await.next().await.id;
     for number in 1..=12 {
         let lock = json!({ "lock": format!("orders/{number}") });
         assert_eq!(script.acquire(number, lock, json!({})).await.status, 200);
     }
-    let mut late = Reader::open(address, &format!("prefix=orders%2F&after={old_position}"), None).await;
+    let mut late = Reader::open(&http, &format!("prefix=orders%2F&after={old_position}"), None).await;
     let resync = late.next().await;
     assert_eq!((resync.event.as_str(), &resync.data["reason"]), ("resync", &json!("too_old")));
     let snapshot = late.next().await;
     assert_eq!(snapshot.event, "snapshot");
     assert_eq!(snapshot.data["locks"].as_array().unwrap().len(), 12);
-    let mut current = Reader::open(address, "lock=orders%2F3&snapshot=true", None).await;
+    let mut current = Reader::open(&http, "lock=orders%2F3&snapshot=true", None).await;
     let snapshot = current.next().await;
     assert_eq!((snapshot.event.as_str(), &snapshot.data["last"]), ("snapshot", &json!(true)));
     assert_eq!(snapshot.data["locks"][0]["held"], true);
 
     let title = async |path: &str| {
-        let answer = get(address, path).await.unwrap();
+        let answer = http.get(path).await.unwrap();
         (answer.status, answer.json()["title"].as_str().unwrap().to_owned())
     };
     let over_limit = title("/v1/watch?prefix=").await;

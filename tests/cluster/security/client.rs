@@ -41,7 +41,7 @@ pub(super) async fn assert_all_refused(context: Context, expected: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_connection_works_with_a_context() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let config = ClientConfig::from_context_file(live.context_file(&live.root_token())).unwrap();
     let client = client_with_long_timeout(config.clone());
     let session = soon("a session", client.open_session()).await.unwrap();
@@ -58,7 +58,7 @@ async fn every_kind_of_connection_works_with_a_context() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_or_missing_authority_fails_every_call() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let authority = Some(ClusterKey::generate(&Host::system()).authority());
     assert_all_refused(Context { authority, ..live.root_context() }, "belongs to this cluster").await;
     let server_name = Some("another-name".to_owned());
@@ -78,7 +78,7 @@ async fn an_access_token_is_not_sent_to_a_node_without_tls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_succeed_although_one_endpoint_is_wrong() {
-    let live = Live::start_secure(1).await;
+    let live = Live::start(1).await;
     let mut context = live.root_context();
     // The first endpoint is the node's peer port. The client doesn't trust its certificate, and must try the next endpoint.
     context.endpoints.insert(0, live.cluster.nodes()[0].peer_address.clone());

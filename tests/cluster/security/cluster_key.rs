@@ -32,7 +32,7 @@ fn a_node_needs_a_key_or_the_insecure_flag() {
 
 #[tokio::test]
 async fn only_the_owner_and_the_group_may_read_the_key() {
-    let mut live = Live::prepare_secure(1);
+    let mut live = Live::prepare(1);
     let file = live.cluster.key_file();
     fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
     let text = start_error(&mut live).await;
@@ -44,7 +44,7 @@ async fn only_the_owner_and_the_group_may_read_the_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_key_stops_a_start_but_not_a_running_node() {
-    let mut live = Live::start_secure(1).await;
+    let mut live = Live::start(1).await;
     let (file, key) = (live.cluster.key_file(), live.cluster.key());
     let damaged = fs::read_to_string(&file).unwrap().replace("\"secret\": \"", "\"secret\": \"A");
     ClusterKey::generate(&Host::system()).replace(&file).unwrap();
@@ -66,7 +66,7 @@ async fn a_wrong_key_stops_a_start_but_not_a_running_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_is_created_again_keeps_its_id_and_keys() {
-    let mut live = Live::start_secure(1).await;
+    let mut live = Live::start(1).await;
     let client = live.client(TTL);
     let old = hold(&client.open_session().await.unwrap(), "orders").await;
     let (sequencer, keys) = (old.sequencer().await.unwrap(), client.keys().await.unwrap());

@@ -206,7 +206,7 @@ fn context_commands_destroy_no_other_file() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn children_get_the_context_path_but_not_the_access_token() {
-    let (live, user) = (Live::start_secure(1).await, User::new());
+    let (live, user) = (Live::start(1).await, User::new());
     fs::write(user.0.path().join("ca.crt"), live.cluster.key().authority()).unwrap();
     let create = format!("context new --authority ca.crt --endpoints {} --key", live.address(0));
     exits_with(0, user.command(&create).arg(live.cluster.key_file()));

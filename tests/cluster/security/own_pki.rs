@@ -80,7 +80,7 @@ fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
 
 /// Starts three nodes, and lets the worker acquire `orders/*`.
 async fn start(pki: &Pki) -> Live {
-    let mut live = Live::prepare_secure(3);
+    let mut live = Live::prepare(3);
     pki.install(&live, &pki.0.pem());
     for node in 0..3 {
         let set = |variable| format!("PALISADE_{variable}={}", folder(&live, node).display());

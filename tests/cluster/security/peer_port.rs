@@ -54,7 +54,7 @@ fn vote(term: u64, candidate: u64) -> Body {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_peer_port_accepts_only_certificates_of_members() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let key = live.cluster.key();
     assert_eq!(identify(&connect_as(&live, &key, "n2")).await.unwrap(), "n1");
 
@@ -79,7 +79,7 @@ async fn the_peer_port_accepts_only_certificates_of_members() {
 /// the term `u64::MAX`, after which no later term would be left for an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_cannot_pose_as_another_or_use_up_the_terms() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let mut ids = [0; 3];
     for (node, id) in ids.iter_mut().enumerate() {
         *id = eventually("the node responds", async || live.status(node).await).await.nodes[0].id;

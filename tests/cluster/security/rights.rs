@@ -12,7 +12,7 @@ use super::principals::{WORKER, add, call, lock_as, principal, rights, start_wit
 
 #[tokio::test]
 async fn a_right_allows_only_the_locks_of_its_pattern() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let context = live.cluster.directory().join("worker.json");
     let file = std::fs::File::create(&context).unwrap();
     let added =

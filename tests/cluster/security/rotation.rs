@@ -60,10 +60,10 @@ impl Admin {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let (old, copy) = (live.cluster.key(), live.cluster.directory().join("admin.key"));
     fs::copy(live.cluster.key_file(), &copy).unwrap();
-    let admin = Admin { context: live.save(&live.root_context()), live };
+    let admin = Admin { context: live.root_context_file(), live };
     let live = &admin.live;
     let issued = |arguments| serde_json::from_str::<Context>(&admin.run(arguments).unwrap()).unwrap();
     let worker_file = live.save(&issued(&["access", "add", "worker", "acquire *"]));

@@ -14,7 +14,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_palisade");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_sequencers() {
-    let live = Live::prepare(1);
+    let live = Live::prepare_insecure(1);
     let addresses = [(live.address(0).to_owned(), live.cluster.nodes()[0].peer_address.clone())];
     let mut words = serve(Path::new(PROGRAM), &addresses, 0, &live.cluster.data_directory(0));
     words.push("--insecure".to_owned());

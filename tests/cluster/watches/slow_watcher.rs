@@ -4,7 +4,7 @@
 use palisade_client::watch::{Filter, From, Position};
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, watch_response::Event};
-use palisade_testkit::live::{Live, eventually, get, hold, soon};
+use palisade_testkit::live::{Live, eventually, hold, soon};
 
 use super::{TTL, first_position, next_entry, with_prefix};
 
@@ -16,7 +16,7 @@ const WINDOW: u32 = 65_535;
 
 /// Returns how many watches the node has closed because their clients didn't read.
 async fn dropped_watches(live: &Live) -> u64 {
-    let text = get(live.address(0), "/metrics").await.unwrap().body;
+    let text = live.http(0).get("/metrics").await.unwrap().body;
     let line = text.lines().find(|line| line.starts_with("palisade_watch_streams_dropped_total")).unwrap();
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
@@ -83,7 +83,7 @@ async fn a_slow_watch_is_dropped_and_affects_no_other_client() {
     assert!(next_entry(&mut resumed).await.index > index);
     assert_eq!(dropped_watches(&live).await, 1);
     eventually("only the two other watches are open", async || {
-        let text = get(live.address(0), "/metrics").await?.body;
+        let text = live.http(0).get("/metrics").await?.body;
         text.contains("palisade_watch_streams 2").then_some(())
     })
     .await;

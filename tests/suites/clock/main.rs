@@ -45,7 +45,7 @@ fn logged_year(cluster: &ProcessCluster, node: usize) -> i32 {
 
 #[test]
 fn peers_and_clients_continue_with_a_wrong_clock() {
-    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap().secure();
+    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap();
     cluster.start_all().unwrap();
     for (node, endpoint) in cluster.endpoints().iter().enumerate() {
         run(&cluster, 0, &format!("context new ./{node}.json --key cluster.key --endpoints {endpoint}"));
@@ -72,7 +72,7 @@ fn peers_and_clients_continue_with_a_wrong_clock() {
 
 #[test]
 fn doctor_names_each_problem_of_a_machine_with_its_fix() {
-    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap().secure();
+    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap();
     // strace delays each sync by 180 ms. With -D, the node and not strace is the test's child process, so the test can kill it.
     let slow_disk = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fdatasync,pwritev2 -e inject=fdatasync,pwritev2:delay_exit=180000";
     cluster.wrap(0, shifted("+2"));
@@ -115,7 +115,7 @@ fn doctor_names_each_problem_of_a_machine_with_its_fix() {
 
 #[test]
 fn a_wrong_clock_prevents_the_bootstrap() {
-    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap().secure();
+    let mut cluster = ProcessCluster::new(Path::new(PALISADE), 3).unwrap();
     cluster.wrap(0, shifted("@2020-06-15 12:00:00"));
     cluster.start_all().unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);

@@ -109,7 +109,9 @@ async fn a_node_with_a_hung_flush_says_so() {
             }
         };
         let mut status = tokio::process::Command::new(env!("CARGO_BIN_EXE_palisade"));
-        status.args(["status", "--context=", "--endpoints", &cluster.endpoints()[0]]);
+        let context = cluster.directory().join("root.json");
+        cluster.root_context().write(&context).unwrap();
+        status.arg("--context").arg(context).arg("status");
         let reported = async {
             while !status.output().await.unwrap().stdout.starts_with(b"Degraded: n1 waits for its disk") {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;

@@ -13,7 +13,7 @@ use super::holder::Holder;
 use super::http2::exchanges;
 use super::strace::Call;
 use super::trace::{Trace, run_under_strace};
-use super::{data_dir, log_file, prepare_cluster, until, with_flags};
+use super::{data_dir, log_file, prepare_cluster, prepare_insecure_cluster, until, with_flags};
 
 #[tokio::test]
 async fn files_are_flushed_before_and_after_the_rename() {
@@ -82,7 +82,7 @@ async fn a_node_stores_its_identity_before_it_sends_it() {
 }
 
 async fn check_identity(kind: EngineKind) {
-    let mut cluster = prepare_cluster(kind, 1);
+    let mut cluster = prepare_insecure_cluster(kind, 1);
     let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
     Holder::open(&cluster, 0).await;
@@ -121,7 +121,7 @@ async fn check_identity(kind: EngineKind) {
 #[tokio::test]
 async fn a_restarted_node_flushes_its_log_before_it_responds() {
     for kind in EngineKind::ALL {
-        let mut cluster = prepare_cluster(kind, 1);
+        let mut cluster = prepare_insecure_cluster(kind, 1);
         cluster.start_all().expect("the node starts");
         Holder::open(&cluster, 0).await;
         cluster.kill(0);

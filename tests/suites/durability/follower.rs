@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use super::holder::Holder;
 use super::http2::{Exchange, exchanges};
 use super::trace::{Trace, contains, run_under_strace};
-use super::{log_file, prepare_cluster, with_flags};
+use super::{log_file, prepare_insecure_cluster, with_flags};
 
 /// Flags for the traced node, which must stay a follower. strace slows it down, so with short election timeouts it could miss
 /// heartbeats and start an election. These are close to the limit: a node accepts at most 333 ms for `--election-max`, so
@@ -22,7 +22,7 @@ async fn an_append_is_on_disk_before_it_is_acknowledged() {
 }
 
 async fn check_appends(kind: EngineKind) {
-    let mut cluster = prepare_cluster(kind, 3);
+    let mut cluster = prepare_insecure_cluster(kind, 3);
     let file = run_under_strace(&mut cluster, 2, &[]);
     cluster.start_node(0).expect("the node starts");
     cluster.start_node(1).expect("the node starts");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use palisade_proto::v1::{self, lock_service_client::LockServiceClient};
 use palisade_testkit::cluster::ProcessCluster;
+use palisade_testkit::live::{Channel, root_channel};
 
 use super::with_timeout;
 
@@ -13,7 +14,7 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(5);
 
 /// A session that uses one node.
 pub(crate) struct Holder {
-    url: String,
+    channel: Channel,
     /// The secret key that proves ownership of the session.
     key: String,
     /// The request number of the next acquire request.
@@ -23,23 +24,23 @@ pub(crate) struct Holder {
 impl Holder {
     /// Opens a session, and retries until the cluster is ready. The TTL is an hour, so the session needs no keepalives.
     pub(crate) async fn open(cluster: &ProcessCluster, node: usize) -> Self {
-        let url = format!("http://{}", cluster.nodes()[node].client_address);
+        let channel = root_channel(cluster, node);
         let key = format!("the holder of process {}", std::process::id());
         let opened = with_timeout("a session is opened", async {
             loop {
-                match open(&url, &key).await {
+                match open(&channel, &key).await {
                     Ok(()) => return,
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }
             }
         });
         opened.await;
-        Self { url, key, next_number: 1 }
+        Self { channel, key, next_number: 1 }
     }
 
     /// Uses another node from now on.
     pub(crate) fn use_node(&mut self, cluster: &ProcessCluster, node: usize) {
-        self.url = format!("http://{}", cluster.nodes()[node].client_address);
+        self.channel = root_channel(cluster, node);
     }
 
     /// Acquires a free lock, and returns its token. After an error, the outcome is unknown.
@@ -53,8 +54,7 @@ impl Holder {
         };
         self.next_number += 1;
         let call = async {
-            let mut service =
-                LockServiceClient::connect(self.url.clone()).await.map_err(|why| why.to_string())?;
+            let mut service = LockServiceClient::new(self.channel.clone());
             Ok(service.acquire(acquire).await.map_err(|status| status.to_string())?.into_inner().token)
         };
         tokio::time::timeout(RESPONSE_WAIT, call).await.unwrap_or_else(|_| Err("no response".to_owned()))
@@ -92,7 +92,7 @@ impl Holder {
     pub(crate) async fn token(&self, lock: &str) -> Option<u64> {
         with_timeout("the lock can be read", async {
             loop {
-                if let Some(lock) = get_lock(&self.url, lock).await {
+                if let Some(lock) = get_lock(&self.channel, lock).await {
                     return lock.held.then_some(lock.token);
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -102,23 +102,23 @@ impl Holder {
     }
 }
 
-async fn open(url: &str, key: &str) -> Result<(), String> {
-    let mut service = LockServiceClient::connect(url.to_owned()).await.map_err(|why| why.to_string())?;
+async fn open(channel: &Channel, key: &str) -> Result<(), String> {
+    let mut service = LockServiceClient::new(channel.clone());
     let open = v1::OpenSessionRequest { key: key.to_owned(), client: "a test".to_owned(), ttl_ms: 3_600_000 };
     let opened = tokio::time::timeout(RESPONSE_WAIT, service.open_session(open)).await;
     opened.map_err(|_| "no response".to_owned())?.map(drop).map_err(|status| status.to_string())
 }
 
-async fn get_lock(url: &str, lock: &str) -> Option<v1::Lock> {
-    let mut service = LockServiceClient::connect(url.to_owned()).await.ok()?;
+async fn get_lock(channel: &Channel, lock: &str) -> Option<v1::Lock> {
+    let mut service = LockServiceClient::new(channel.clone());
     let call = service.get_lock(v1::GetLockRequest { lock: lock.to_owned() });
     tokio::time::timeout(RESPONSE_WAIT, call).await.ok()?.ok()?.into_inner().lock
 }
 
 /// Returns the index of the leader that `node` reports, or `None` if it knows no leader or doesn't respond.
 pub(crate) async fn leader(cluster: &ProcessCluster, node: usize) -> Option<usize> {
-    let url = format!("http://{}", cluster.nodes()[node].client_address);
-    let mut service = LockServiceClient::connect(url).await.ok()?;
+    let channel = root_channel(cluster, node);
+    let mut service = LockServiceClient::new(channel);
     let call = service.get_status(v1::GetStatusRequest { local: true });
     let response = tokio::time::timeout(RESPONSE_WAIT, call).await.ok()?.ok()?.into_inner();
     cluster.nodes().iter().position(|node| node.name == response.leader)

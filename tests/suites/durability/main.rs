@@ -52,6 +52,11 @@ fn prepare_cluster(kind: EngineKind, count: usize) -> ProcessCluster {
     with_flags(cluster, kind, &[])
 }
 
+/// Like [`prepare_cluster`], but with `--insecure`, for tests that look for messages in the system calls. TLS would hide them.
+fn prepare_insecure_cluster(kind: EngineKind, count: usize) -> ProcessCluster {
+    prepare_cluster(kind, count).insecure()
+}
+
 /// Sets the flags for the next start of the nodes.
 fn with_flags(cluster: ProcessCluster, kind: EngineKind, more: &[&str]) -> ProcessCluster {
     cluster.with_arguments(&[&["--storage", kind.as_str()], more].concat())

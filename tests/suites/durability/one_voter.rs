@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use super::holder::Holder;
 use super::http2::{Exchange, exchanges};
 use super::trace::{Trace, contains, run_under_strace};
-use super::{data_dir, log_file, prepare_cluster};
+use super::{data_dir, log_file, prepare_insecure_cluster};
 
 #[tokio::test]
 async fn a_request_is_on_disk_before_the_response() {
@@ -18,7 +18,7 @@ async fn a_request_is_on_disk_before_the_response() {
 }
 
 async fn check(kind: EngineKind) {
-    let mut cluster = prepare_cluster(kind, 1);
+    let mut cluster = prepare_insecure_cluster(kind, 1);
     let file = run_under_strace(&mut cluster, 0, &[]);
     cluster.start_all().expect("the node starts");
     let held = Holder::open(&cluster, 0).await.acquire_many("answered-after-the-flush", 40).await;

@@ -20,7 +20,7 @@ use super::holder::{Holder, leader};
 use super::http2::{Exchange, exchanges};
 use super::strace::Call;
 use super::trace::{Trace, contains, run_under_strace};
-use super::{log_file, prepare_cluster, with_flags, with_timeout};
+use super::{log_file, prepare_insecure_cluster, with_flags, with_timeout};
 
 /// The traced node gets the longer timeouts, so that it isn't the first to start an election because of a timeout.
 const LONG_ELECTION_TIMEOUTS: [&str; 6] =
@@ -81,7 +81,7 @@ async fn check(kind: EngineKind) {
 
 /// Kills the leader, so that another node asks the traced one for its vote. Returns `None` if the traced node became the leader.
 async fn trace_election(kind: EngineKind) -> Option<(ProcessCluster, Trace)> {
-    let mut cluster = with_flags(prepare_cluster(kind, 3), kind, &SHORT_ELECTION_TIMEOUTS);
+    let mut cluster = with_flags(prepare_insecure_cluster(kind, 3), kind, &SHORT_ELECTION_TIMEOUTS);
     let file = run_under_strace(&mut cluster, 2, &[]);
     cluster.start_node(0).expect("the node starts");
     cluster.start_node(1).expect("the node starts");

@@ -29,7 +29,7 @@ impl Bucket {
         let bucket = Self { program, folder, flags };
         bucket.run_ok("new", &[]).await;
         // The commands `add` and `merge` acquire the lock.
-        let context = live.save(&live.root_context()).display().to_string();
+        let context = live.root_context_file().display().to_string();
         let lock_flags = ["--lock", LOCK, "--ttl", "2", "--context", &context];
         let flags = [&bucket.flags[..], &lock_flags.map(str::to_owned)].concat();
         Self { flags, ..bucket }
@@ -83,7 +83,7 @@ impl Bucket {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_merge_is_rejected_and_loses_no_orders() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let bucket = Bucket::new(&live, &[]).await;
     let (code, output) = bucket.merge_with_pause().await;
     assert_eq!(code, Some(4), "{output}");
@@ -98,7 +98,7 @@ async fn paused_merge_is_rejected_and_loses_no_orders() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_fence_a_paused_merge_loses_all_orders() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let bucket = Bucket::new(&live, &["--unconditional"]).await;
     let (code, output) = bucket.merge_with_pause().await;
     assert!(output.starts_with("done"), "the write must be accepted: {output}");
@@ -121,7 +121,7 @@ async fn run_drill(live: &Live, flags: &[&str]) -> (Option<i32>, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_passes_only_with_the_fence() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let (code, output) = run_drill(&live, &[]).await;
     assert_eq!(code, Some(0), "{output}");
     assert!(output.starts_with("REJECTED"), "{output}");

@@ -44,7 +44,7 @@ impl Ledger {
 
     /// Returns the flags of a worker that acquires the lock itself.
     fn lock_flags(live: &Live) -> Vec<String> {
-        let context = live.save(&live.root_context()).display().to_string();
+        let context = live.root_context_file().display().to_string();
         ["--lock", LOCK, "--ttl", "2", "--context", &context].map(str::to_owned).to_vec()
     }
 
@@ -102,7 +102,7 @@ impl Ledger {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_worker_pays_no_debt_twice() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     for step in ["order", "call", "mark"] {
         let ledger = Ledger::new(&live, &format!("before_{step}"), &[]).await;
         let (code, output) = ledger.pause_before(&live, step).await;
@@ -124,7 +124,7 @@ async fn paused_worker_pays_no_debt_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_fence_a_paused_worker_pays_twice() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     let ledger = Ledger::new(&live, "unfenced", &["--unfenced"]).await;
     let (code, output) = ledger.pause_before(&live, "order").await;
     assert!(output.starts_with("stored a transfer of 100"), "the write must be accepted: {output}");
@@ -141,7 +141,7 @@ async fn without_a_fence_a_paused_worker_pays_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drill_passes_only_with_the_fence() {
-    let live = Live::start_secure(3).await;
+    let live = Live::start(3).await;
     for (schema, flags, expected) in [
         ("drilled", &[][..], (Some(0), "REJECTED")),
         ("drilled_unfenced", &["--unfenced"], (Some(1), "ACCEPTED")),

@@ -64,7 +64,7 @@ fn buf_lint_finds_nothing() {
 #[test]
 fn reflection_client_finds_and_calls_a_method() {
     let program = env!("CARGO_BIN_EXE_palisade");
-    let mut cluster = ProcessCluster::new(Path::new(program), 1).unwrap().secure();
+    let mut cluster = ProcessCluster::new(Path::new(program), 1).unwrap();
     cluster.start_all().unwrap();
     let context = cluster.directory().join("context.json").display().to_string();
     let create = ["context", "new", &context, "--endpoints", &cluster.endpoints()[0], "--key"];

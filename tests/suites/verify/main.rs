@@ -109,7 +109,7 @@ fn start_cluster() -> ProcessCluster {
 fn acquire(cluster: &ProcessCluster) -> (Keys, String, u64) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
-        let client = Client::new(ClientConfig::new(cluster.endpoints())).unwrap();
+        let client = Client::new(ClientConfig::from_context(cluster.root_context())).unwrap();
         let work = async {
             let session = client.open_session().await.unwrap();
             let lock = session.lock(LockName::new(LOCK).unwrap()).with_sequencer();

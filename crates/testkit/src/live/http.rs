@@ -25,22 +25,8 @@ impl Http {
     }
 }
 
-/// Sends a GET request without TLS.
-pub async fn get(address: &str, path: &str) -> Option<Http> {
-    HttpClient::plain(address).get(path).await
-}
-
-/// Sends a POST request with a JSON body, without TLS.
-pub async fn post(address: &str, path: &str, body: &Value) -> Option<Http> {
-    HttpClient::plain(address).post(path, body).await
-}
-
-/// Sends a POST request with any content type, without TLS.
-pub async fn post_as(address: &str, path: &str, content_type: &str, body: &str) -> Option<Http> {
-    HttpClient::plain(address).post_as(path, content_type, body).await
-}
-
 /// Sends requests to one address, each on a new connection. All methods return `None` if there is no response.
+#[derive(Clone)]
 pub struct HttpClient {
     pub net: SharedNet,
     pub address: String,
@@ -49,7 +35,8 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    pub(super) fn plain(address: &str) -> Self {
+    /// Returns a client without TLS and without an access token.
+    pub fn plain(address: &str) -> Self {
         Self { net: Host::system().net, address: address.to_owned(), token: None }
     }
 
@@ -71,7 +58,8 @@ impl HttpClient {
         tokio::time::timeout(RESPONSE_WAIT, exchange(&self.net, &self.address, request)).await.ok()?
     }
 
-    fn headers(&self) -> String {
+    /// Returns the header lines that each request needs.
+    pub fn headers(&self) -> String {
         let authorization = self.token.as_ref().map(|token| format!("Authorization: Bearer {token}\r\n"));
         format!("Host: {}\r\nConnection: close\r\n{}", self.address, authorization.unwrap_or_default())
     }

@@ -17,7 +17,12 @@ pub struct Job {
 
 impl Job {
     pub fn start(program: &Path, arguments: &[&str]) -> Self {
-        let mut command = Command::new(program);
+        Self::spawn(std::process::Command::new(program), arguments)
+    }
+
+    /// Like [`Job::start`], for a command that already has its environment.
+    pub fn spawn(command: std::process::Command, arguments: &[&str]) -> Self {
+        let mut command = Command::from(command);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();

@@ -4,17 +4,20 @@
 //! talks to the cluster with the Rust client (`Live::client`), on a gRPC stream without the client (`Raw`), with unary gRPC
 //! calls (`Caller`), or over HTTP (`Script`).
 //!
+//! The nodes use TLS and access tokens, unless a test asks for `Live::start_insecure`. All helpers act as root, unless they
+//! take an access token.
+//!
 //! At most two clusters run at the same time. With more, tests would fail because the machine is busy. Every helper that waits
 //! for a condition has a deadline; see `eventually` and `soon`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
+mod connect;
 pub mod example;
 mod http;
 mod job;
 mod nodes;
 mod raw;
 mod script;
-mod secure;
 mod service;
 mod unary;
 
@@ -22,22 +25,21 @@ use std::future::Future;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use palisade_client::{Client, ClientConfig, LockGuard, Session};
+use palisade_client::{Client, LockGuard, Session};
 use palisade_core::ids::LockName;
-use palisade_host::Host;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 
 use crate::cluster::ProcessCluster;
 
+pub use connect::{Channel, palisade, root_channel};
 pub use example::{example, program};
-pub use http::{Http, get, post, post_as};
+pub use http::{Http, HttpClient};
 pub use job::Job;
 pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
 };
 pub use script::{Script, merged};
-pub use secure::{Channel, palisade};
 pub use unary::{Caller, insist, status_name};
 
 pub use service::Service;
@@ -80,8 +82,6 @@ impl Drop for Turn {
 /// A cluster, and a connection to each of its nodes.
 pub struct Live {
     pub cluster: ProcessCluster,
-    /// Whether the nodes use TLS and access tokens. Then all helpers act as root, unless they take an access token.
-    is_secure: bool,
     channels: Vec<Channel>,
     // Fields are dropped in order, so the processes end before the next test starts its cluster.
     _turn: Turn,
@@ -90,15 +90,18 @@ pub struct Live {
 impl Live {
     /// Prepares a cluster of `count` nodes without starting them.
     pub fn prepare(count: usize) -> Self {
-        Self::prepare_with(count, &[])
+        Self::of(processes(count, &[]))
     }
 
-    fn prepare_with(count: usize, flags: &[&str]) -> Self {
+    /// Like [`Live::prepare`], but the nodes will run with `--insecure`.
+    pub fn prepare_insecure(count: usize) -> Self {
+        Self::of(processes(count, &[]).insecure())
+    }
+
+    fn of(cluster: ProcessCluster) -> Self {
         let turn = Turn::wait();
-        let cluster =
-            ProcessCluster::new(&program(), count).unwrap().with_arguments(&[&["--audit"], flags].concat());
-        let channels = cluster.endpoints().iter().map(|address| channel(address)).collect();
-        Self { cluster, is_secure: false, channels, _turn: turn }
+        let channels = (0..cluster.nodes().len()).map(|node| root_channel(&cluster, node)).collect();
+        Self { cluster, channels, _turn: turn }
     }
 
     /// Starts a cluster of `count` nodes and waits until all are ready.
@@ -108,10 +111,18 @@ impl Live {
 
     /// Like [`Live::start`], with additional flags for each node.
     pub async fn start_with(count: usize, flags: &[&str]) -> Self {
-        let mut live = Self::prepare_with(count, flags);
-        live.cluster.start_all().unwrap();
-        live.ready().await;
-        live
+        Self::of(processes(count, flags)).started().await
+    }
+
+    /// Like [`Live::start_with`], but the nodes run with `--insecure`. Use it only to test what differs in that mode.
+    pub async fn start_insecure(count: usize, flags: &[&str]) -> Self {
+        Self::of(processes(count, flags).insecure()).started().await
+    }
+
+    async fn started(mut self) -> Self {
+        self.cluster.start_all().unwrap();
+        self.ready().await;
+        self
     }
 
     /// Waits until all nodes are ready.
@@ -185,14 +196,14 @@ impl Live {
 
     /// Returns a client that knows all nodes.
     pub fn client(&self, ttl: Duration) -> Client {
-        let mut config = ClientConfig::from_context(self.root_context());
+        let mut config = self.client_config();
         config.ttl = ttl;
         Client::new(config).unwrap()
     }
 
     /// Returns a client that uses one node only.
     pub fn client_of(&self, node: usize) -> Client {
-        let mut config = ClientConfig::from_context(self.root_context());
+        let mut config = self.client_config();
         config.endpoints = vec![self.address(node).to_owned()];
         config.follow_leader = false;
         Client::new(config).unwrap()
@@ -211,6 +222,10 @@ impl Live {
     }
 }
 
+fn processes(count: usize, flags: &[&str]) -> ProcessCluster {
+    ProcessCluster::new(&program(), count).unwrap().with_arguments(&[&["--audit"], flags].concat())
+}
+
 /// Returns whether every thread of a process is stopped.
 #[cfg(target_os = "linux")]
 fn is_stopped(pid: u32) -> bool {
@@ -225,11 +240,6 @@ fn is_stopped(pid: u32) -> bool {
 #[cfg(not(target_os = "linux"))]
 fn is_stopped(_: u32) -> bool {
     true
-}
-
-/// Returns a connection without TLS. It reconnects after each loss.
-pub fn channel(address: &str) -> Channel {
-    secure::channel_over(Host::system().net, address, None)
 }
 
 /// Calls `probe` until it returns a value, and panics after [`WAIT_TIMEOUT`]. `what` describes the awaited condition.

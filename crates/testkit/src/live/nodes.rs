@@ -3,16 +3,13 @@
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{self, node::Role};
 
-use super::{Live, channel, eventually, soon};
+use super::{Live, eventually, root_channel, soon};
 
 impl Live {
     /// Prepares one more node without starting it, and returns its index.
     pub fn add_node(&mut self) -> usize {
         let node = self.cluster.add_node().unwrap();
-        self.channels.push(match self.is_secure {
-            true => self.channel_as(node, Some(&self.root_token())),
-            false => channel(self.address(node)),
-        });
+        self.channels.push(root_channel(&self.cluster, node));
         node
     }
 

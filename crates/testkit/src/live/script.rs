@@ -2,32 +2,33 @@
 
 use serde_json::{Value, json};
 
-use super::http::{Http, post};
+use super::http::{Http, HttpClient};
 use super::{eventually, new_key};
 
-/// A session at the node with this address. `open` gives it a TTL of 60 s, and nothing renews it automatically.
+/// A session at one node. `open` gives it a TTL of 60 s, and nothing renews it automatically.
 pub struct Script {
-    pub address: String,
+    pub http: HttpClient,
     pub session: u64,
     pub key: String,
 }
 
 impl Script {
-    pub async fn open(address: &str) -> Self {
-        Self::open_with(address, &new_key()).await
+    pub async fn open(http: HttpClient) -> Self {
+        Self::open_with(http, &new_key()).await
     }
 
-    pub async fn open_with(address: &str, key: &str) -> Self {
+    pub async fn open_with(http: HttpClient, key: &str) -> Self {
         let open = json!({ "key": key, "client": "a script", "ttl_ms": 60_000 });
-        let opened = post(address, "/v1/open_session", &open).await.unwrap();
+        let opened = http.post("/v1/open_session", &open).await.unwrap();
         assert_eq!(opened.status, 200, "{opened:?}");
         let session = opened.json()["session"].as_u64().unwrap();
-        Self { address: address.to_owned(), session, key: key.to_owned() }
+        Self { http, session, key: key.to_owned() }
     }
 
     /// Calls `/v1/{operation}`. The body has the session's key and the fields of `more`.
     pub async fn call(&self, operation: &str, more: Value) -> Http {
-        post(&self.address, &format!("/v1/{operation}"), &merged(json!({ "key": self.key }), &more))
+        self.http
+            .post(&format!("/v1/{operation}"), &merged(json!({ "key": self.key }), &more))
             .await
             .expect("a response")
     }

@@ -36,7 +36,7 @@ impl Service {
         let pid = data.with_extension("pid");
         let mut command = Command::new("sh");
         command.args(["-c", RESTART_LOOP, "restart-loop"]).arg(&pid).arg(example("fenced_service"));
-        command.args(["--listen", &address, "--context"]).arg(live.save(&live.root_context()));
+        command.args(["--listen", &address, "--context"]).arg(live.root_context_file());
         command.args(["--lock", lock, "--data"]).arg(data).args(more);
         let log = std::fs::File::create(data.with_extension("log")).unwrap();
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);

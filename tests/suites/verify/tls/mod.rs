@@ -29,7 +29,7 @@ fn get(client: &[&str], authority: &Path, url: &str) -> Output {
 
 #[test]
 fn other_languages_connect_with_the_authority_file() {
-    let mut cluster = ProcessCluster::new(Path::new(env!("CARGO_BIN_EXE_palisade")), 1).unwrap().secure();
+    let mut cluster = ProcessCluster::new(Path::new(env!("CARGO_BIN_EXE_palisade")), 1).unwrap();
     cluster.start_all().unwrap();
     let (own, other) = (cluster.directory().join("own.pem"), cluster.directory().join("other.pem"));
     fs::write(&own, cluster.key().authority()).unwrap();

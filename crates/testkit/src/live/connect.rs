@@ -1,11 +1,11 @@
-//! Starts clusters with TLS and access tokens, and connects to them with any access token or none.
+//! Connects to a cluster as root, with any access token, or with none.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig, Context};
-use palisade_host::tls::{ClientTls, NODE_NAME};
+use palisade_host::tls::ClientTls;
 use palisade_host::{Host, SharedNet};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -13,6 +13,7 @@ use tonic::{Request, Status};
 
 use super::http::HttpClient;
 use super::{Live, program};
+use crate::cluster::ProcessCluster;
 
 /// A gRPC connection that sends its access token, if it has one, with each call.
 pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
@@ -29,9 +30,22 @@ impl Interceptor for Bearer {
     }
 }
 
-pub(super) fn channel_over(net: SharedNet, address: &str, token: Option<&str>) -> Channel {
-    let channel = palisade_host::channel(net, address, Duration::from_secs(5)).unwrap();
-    InterceptedService::new(channel, Bearer(token.map(str::to_owned)))
+/// Returns a new connection to one node that may do everything. It reconnects after each loss.
+pub fn root_channel(cluster: &ProcessCluster, node: usize) -> Channel {
+    channel_as(cluster, node, cluster.root_context().token)
+}
+
+fn channel_as(cluster: &ProcessCluster, node: usize, token: Option<String>) -> Channel {
+    let address = &cluster.nodes()[node].client_address;
+    let channel = palisade_host::channel(net(cluster.tls()), address, Duration::from_secs(5)).unwrap();
+    InterceptedService::new(channel, Bearer(token))
+}
+
+fn net(tls: Option<ClientTls>) -> SharedNet {
+    match tls {
+        Some(tls) => tls.over(Host::system().net),
+        None => Host::system().net,
+    }
 }
 
 /// Returns a command that runs the tested program. It ignores the user's contexts. It also ignores the variables that `palisade
@@ -47,52 +61,28 @@ pub fn palisade() -> Command {
 }
 
 impl Live {
-    /// Prepares a secure cluster of `count` nodes without starting them.
-    pub fn prepare_secure(count: usize) -> Self {
-        Self::prepare(count).secure()
-    }
-
-    /// Starts a secure cluster of `count` nodes and waits until all are ready.
-    pub async fn start_secure(count: usize) -> Self {
-        Self::start_secure_with(count, &[]).await
-    }
-
-    /// Like [`Live::start_secure`], with additional flags for each node.
-    pub async fn start_secure_with(count: usize, flags: &[&str]) -> Self {
-        let mut live = Self::prepare_with(count, flags).secure();
-        live.cluster.start_all().unwrap();
-        live.ready().await;
-        live
-    }
-
-    fn secure(self) -> Self {
-        let mut live = Self { cluster: self.cluster.secure(), is_secure: true, ..self };
-        let root = live.root_token();
-        live.channels = (0..live.channels.len()).map(|node| live.channel_as(node, Some(&root))).collect();
-        live
-    }
-
     pub fn root_token(&self) -> String {
         self.cluster.key().root_token()
     }
 
     /// Returns a context with all nodes and this access token.
     pub fn context(&self, token: &str) -> Context {
-        Context {
-            endpoints: self.cluster.endpoints(),
-            authority: Some(self.cluster.key().authority()),
-            server_name: Some(NODE_NAME.to_owned()),
-            token: Some(token.to_owned()),
-            ..Context::default()
-        }
+        Context { token: Some(token.to_owned()), ..self.root_context() }
     }
 
-    /// Returns a context that may do everything. If the cluster isn't secure, it only has the endpoints.
+    /// Returns a context that may do everything. If the cluster is insecure, it only has the endpoints.
     pub fn root_context(&self) -> Context {
-        if self.is_secure {
-            return self.context(&self.root_token());
-        }
-        Context { endpoints: self.cluster.endpoints(), ..Context::default() }
+        self.cluster.root_context()
+    }
+
+    /// Writes [`Live::root_context`] to a new file.
+    pub fn root_context_file(&self) -> PathBuf {
+        self.save(&self.root_context())
+    }
+
+    /// Returns the default settings of a client that knows all nodes and may do everything.
+    pub fn client_config(&self) -> ClientConfig {
+        ClientConfig::from_context(self.root_context())
     }
 
     /// Writes a context with this access token to a new file.
@@ -111,28 +101,25 @@ impl Live {
         Client::new(ClientConfig::from_context(self.context(token))).unwrap()
     }
 
-    /// Returns a new TLS connection to one node, for unary calls and raw streams.
+    /// Returns a new connection to one node, for unary calls and raw streams.
     pub fn channel_as(&self, node: usize, token: Option<&str>) -> Channel {
-        channel_over(self.tls().over(Host::system().net), self.address(node), token)
+        channel_as(&self.cluster, node, token.map(str::to_owned))
     }
 
     /// Returns an HTTP client for one node that may do everything.
     pub fn http(&self, node: usize) -> HttpClient {
-        if self.is_secure {
-            return self.http_as(node, Some(&self.root_token()));
-        }
-        HttpClient::plain(self.address(node))
+        self.http_as(node, self.root_context().token.as_deref())
     }
 
-    /// Returns an HTTPS client for one node.
+    /// Returns an HTTP client for one node.
     pub fn http_as(&self, node: usize, token: Option<&str>) -> HttpClient {
-        let net = self.tls().for_http1().over(Host::system().net);
+        let net = net(self.cluster.tls().map(|tls| tls.for_http1()));
         HttpClient { net, address: self.address(node).to_owned(), token: token.map(str::to_owned) }
     }
 
     /// Returns a command that runs the tested program with [`Live::root_context`].
     pub fn palisade(&self) -> Command {
-        self.palisade_as(&self.save(&self.root_context()))
+        self.palisade_as(&self.root_context_file())
     }
 
     /// Returns a command that runs the tested program with a context, in the directory of the cluster.
@@ -140,9 +127,5 @@ impl Live {
         let mut command = palisade();
         command.env("PALISADE_CONTEXT", context).current_dir(self.cluster.directory());
         command
-    }
-
-    fn tls(&self) -> ClientTls {
-        ClientTls::new(&self.cluster.key().authority(), Some(NODE_NAME), None).unwrap()
     }
 }

@@ -1,6 +1,6 @@
 """The test runner of the attacks. A *case* is one attack: a function with the decorator `@case`.
 
-`main` prepares a temporary directory with Python packages and protobuf stubs, and then starts the script again in new
+`main` prepares a temporary directory with protobuf stubs, and then starts the script again in new
 Linux namespaces. There, only loopback exists, and every process and mount ends with the run. This inner process runs the
 cases, and prints one line for each.
 """
@@ -15,7 +15,6 @@ import sys
 import tempfile
 import time
 import traceback
-import venv
 from pathlib import Path
 
 CASES = {}
@@ -65,16 +64,16 @@ def label(name):
     return name.ljust(max(map(len, CASES)))
 
 
-def main(description, packages, call, passed, failed):
+def main(description, call, passed, failed):
     """Runs the cases named on the command line, or all, and exits with 1 if one failed.
 
     `call(function, **options)` calls a case and returns its evidence: a text that says what the case observed.
-    `packages` are installed with pip. `passed` and `failed` are the words to print for these two results.
+    `passed` and `failed` are the words to print for these two results.
     """
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("names", nargs="*", metavar="CASE", help="cases to run [default: all]")
     parser.add_argument("--list", action="store_true", help="list the cases")
-    parser.add_argument("--dir", type=Path, help="keep packages, logs and data in this directory, and reuse them")
+    parser.add_argument("--dir", type=Path, help="keep logs and data in this directory")
     args = parser.parse_args()
     signal.signal(signal.SIGINT, lambda *_: sys.exit(130))
     unknown = [name for name in args.names if name not in CASES]
@@ -88,14 +87,14 @@ def main(description, packages, call, passed, failed):
         sys.exit(run(names, call, passed, failed))
     elif args.dir:
         args.dir.mkdir(parents=True, exist_ok=True)
-        sys.exit(prepare_and_enter(args.dir.resolve(), packages))
+        sys.exit(prepare_and_enter(args.dir.resolve()))
     else:
         with tempfile.TemporaryDirectory(prefix="palisade-") as directory:
-            code = prepare_and_enter(Path(directory), packages)
+            code = prepare_and_enter(Path(directory))
         sys.exit(code)
 
 
-def prepare_and_enter(directory, packages):
+def prepare_and_enter(directory):
     """Prepares the directory, and runs this script again in its namespaces. Returns the exit code."""
     checkout = Path(os.environ.get("PALISADE_CHECKOUT", REPOSITORY)).resolve()
     target = Path(os.environ.get("CARGO_TARGET_DIR", checkout / "target"))
@@ -106,10 +105,8 @@ def prepare_and_enter(directory, packages):
     shutil.copy(binary, directory / "palisade")
     (directory / "checkout").unlink(missing_ok=True)
     (directory / "checkout").symlink_to(checkout)
-    python = directory / "venv/bin/python"
-    if not python.exists():
-        venv.create(directory / "venv", with_pip=True)
-    subprocess.run([python, "-m", "pip", "install", "--quiet", *packages], check=True)
+    find_python = [REPOSITORY / "tests/support/with-python", "python", "-c", "import sys; print(sys.executable)"]
+    python = subprocess.check_output(find_python, text=True).strip()
     make_stubs(python, checkout / "proto", directory / "stubs")
     as_root = ["--map-root-user"] if os.geteuid() else []
     # The shell is the first process of its namespace, so it reaps orphaned processes.

@@ -2,13 +2,11 @@
 //! its service through gRPC reflection.
 //!
 //! Needs: protoc, python3 with venv, and PyPI. The `protoc` of the distribution serves as an old version (3.21 in Debian 12).
-//! A current `protoc`, buf and the reflection client are installed from `requirements.txt` into a virtual environment in
-//! `target`.
+//! A current `protoc`, buf and the reflection client come from `tests/support/requirements.txt`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::LazyLock;
 
 use palisade_testkit::cluster::ProcessCluster;
 
@@ -17,15 +15,12 @@ const SUITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/protocol"
 /// A method without arguments, for the reflection client.
 const METHOD: &str = "palisade.v1.LockService/GetStatus";
 
-/// The `bin` folder of the Python virtual environment, which is set up at the first use.
-static VENV_BIN: LazyLock<PathBuf> = LazyLock::new(|| {
-    let environment = Path::new(env!("CARGO_TARGET_TMPDIR")).join("protocol");
-    let programs = environment.join("bin");
-    run_ok(Command::new("python3").args(["-m", "venv"]).arg(&environment));
-    let requirements = format!("{SUITE}/requirements.txt");
-    run_ok(Command::new(programs.join("pip")).args(["install", "--quiet", "--requirement", &requirements]));
-    programs
-});
+/// Returns a command that runs a program of the tests' Python environment.
+fn with_python(program: &str) -> Command {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/with-python"));
+    command.arg(program);
+    command
+}
 
 /// Runs a command that must exit with 0. Returns its stdout and stderr.
 fn run_ok(command: &mut Command) -> String {
@@ -53,12 +48,12 @@ fn old_protoc_compiles_the_client_api() {
 
 #[test]
 fn current_protoc_compiles_the_client_api() {
-    compile(Command::new(VENV_BIN.join("python")).args(["-m", "grpc_tools.protoc"]));
+    compile(with_python("python").args(["-m", "grpc_tools.protoc"]));
 }
 
 #[test]
 fn buf_lint_finds_nothing() {
-    assert_eq!(run_ok(Command::new(VENV_BIN.join("buf")).arg("lint").current_dir(PROTOS)), "");
+    assert_eq!(run_ok(with_python("buf").arg("lint").current_dir(PROTOS)), "");
 }
 
 #[test]
@@ -71,6 +66,6 @@ fn reflection_client_finds_and_calls_a_method() {
     run_ok(Command::new(program).args(create).arg(cluster.key_file()));
     run_ok(Command::new(program).args(["--context", &context, "--timeout", "60s", "status", "--wait-ready"]));
     let client = format!("{SUITE}/reflection.py");
-    let printed = run_ok(Command::new(VENV_BIN.join("python")).args([&client, &context, METHOD]));
+    let printed = run_ok(with_python("python").args([&client, &context, METHOD]));
     assert!(printed.contains("cluster_name: \"test\""), "{printed}");
 }

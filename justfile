@@ -29,7 +29,7 @@ seed SEED:
 nightly:
     PALISADE_SIM_SEEDS=200 PALISADE_PROPERTY_CASES=200000 PALISADE_FENCE_RUNS=10000 PALISADE_STORE_RUNS=500 .ci/run
     tests/suites/kubernetes/run
-    for prove in scripts/prove-*.sh; do "$prove" || exit 1; done
+    tests/mutants/prove
     tests/suites/migrating/consul
     just deny
     just peers

@@ -21,7 +21,7 @@
 //! The other modules are helpers: `holder` is the client, `trace` starts strace and searches its output, `strace` parses that
 //! output, and `http2` finds the gRPC calls in it.
 //!
-//! All tests of the log run with both storage engines, `segments` and `sled`. `scripts/prove-durability.sh` plants bugs in the
+//! All tests of the log run with both storage engines, `segments` and `sled`. `tests/mutants/prove` plants bugs in the
 //! program, for example a missing flush, and checks that these tests fail then.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 

@@ -5,7 +5,7 @@
 #   docker compose --profile monitoring up -d                                 adds Prometheus and Grafana (docs/operate/monitoring.md)
 #   docker compose down                                                       keeps the data; `down -v` deletes it
 #
-# docs/reference/server.md says how to connect from the host. Every version of Docker Compose since 1.29 works.
+# docs/operate/docker.md says how to connect from the host. Every version of Docker Compose since 1.29 works.
 
 x-container: &container
   image: ${PALISADE_IMAGE:-palisade}

@@ -1,4 +1,4 @@
-"""Runs the `docker compose` commands of docs/reference/server.md and docs/operate/monitoring.md."""
+"""Runs the `docker compose` commands of docs/operate/docker.md and docs/operate/monitoring.md."""
 
 import json
 import os
@@ -73,7 +73,7 @@ class Project:
 
 class Operations(unittest.TestCase):
     def test_page_runs_a_cluster_and_connects_from_the_host(self):
-        commands = code_blocks(REPOSITORY / "docs/reference/server.md", "sh")["Containers"]
+        commands = code_blocks(REPOSITORY / "docs/operate/docker.md", "sh")["Start three nodes"]
         up, lock, kill, status, down, from_host = commands.split("\n", 5)
         with tempfile.TemporaryDirectory() as home, Project(home, {}) as project:
             project.shell(up)

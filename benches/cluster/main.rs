@@ -1,7 +1,7 @@
 //! Benchmarks a cluster of three `palisade` processes with their data on disk, and checks that it loses no lock or
 //! session meanwhile.
 //!
-//! `cargo bench --bench cluster -- --help` lists the workloads; `docs/performance.md` and `docs/scale.md` explain them.
+//! `cargo bench --bench cluster -- --help` lists the workloads; `docs/performance.md` and `benches/RESULTS.md` explain them.
 //! `TMPDIR` decides which disk the data is on.
 //!
 //! Three modules are shared by the workloads: `nodes` starts the cluster, `load` keeps it busy, and `probe` measures the

@@ -1,7 +1,7 @@
 //! Fills clusters with locks, sessions and waiters, and measures the memory and CPU time that the nodes need for them.
 //!
 //! Each scenario starts a new cluster, and a `Crowd` fills it. A *probe* (another client) measures the latency of its own
-//! *cycles* meanwhile: one acquire and one release. `docs/scale.md` has the results.
+//! *cycles* meanwhile: one acquire and one release. `benches/RESULTS.md` explains the output.
 
 use std::fs;
 use std::ops::Range;

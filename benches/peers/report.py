@@ -256,12 +256,13 @@ def targets(results):
             f"taken within a round.{few}\n\n" + markdown(["row", "target", "measured", ""], rows))
 
 
-def tables(results):
+def tables(results, published=False):
+    """Returns all tables. A published page has no targets, and names the machine only in its summary."""
     backends = sorted({backend for *_, backend in results.tried})
     ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
     rows = [(measure, tasks) for measure, definition in MEASURES.items()
             for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
-    sections = [describe_machine(results), targets(results)]
+    sections = [] if published else [describe_machine(results), targets(results)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
         ratios = [[title(*row), MEASURES[row[0]][3], *(cell.range() for cell in cells)] for row, cells in ratios if any(cells)]
@@ -336,7 +337,7 @@ def plot(results):
 
     svg.append(f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" viewBox="0 0 {width} {bottom + 16}" '
                f'role="img" aria-labelledby="title desc">\n<title id="title">{name}</title>\n<desc id="desc">Ratios within '
-               f"{len(results.rounds)} rounds; docs/performance.md has the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
+               f"{len(results.rounds)} rounds; benches/RESULTS.md has the same numbers in a table.</desc>\n<style>{STYLE}</style>\n"
                f'<rect class="panel" x="0.5" y="0.5" width="{width - 1}" height="{bottom + 15}" rx="8"/>')
     add_text("title", "start", 16, 26, name)
     for at_, (peer, called) in enumerate(PEERS.items()):
@@ -388,7 +389,7 @@ def main():
     results = Results(json.loads(line) for file in options.results for line in file)
     if options.into:
         picture = options.plot and os.path.relpath(options.plot, os.path.dirname(options.into) or ".")
-        fill(options.into, {"summary": summary(results, picture), "tables": tables(results)})
+        fill(options.into, {"summary": summary(results, picture), "tables": tables(results, published=True)})
     else:
         print(tables(results), end="")
     if options.plot:

@@ -42,6 +42,11 @@ class Report(unittest.TestCase):
         self.assertTrue(row(100).endswith("| 10.0 (10.0–10.0; 1) | reached |"), row(100))
         self.assertTrue(row(99).endswith("| **not reached** |"))
 
+    def test_published_tables_have_no_targets(self):
+        results = report.Results([line("palisade", 100), line("etcd-lock", 10)])
+        self.assertIn("**Targets**", report.tables(results))
+        self.assertTrue(report.tables(results, published=True).startswith("**palisade** divided by each peer"))
+
     def test_summary_and_picture_show_where_a_peer_is_better(self):
         rates = {"palisade": 100, "etcd-lock": 10, "redis-always": 101, "floor": 200}
         results = report.Results([line(*pair) for pair in rates.items()])

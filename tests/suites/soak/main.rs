@@ -17,7 +17,7 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 /// The commands in the docs take minutes, so the tests below use smaller numbers. This test checks their arguments.
 #[test]
 fn benchmarks_accept_the_commands_in_the_docs() {
-    for page in [include_str!("../../../docs/performance.md"), include_str!("../../../docs/scale.md")] {
+    for page in [include_str!("../../../docs/performance.md"), include_str!("../../../benches/RESULTS.md")] {
         let commands: Vec<&str> = page.split("cargo bench --bench cluster -- ").skip(1).collect();
         assert!(!commands.is_empty());
         for arguments in commands.iter().filter_map(|rest| rest.split(['`', '\n']).next()) {

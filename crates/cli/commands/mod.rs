@@ -159,6 +159,7 @@ impl From<NodeError> for Failure {
         let exit = match &error {
             _ if error.is_too_old() => Exit::USAGE,
             NodeError::Config(_)
+            | NodeError::Storage(palisade_server::OpenError::EarlierRelease { .. })
             | NodeError::Key(_)
             | NodeError::ForeignDirectory { .. }
             | NodeError::StateDiffered { .. }

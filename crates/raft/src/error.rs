@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use palisade_core::ids::NodeId;
+use palisade_core::ids::{ClusterId, NodeId};
 
 use crate::codec::DecodeError;
 use crate::version::TooOld;
@@ -96,6 +96,14 @@ pub enum OpenError {
     Newer { path: PathBuf, source: DecodeError },
     #[error(transparent)]
     TooOld(TooOld),
+    /// The release 6f68d71 wrote the data. `cluster_id` is `None` if its node never became part of a cluster.
+    #[error(
+        "{path} was written by the earlier release 6f68d71{of}, and this program cannot read its format. Keep the data \
+         directory: that release still opens it (see \"Data of the release 6f68d71\" in docs/operate/repair.md)",
+        path = path.display(),
+        of = cluster_id.map(|id| format!(" for the cluster with the ID {id}")).unwrap_or_default()
+    )]
+    EarlierRelease { path: PathBuf, cluster_id: Option<ClusterId> },
 }
 
 impl OpenError {

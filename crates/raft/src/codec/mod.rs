@@ -7,8 +7,9 @@
 //! Many functions have a parameter `item`. It names the data for error messages, for example "a vote".
 //!
 //! [`log`] encodes commands and log entries, `peer` encodes messages between nodes, and `snapshot` encodes the whole
-//! lock table.
+//! lock table. `earlier` recognizes the format of the release 6f68d71.
 
+pub(crate) mod earlier;
 pub mod log;
 pub(crate) mod peer;
 pub(crate) mod snapshot;
@@ -24,6 +25,8 @@ use crate::version::{TooOld, newest_version};
 
 /// The newest version that this program can read. It can read all earlier ones as well.
 pub const VERSION: u8 = ClusterVersion::CURRENT.0;
+const _: () =
+    assert!(VERSION != 2, "the release 6f68d71 wrote a format with the number 2, so the next version is 3");
 /// The version byte of all data whose format doesn't depend on the cluster version.
 ///
 /// Only two kinds of data can have another version byte. A lock table has the cluster version, and a command that sets

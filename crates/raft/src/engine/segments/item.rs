@@ -7,6 +7,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use serde::de::DeserializeOwned;
 
+use crate::codec::earlier::EarlierIdentity;
 use crate::codec::{DecodeError, decode, encode, get_u32, get_u64};
 use crate::engine::{Identity, LogPoint, Record, SavedVote};
 
@@ -33,6 +34,8 @@ pub(super) enum Item {
     Vote(SavedVote),
     Committed(Option<LogPoint>),
     Identity(Box<Identity>),
+    /// Only the release 6f68d71 wrote this item.
+    EarlierIdentity(Box<EarlierIdentity>),
     /// The first index of the log and the index after its last one, at the time when the segment began. Each segment
     /// starts with this item. It tells the recovery which entries must be in older segments, so that a missing segment
     /// is noticed.
@@ -59,7 +62,7 @@ impl Item {
     /// Appends the encoded item to `out`. Does nothing for `Entries`: write those with [`begin_run`] and [`end_run`].
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let (name, body) = match self {
-            Self::Entries(_) => return,
+            Self::Entries(_) | Self::EarlierIdentity(_) => return,
             Self::Truncated(end) => (TRUNCATED, encode(end)),
             Self::Purged(point) => (PURGED, encode(point)),
             Self::Vote(vote) => (VOTE, encode(vote)),
@@ -90,7 +93,10 @@ impl Item {
             PURGED => Self::Purged(value(&body)?),
             VOTE => Self::Vote(value(&body)?),
             COMMITTED => Self::Committed(value(&body)?),
-            IDENTITY => Self::Identity(Box::new(value(&body)?)),
+            IDENTITY => match value(&body) {
+                Ok(earlier) => Self::EarlierIdentity(earlier),
+                Err(_) => Self::Identity(value(&body)?),
+            },
             SPAN => {
                 let (first, end) = value(&body)?;
                 Self::Span(first, end)

@@ -27,6 +27,7 @@ use super::index::{Change, Index};
 use super::item::Item;
 use super::segment_file::{self, Head, HeadStatus, SegmentFile};
 use super::state::State;
+use crate::codec::earlier::EarlierIdentity;
 use crate::error::OpenError;
 
 /// Everything that was read from the files of the log.
@@ -48,6 +49,8 @@ pub(super) struct Recovery {
     /// Describes the first gap between two segments. `check_missing` returns it if entries before `missing_end` weren't
     /// purged.
     gap_error: Option<OpenError>,
+    /// The last identity, if the release 6f68d71 wrote the log.
+    earlier: Option<Box<EarlierIdentity>>,
 }
 
 /// The newest segment, which the writer continues.
@@ -110,9 +113,11 @@ pub(super) fn read(dir: &Path) -> Result<Recovery, OpenError> {
     drop_empty_segments(&mut segments, &mut unused)?;
     let mut recovery = Recovery { next_name, ..Recovery::default() };
     let needed = take_needed_segments(&mut segments);
-    for (file, head) in needed.values() {
-        recovery.read_segment(file, *head)?;
+    let replayed = needed.values().try_for_each(|(file, head)| recovery.read_segment(file, *head));
+    if let Some(earlier) = recovery.earlier {
+        return Err(OpenError::EarlierRelease { path: dir.to_owned(), cluster_id: earlier.cluster_id });
     }
+    replayed?;
     recovery.check_missing(dir, needed.first_key_value().map(|(sequence, _)| *sequence))?;
     recovery.check_end(dir, &unused)?;
     // `segments` now has only segments that are no longer needed. Reuse their files first, oldest first, and then the
@@ -225,6 +230,7 @@ impl Recovery {
                 Item::Vote(vote) => self.state.vote = Some(vote),
                 Item::Committed(committed) => self.state.committed = committed,
                 Item::Identity(identity) => self.state.identity = Some(*identity),
+                Item::EarlierIdentity(identity) => self.earlier = Some(identity),
                 Item::Span(first, end) if is_first => {
                     self.state.log = first..end.max(first);
                     self.missing_end = end;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use super::{
     CACHE_BYTES, COMMITTED, FLUSHED, IDENTITY, PURGED, ROW_PREFIX, RowSpan, SEGMENT_BYTES, VOTE, row_key,
 };
+use crate::codec::earlier::EarlierIdentity;
 use crate::codec::log::decode_row;
 use crate::codec::unseal;
 use crate::engine::flushed::Flushed;
@@ -38,6 +39,11 @@ pub(super) fn open(dir: &Path) -> Result<OpenedDb, OpenError> {
     let (db, tree) = open_with_retry(dir)?;
     let file = sync_files(dir)?;
     let read = catch_unwind(AssertUnwindSafe(|| {
+        if let Ok(Some(EarlierIdentity { cluster_id, .. })) =
+            read_metadata(dir, &tree, IDENTITY, "the identity")
+        {
+            return Err(OpenError::EarlierRelease { path: dir.to_owned(), cluster_id });
+        }
         // The number of the last fsync is stored both in sled and in the separate file `flushed`. If that file has a
         // higher number, sled has lost its latest writes, and `Flushed::open` fails.
         let stored = read_metadata(dir, &tree, FLUSHED, "the number of the last fsync")?;

@@ -1,6 +1,7 @@
 //! Runs clusters of real processes, which a test can kill, pause and restart. Methods identify a node by its index,
 //! which starts at 0: node 0 is called `n1`.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,6 +11,7 @@ use palisade_client::Context;
 use palisade_host::Host;
 use palisade_host::tls::{ClientTls, NODE_NAME};
 use palisade_server::ClusterKey;
+use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -29,6 +31,8 @@ pub struct ProcessCluster {
     extra_arguments: Vec<String>,
     /// False if the nodes run with `--insecure`.
     is_secure: bool,
+    /// The certificate authority for the key IDs in the key file. Deriving it is slow without optimization.
+    authorities: Mutex<BTreeMap<Vec<String>, String>>,
     // This must be the last field. Fields are dropped in order, so the directory is removed after the processes have
     // ended.
     directory: TempDir,
@@ -56,6 +60,7 @@ impl ProcessCluster {
             binary: binary.to_owned(),
             extra_arguments: Vec::new(),
             is_secure: true,
+            authorities: Mutex::default(),
             directory: tempfile::tempdir()?,
         };
         for _ in 0..count {
@@ -98,8 +103,9 @@ impl ProcessCluster {
             return plain;
         }
         let key = self.key();
+        let mut authorities = self.authorities.lock();
         Context {
-            authority: Some(key.authority()),
+            authority: Some(authorities.entry(key.key_ids()).or_insert_with(|| key.authority()).clone()),
             server_name: Some(NODE_NAME.to_owned()),
             token: Some(key.root_token()),
             ..plain

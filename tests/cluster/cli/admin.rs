@@ -8,8 +8,6 @@ use palisade_core::reply::EndReason;
 use palisade_testkit::live::{Live, hold, name, soon};
 use serde_json::Value;
 
-use super::palisade;
-
 fn admin(live: &Live, arguments: &[&str]) -> Output {
     let mut command = live.palisade();
     command.args(["-o", "json", "admin"]).args(arguments);

@@ -3,7 +3,7 @@
 
 use std::process::{Output, Stdio};
 
-use palisade_testkit::live::{Turn, eventually, soon};
+use palisade_testkit::live::{HttpClient, Turn, eventually, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -102,7 +102,7 @@ async fn the_console_of_the_demo_stays_until_ctrl_c() {
         ("/v1/list_incidents", "worker-a"),
         ("/v1/list_writes?lock=shard-7", "fenced file"),
     ] {
-        eventually(path, async || get(node, path).await?.body.find(text)).await;
+        eventually(path, async || HttpClient::plain(node).get(path).await?.body.find(text)).await;
     }
     kill_process(Pid::from_raw(demo.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
     assert!(soon("the demo ends", demo.wait()).await.unwrap().success());

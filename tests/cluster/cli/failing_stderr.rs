@@ -8,7 +8,6 @@ use palisade_core::ids::Slot;
 use palisade_core::token::Token;
 use palisade_testkit::live::{Live, eventually, hold, holder, name};
 
-use super::palisade;
 use super::wrapper::{WRAPPERS, Wrapper};
 
 /// Starts `palisade`. Each of its writes to stderr fails.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use palisade_testkit::live::{Live, holder, name};
 
-use super::palisade;
 use super::wrapper::Wrapper;
 
 /// Prints the environment, and the content and permissions of the sequencer file. Then it runs `palisade check` (`$0` is the

@@ -7,7 +7,6 @@ use palisade_testkit::live::{Live, soon};
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 
-use super::palisade;
 use super::wrapper::{Wrapper, code_and_stderr};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

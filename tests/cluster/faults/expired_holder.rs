@@ -1,7 +1,7 @@
 //! Lets a holder die and then kills the leader during the lock-delay. The new leader must neither shorten the lock-delay nor
 //! start it again.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use palisade_client::AcquireError;

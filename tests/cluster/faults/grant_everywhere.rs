@@ -1,8 +1,6 @@
 //! Acquires a lock through each node. Checks that all nodes show the same token, and that it is the log index of the grant plus
 //! the token base.
 
-use std::process::Command;
-
 use palisade_testkit::live::{Live, eventually, hold};
 
 fn number(document: &serde_json::Value, field: &str) -> u64 {

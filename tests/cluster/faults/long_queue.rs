@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use palisade_client::watch::{Filter, From, WatchUpdate};
-use palisade_client::{Client, ClientConfig, Session, Watch};
+use palisade_client::{Client, Session, Watch};
 use palisade_core::ids::AcquisitionId;
 use palisade_proto::v1;
 use palisade_proto::v1::lock_event::Kind;

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use palisade_client::{Client, ClientConfig, Session, SessionState};
+use palisade_client::{Client, Session, SessionState};
 use palisade_testkit::live::{Live, hold, name};
 use tokio::task::JoinSet;
 

@@ -1,11 +1,10 @@
 //! Tests the reports that resources send to the cluster about the writes that they have rejected. Every node shows the reports,
 //! their rate is limited, and a stale holder that keeps writing is shown as a rejection storm.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use palisade_client::{Client, ClientConfig};
+use palisade_client::Client;
 use palisade_core::ids::{ClientName, ClusterId, ResourceName};
 use palisade_fence::adapters::memory::MemoryResource;
 use palisade_fence::fence::{Fence, Scope};

@@ -50,9 +50,10 @@ fn pages() -> Vec<PathBuf> {
 /// Builds the examples that the pages use, with the same flags as other tests. Otherwise, Cargo would compile the dependencies
 /// again.
 fn build_examples() {
-    for selected in [&["--workspace"][..], &["--package", "palisade-fence", "--features", "examples"]] {
-        let status = example::cargo_build().arg("--examples").args(selected).status().unwrap();
-        assert!(status.success(), "the examples must compile: {status}");
+    let status = example::cargo_build().args(["--workspace", "--examples"]).status().unwrap();
+    assert!(status.success(), "the examples must compile: {status}");
+    for name in ["compaction", "payout"] {
+        example::adapter_example(name);
     }
 }
 

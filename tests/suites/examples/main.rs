@@ -13,15 +13,10 @@ mod payout;
 mod server;
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Output, Stdio};
 
-use palisade_testkit::live::{self, Live};
-
-/// Builds an example of `palisade-fence`, and returns the path of its binary.
-fn example(name: &str) -> PathBuf {
-    live::example::built(name, &["--package", "palisade-fence", "--features", "examples"])
-}
+use palisade_testkit::live::{self, Live, adapter_example as example};
 
 fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()

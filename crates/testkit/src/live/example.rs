@@ -15,9 +15,15 @@ pub fn example(name: &str) -> PathBuf {
     built(name, &["--workspace"])
 }
 
+/// Like [`example`], for an example of `palisade-fence` that needs optional adapters. The features are those with which
+/// `.ci/run` builds the suite `stores`.
+pub fn adapter_example(name: &str) -> PathBuf {
+    built(name, &["--workspace", "--features", "palisade-fence/examples,palisade-fence/redis"])
+}
+
 /// Builds an example, unless this process has built it already. `selected` has Cargo's flags for packages and features. Pass
 /// the flags with which the test itself was built, so that Cargo doesn't compile the dependencies again.
-pub fn built(name: &str, selected: &[&str]) -> PathBuf {
+fn built(name: &str, selected: &[&str]) -> PathBuf {
     static BUILT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = program().parent().unwrap().to_owned();

@@ -33,7 +33,7 @@ use palisade_proto::v1::lock_service_client::LockServiceClient;
 use crate::cluster::ProcessCluster;
 
 pub use connect::{Channel, palisade, root_channel};
-pub use example::{example, program};
+pub use example::{adapter_example, example, program};
 pub use http::{Http, HttpClient};
 pub use job::Job;
 pub use raw::{

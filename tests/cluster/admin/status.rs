@@ -83,7 +83,7 @@ async fn a_restarted_node_is_ready_only_with_all_grants() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_only_warns_about_an_unknown_endpoint() {
-    let live = Live::start(1).await;
+    let live = Live::start_insecure(1, &[]).await;
     let (code, text) =
         run(&live, &format!("doctor -o json --endpoints 127.0.0.1:1,{}", live.address(0))).await;
     let document: Value = serde_json::from_str(&text).unwrap();

@@ -54,7 +54,8 @@ async fn limits_requests_per_frame_and_per_stream() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn limits_streams_and_unary_calls() {
-    let live = start_node(&["--streams-max", "2", "--calls-max", "1"]).await;
+    // With access tokens, one principal gets only a part of these limits.
+    let live = Live::start_insecure(1, &["--streams-max", "2", "--calls-max", "1"]).await;
     let unary_session = open_session(live.channel(0), Duration::from_secs(60), "a test").await;
     // This client reads over a stream, which doesn't count as a unary call.
     let client = live.client(Duration::from_secs(60));

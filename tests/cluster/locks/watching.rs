@@ -102,7 +102,8 @@ async fn an_event_stream_continues_at_another_node() {
 /// and a snapshot instead. The test also checks the limit of 2 watches, and invalid queries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_log_position_gets_a_snapshot() {
-    let live = Live::start_with(1, &["--watch-history", "8", "--watches-max", "2"]).await;
+    // With access tokens, one principal gets only a part of the limit of watches.
+    let live = Live::start_insecure(1, &["--watch-history", "8", "--watches-max", "2"]).await;
     let http = live.http(0);
     let script = Script::open(http.clone()).await;
     let old_position = Reader::open(&http, "prefix=", None).await.next().await.id;

@@ -69,8 +69,9 @@ async fn a_wrong_or_missing_authority_fails_every_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_access_token_is_not_sent_to_a_node_without_tls() {
-    let live = Live::start(1).await;
-    let context = live.context(&live.root_token());
+    let live = Live::start_insecure(1, &[]).await;
+    let context =
+        Context { authority: Some(live.cluster.key().authority()), ..live.context(&live.root_token()) };
     assert_all_refused(context.clone(), "runs without TLS").await;
     let error = Client::new(ClientConfig::from_context(Context { authority: None, ..context })).unwrap_err();
     assert!(error.to_string().contains("only sent over TLS"), "{error}");

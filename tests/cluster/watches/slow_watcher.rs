@@ -23,10 +23,8 @@ async fn dropped_watches(live: &Live) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_watch_is_dropped_and_affects_no_other_client() {
-    let mut live = Live::prepare(1);
-    live.cluster = live.cluster.with_arguments(&["--watch-buffer", "100"]);
-    live.cluster.start_all().unwrap();
-    live.ready().await;
+    // The slow client needs its own HTTP/2 settings, and tonic has no TLS here.
+    let live = Live::start_insecure(1, &["--watch-buffer", "100"]).await;
     let prefix = format!("slow/{}", "x".repeat(NAME_BYTES));
     let request = v1::WatchRequest { prefix: prefix.clone(), ..v1::WatchRequest::default() };
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", live.address(0)))
@@ -92,10 +90,8 @@ async fn a_slow_watch_is_dropped_and_affects_no_other_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exceeding_the_limit_of_watches_fails() {
-    let mut live = Live::prepare(1);
-    live.cluster = live.cluster.with_arguments(&["--watches-max", "2"]);
-    live.cluster.start_all().unwrap();
-    live.ready().await;
+    // With access tokens, one principal gets only a part of the limit of watches.
+    let live = Live::start_insecure(1, &["--watches-max", "2"]).await;
     let client = live.client(TTL);
     let mut watches = [client.watch(with_prefix(""), From::Now), client.watch(with_prefix(""), From::Now)];
     for watch in &mut watches {

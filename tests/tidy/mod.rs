@@ -12,6 +12,7 @@ mod invariants;
 mod lengths;
 mod metrics;
 mod pages;
+mod paths;
 mod suites;
 mod weight;
 
@@ -45,7 +46,7 @@ fn texts(folder: &str) -> Vec<Text> {
 
 /// Adds the paths of all files below `folder` to `found`.
 fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
-    const SKIPPED: [&str; 5] = [".git", "target", "data", "Cargo.lock", "node_modules"];
+    const SKIPPED: [&str; 6] = [".git", "target", "data", "dist", "Cargo.lock", "node_modules"];
     let Ok(entries) = fs::read_dir(folder) else { return };
     for entry in entries {
         let entry = entry.unwrap();

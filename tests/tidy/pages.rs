@@ -121,11 +121,22 @@ fn links_have_a_target() {
         // Folders and pictures have no text.
         path.exists().then(|| fs::read_to_string(&path).unwrap_or_default())
     };
-    let mut pages = pages();
-    pages.extend(["clients", "deploy"].into_iter().flat_map(texts).filter(|page| page.path.ends_with(".md")));
+    let pages: Vec<Text> = texts("").into_iter().filter(|page| page.path.ends_with(".md")).collect();
     let problems =
         pages.iter().flat_map(|page| links(&page.text).filter_map(|link| check_link(page, link, read)));
     assert_none(&problems.collect::<Vec<_>>());
+}
+
+#[test]
+fn every_page_is_in_the_index() {
+    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
+    let listed: Vec<String> = links(&index).map(|link| resolve("docs", link)).collect();
+    let pages =
+        pages().into_iter().filter(|page| page.path.starts_with("docs/") && page.path != "docs/README.md");
+    let missing = pages.filter(|page| !listed.contains(&page.path));
+    assert_none(
+        &missing.map(|page| format!("docs/README.md has no link to {}", page.path)).collect::<Vec<_>>(),
+    );
 }
 
 #[test]

@@ -136,3 +136,11 @@ impl Nodes {
         self.usage().iter().map(|node| node.anon_kb << 10).max().unwrap_or(0)
     }
 }
+
+pub(crate) fn lock(name: &str) -> Result<LockName> {
+    LockName::new(name).with_context(|| format!("invalid lock name {name}"))
+}
+
+pub(crate) fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes >> 20)
+}

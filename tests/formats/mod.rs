@@ -2,7 +2,9 @@
 //!
 //! Each file in `tests/formats/v1` has the encoded bytes of one sample in format version 1. The tests encode the same samples
 //! again and compare the bytes. If they differ, an upgraded node would misread the existing log or snapshots. In that case, add
-//! a new format version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes the files of the current version.
+//! a new format version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes missing files, and replaces none.
+//!
+//! The folders that are named after a commit have what that release stored. `tests/suites/compatibility` opens them.
 
 mod access;
 mod reports;
@@ -10,22 +12,37 @@ mod samples;
 mod table;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use palisade_core::command::{ClusterVersion, Command, SetVersion};
 use palisade_core::ids::LogIndex;
 use palisade_raft::codec::log::{decode_command, encode_command};
 use palisade_raft::codec::{VERSION, decode_table, encode_table};
 
-/// Returns the bytes of a sample that are stored in the repository. With `PALISADE_WRITE_FIXTURES`, it stores `written_now`
-/// first.
+/// Returns the bytes of a sample that are stored in the repository.
 fn fixture(name: &str, written_now: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{VERSION}/{name}.bin"));
     if std::env::var_os("PALISADE_WRITE_FIXTURES").is_some() {
-        fs::create_dir_all(path.parent().expect("a folder")).expect("the folder can be made");
-        fs::write(&path, written_now).expect("the file can be written");
+        write_if_missing(&path, written_now);
     }
     fs::read(&path).unwrap_or_else(|why| panic!("{}: {why}", path.display()))
+}
+
+/// Never replaces a file, because a release may have written it.
+fn write_if_missing(path: &Path, bytes: &[u8]) {
+    if !path.exists() {
+        fs::create_dir_all(path.parent().expect("a folder")).expect("the folder can be made");
+        fs::write(path, bytes).expect("the file can be written");
+    }
+}
+
+#[test]
+fn writing_fixtures_keeps_existing_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("v9/table.bin");
+    write_if_missing(&path, b"released");
+    write_if_missing(&path, b"changed");
+    assert_eq!(fs::read(&path).unwrap(), b"released");
 }
 
 #[test]

@@ -76,6 +76,7 @@ class Cluster:
     """Three nodes that run during a `with` block. Nodes 0 to 2 have the names n1 to n3.
 
     `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
+    `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 
@@ -88,7 +89,8 @@ class Cluster:
         self._authority = ["--authority", authority] if authority else []
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
         self.options = [list(options) for _ in NODES]
-        self.folder = Path(self._temporary.name)
+        self.programs = [PROGRAM for _ in NODES]
+        self.folder, self.data = Path(self._temporary.name), Path(self._data.name)
         self.key = self.folder / "cluster.key"
         self.context = self.folder / "root.json"
         self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in NODES] for _ in range(3))
@@ -97,9 +99,7 @@ class Cluster:
 
     def __enter__(self):
         try:
-            self.run("key", "new", self.key)
-            endpoints = ",".join(self.endpoints)
-            self.run("context", "new", self.context, "--key", self.key, "--endpoints", endpoints, *self._authority)
+            self.create_credentials()
             self.environment["PALISADE_CONTEXT"] = str(self.context)
             self.root = json.loads(self.context.read_text())
             self.tls = ssl.create_default_context(cadata=self.root["authority"])
@@ -118,15 +118,25 @@ class Cluster:
         self._data.cleanup()
         self._temporary.cleanup()
 
+    def create_credentials(self):
+        self.run("key", "new", self.key)
+        self.run("context", "new", self.context, "--key", self.key, "--endpoints", ",".join(self.endpoints), *self._authority)
+
     def start(self, node):
         """Starts a node. It doesn't wait until the node is ready."""
         name = f"n{node + 1}"
         members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
-        command = [PROGRAM, "serve", "--name", name, "--members", members, "--key", self.key]
+        command = [self.programs[node], "serve", "--name", name, "--members", members, "--key", self.key]
         command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
-        command += ["--metrics-listen", self.metrics[node], "--data-dir", Path(self._data.name, name), *self.options[node]]
+        command += ["--metrics-listen", self.metrics[node], "--data-dir", self.data / name, *self.options[node]]
         with open(self.folder / f"{name}.log", "ab") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+
+    def stop(self, node):
+        """Stops a node with SIGTERM, as an admin does."""
+        self._processes[node].terminate()
+        self._processes[node].wait(60)
+        del self._processes[node]
 
     def kill(self, node):
         process = self._processes.pop(node)
@@ -201,7 +211,8 @@ class Cluster:
 
     def run(self, *arguments):
         """Runs `palisade` as root, and returns its output."""
-        result = subprocess.run([PROGRAM, *arguments], env=self.environment, capture_output=True, text=True, timeout=120)
+        command = [self.programs[0], *arguments]
+        result = subprocess.run(command, env=self.environment, capture_output=True, text=True, timeout=120)
         if result.returncode != 0:
             raise RuntimeError(f"palisade {' '.join(map(str, arguments))} failed: {result.stderr}")
         return result.stdout

@@ -92,6 +92,12 @@ mod tests {
     }
 
     #[test]
+    fn a_file_of_the_release_54ec172_can_be_read() {
+        let stored = format!("palisade-client-state 1\nsession {} 4e1c\n", "ab".repeat(32));
+        assert_eq!(parse(stored.as_bytes()), Some(saved()));
+    }
+
+    #[test]
     fn a_truncated_state_is_invalid() {
         let whole = text(&saved());
         for length in 0..whole.len() {

@@ -3,7 +3,7 @@
 //! The tests themselves are in `palisade_fence::conformance`. For each store, a module here implements their trait `Subject`: a
 //! resource to which lock holders append lines through a fence. The module also has the tests that apply only to its store.
 //!
-//! Needs: PostgreSQL and `redis-server`. The tests start their own servers, each with a temporary folder and a socket in it.
+//! Needs: PostgreSQL, `redis-server` and `xz`. The tests start their own servers, each with a temporary folder and a socket in it.
 //!
 //! `PALISADE_STORE_RUNS` sets the number of random runs per store. The default is 50.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
@@ -12,6 +12,7 @@ mod object;
 mod pages;
 mod postgres;
 mod redis;
+mod released;
 mod server;
 
 use palisade_fence::conformance::Subject;

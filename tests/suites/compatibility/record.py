@@ -1,0 +1,73 @@
+"""Builds a release, and writes tests/formats/COMMIT with what it offers and what it stores. It never replaces a folder.
+
+tests/suites/compatibility/run --record COMMIT
+"""
+
+import json
+import os
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+import commands
+import rust_api
+import stored
+from cluster import NODES, REPOSITORY, Cluster
+from releases import FORMATS, build, git, run_in, source
+from replay import Player
+from steps import STEPS
+
+
+def observe(program):
+    """Plays all steps, and returns the description of each result. The last one is that of the audit log."""
+    cluster = Cluster("--audit")
+    cluster.programs = [program for _ in NODES]
+    with cluster, Player(cluster, program) as player:
+        return [*map(player.play, STEPS), player.audit_fields()]
+
+
+def record_calls(program):
+    # Keep only what three runs agree on. The rest depends on timing.
+    *results, audit = (sorted(set.intersection(*runs)) for runs in zip(*(observe(program) for _ in range(3)), strict=True))
+    return {"steps": [step | {"result": result} for step, result in zip(STEPS, results, strict=True)], "audit": audit}
+
+
+def write_marks(release, folder):
+    suite = source(release) / "tests/suites/stores"
+    if not (suite / "released.rs").exists():
+        shutil.copy(REPOSITORY / "tests/suites/stores/released.rs", suite)
+        with open(suite / "main.rs", "a") as main:
+            main.write("mod released;\n")
+    test = "cargo test --locked -p palisade-fence --features object-store,postgres,redis --test stores marks_of_this_build"
+    run_in(release, *test.split(), PALISADE_WRITE_MARKS=str(folder))
+
+
+def record(release, out):
+    program = build(release)
+    documents = {
+        "commands.json": commands.command_lines(program),
+        "calls.json": record_calls(program),
+        "rust.json": rust_api.public_names(source(release), source(release) / "target"),
+    }
+    for name, document in documents.items():
+        (out / name).write_text(json.dumps(document, indent=1, ensure_ascii=False) + "\n")
+    for name in [*stored.ENGINES, "marks"]:
+        with tempfile.TemporaryDirectory() as folder:
+            if name == "marks":
+                write_marks(release, Path(folder))
+            else:
+                stored.write(program, name, Path(folder))
+            stored.pack(Path(folder), out / f"{name}.tar.xz")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    commit = git("rev-parse", "--verify", f"{sys.argv[1]}^{{commit}}").decode()[:7]
+    if os.path.exists(FORMATS / commit):
+        sys.exit(f"{FORMATS / commit} exists, and a released fixture is never written again")
+    with tempfile.TemporaryDirectory() as work:
+        Path(work, commit).mkdir()
+        record(commit, Path(work, commit))
+        shutil.move(Path(work, commit), FORMATS)

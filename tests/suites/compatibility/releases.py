@@ -1,0 +1,55 @@
+"""Finds the releases, what was recorded of them, and their source code."""
+
+import functools
+import json
+import os
+import shutil
+import subprocess
+
+from cluster import REPOSITORY, TARGET
+
+FORMATS = REPOSITORY / "tests/formats"
+# The releases whose programs and data must work with this checkout. record.py has written a folder for each of them.
+RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
+
+
+def git(*arguments):
+    return subprocess.run(["git", "-C", REPOSITORY, *arguments], check=True, stdout=subprocess.PIPE).stdout
+
+
+def recorded(release, name):
+    return json.loads((FORMATS / release / name).read_text())
+
+
+@functools.cache
+def source(release):
+    """Returns a folder with the files of a release. It is kept, because `build` compiles in it."""
+    folder = TARGET.resolve() / "releases" / release
+    if not folder.exists():
+        if subprocess.run(["git", "-C", REPOSITORY, "cat-file", "-e", release], check=False).returncode:
+            raise RuntimeError(f"this clone lacks the commit {release}; run `git fetch --unshallow`")
+        unfinished = folder.with_suffix(".part")
+        shutil.rmtree(unfinished, ignore_errors=True)
+        unfinished.mkdir(parents=True)
+        subprocess.run(["tar", "-x", "-C", unfinished], input=git("archive", release), check=True)
+        unfinished.rename(folder)
+    return folder
+
+
+def run_in(release, *command, **variables):
+    """Runs a command in the source of a release, with that release's own target folder."""
+    environment = os.environ | {"CARGO_TARGET_DIR": str(source(release) / "target")} | variables
+    subprocess.run(command, cwd=source(release), env=environment, check=True)
+
+
+def build(release):
+    """Compiles a release, and returns the path of its program."""
+    run_in(release, "cargo", "build", "--locked", "--workspace", "--bin", "palisade")
+    return source(release) / "target/debug/palisade"
+
+
+def assert_kept(released, current, what):
+    """Fails and lists the members of `released` that aren't in `current`."""
+    assert released, f"found no {what} in the release"
+    lost = sorted(set(released) - set(current))
+    assert not lost, f"these released {what} are gone or have changed (see docs/compatibility.md):\n" + "\n".join(lost)

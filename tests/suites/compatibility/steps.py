@@ -1,0 +1,136 @@
+"""The requests and commands that record.py plays against a release. Add each new route and command, for the next release.
+
+The tests don't play this list, but the copies that were recorded. replay.py explains the fields of a step.
+"""
+
+import shlex
+
+HOLDER, OTHER, SIMPLE, LOST = (f"the key of the session {name}".ljust(32, ".") for name in "abcd")
+HOUR = 3_600_000
+
+
+def post(operation, name=None, /, **body):
+    return {"name": name or operation, "post": f"/v1/{operation}", "body": body}
+
+
+def get(path):
+    return {"name": path, "get": path, "read": True}
+
+
+def run(line, name=None, **more):
+    return {"name": name or line, "run": ["-o", "json", *shlex.split(line)], **more}
+
+
+def read(line):
+    return run(line, read=True)
+
+
+HELD = {"key": HOLDER, "number": 1, "token": "${grant.token}"}
+ORDERS = {"lock": "orders", "fenced_by": ["db"], "lock_delay_ms": 60_000}
+CLAIM = {"lock": "orders", "mode": "exclusive", "token": "${grant.token}", "session": "${open_session.session}", "number": 1}
+STALE = {"lock": "lost", "token": "${lost.token}", "lowest_accepted": "${grant.token}", "client": "gone", "count": 3}
+
+# These steps give the cluster something of each kind to show.
+SETUP = [
+    post("lock", "lost", key=LOST, lock="lost", ttl_ms=2000, client="gone", lock_delay_ms=60_000),
+    post("open_session", key=HOLDER, ttl_ms=HOUR, client="holder"),
+    post("open_session", "other", key=OTHER, ttl_ms=HOUR, client="other"),
+    post("keep_alive", key=HOLDER),
+    post(
+        "acquire",
+        "grant",
+        key=HOLDER,
+        number=1,
+        locks=[ORDERS, {"lock": "pool", "capacity": 3, "slots": 2}, {"lock": "config", "mode": "shared"}],
+        task="main",
+        metadata="first",
+        want_sequencer=True,
+        hold_max_ms=HOUR,
+        progress_timeout_ms=HOUR,
+    ),
+    post("set_metadata", **HELD, metadata="10.0.0.7:80", revision=1),
+    post("set_checkpoint", **HELD, lock="orders", slot=0, checkpoint="row 7", revision=1),
+    post("report_progress", **HELD, report=1),
+    post("get_sequencer", key=HOLDER, number=1, lock="orders", slot=0),
+    post("acquire", "refused", key=OTHER, number=1, locks=[ORDERS]),
+    post("acquire", "timed_out", key=OTHER, number=2, locks=[ORDERS], wait_ms=50),
+    post("cancel", key=OTHER, number=2),
+    post("lock", "simple", key=SIMPLE, lock="nightly", ttl_ms=HOUR, wait=True, poll=True, capacity=1, metadata="m"),
+    post("renew", key=SIMPLE),
+    post("unlock", key=SIMPLE),
+    post("renew", "ended", key=SIMPLE),
+    post("lock", "queued", key=SIMPLE + "2", lock="orders", ttl_ms=2000, wait=True, poll=True),
+    post("set_capacity", lock="pool", capacity=4),
+    post("set_delay_rule", prefix="ruled/", rule={"min_ms": 1000, "max_ms": 20_000, "fenced_by": ["db"]}),
+    post("set_settings", settings={"waiters_per_lock_max": 500}),
+    post("add_principal", principal="worker", rights=["acquire orders/*"], request_id=1),
+    post("change_principal", principal="worker", allow=["observe *"], limits={"sessions": 5}),
+    post(
+        "report_rejections",
+        resource="db",
+        stale=[STALE],
+        others=[{"reason": "forged", "count": 1}],
+        accepted=[{"lock": "orders", "token": "${grant.token}", "client": "holder", "count": 5}],
+    ),
+    run("lock orders --ttl 1h -- true", background=True),
+    run("elect leader --ttl 1h --value 10.0.0.7:80 -- sleep 600", background=True),
+]
+
+READS = [
+    get("/v1/get_status") | {"pause": 4},
+    *map(get, ["/v1/get_lock?lock=orders", "/v1/get_lock?lock=lost", "/v1/list_locks?prefix=&limit=50&busiest=false"]),
+    *map(get, ["/v1/list_sessions?limit=50", "/v1/get_history?lock=lost&limit=5", "/v1/list_incidents?prefix=lost"]),
+    *map(get, ["/v1/list_rejections?since_us=1", "/v1/list_writes?lock=orders", "/v1/get_settings", "/v1/get_keys"]),
+    *map(get, ["/v1/list_principals", "/v1/me?lock=orders", "/v1/nothing"]),
+    *map(get, ["/v1/watch?prefix=&snapshot=true", "/v1/watch?prefix=&after=${lost.token}", "/v1/watch?lock=orders&after=1"]),
+    *map(get, ["/health", "/livez", "/readyz", "/metrics", "/.well-known/jwks.json", "/.well-known/authority.pem"]),
+    *map(get, ["/", "/ui", "/ui/"]),
+    get("/v1/get_status?local=true") | {"token": "wrong"},
+    post("check", items=[{"sequencer": "${get_sequencer.sequencer}"}, CLAIM]),
+    post("get_floor", lock="orders", slot=0),
+    post("backup", cursor=""),
+    *map(read, ["status", "status --local", "locks", "who orders", "who lost", "why orders", "why lost", "history lost"]),
+    *map(read, ["incidents", "sessions", "top", "access", "access limit worker", "access why worker observe orders"]),
+    *map(read, ["admin settings", "elect leader --observe --count 1"]),
+    run("watch orders --snapshot", read=True, stop_after=2),
+    *map(read, ["watch --prefix '' --from ${lost.token} --count 5", "check ${get_sequencer.sequencer}", "key status cluster.key"]),
+    *map(read, ["doctor --endpoints 127.0.0.1:1,${node.client}", "explain lock_held", "explain 3", "config show"]),
+    run("context new test --key cluster.key --endpoints ${node.client}"),
+    *map(read, ["context list", "context show"]),
+]
+
+CHANGES = [
+    run("backup backup.jsonl"),
+    run("restore backup.jsonl --yes"),
+    run("incidents --backup backup.jsonl"),
+    post("restore", lines="${backup.lines}"),
+    post("confirm_floor", resource="db", lock="lost", slot=0, floor="${grant.token}"),
+    run("""lock lost2 --checkpoint --progress-timeout 1m -- sh -c 'env; echo "$PALISADE_HELD"'"""),
+    run("lock nightly -- env"),
+    run("access add second 'acquire *'"),
+    *map(run, ["access allow second 'fence *'", "access disallow second 'fence *'", "access limit second --locks 5"]),
+    *map(run, ["access renew second --overlap 1m", "access revoke second --end-sessions", "access remove second"]),
+    post("renew_principal", principal="worker", overlap_ms=1000, request_id=2),
+    post("end_sessions", principal="worker", lock_delay_ms=0),
+    post("revoke_principal", principal="worker", end_sessions=True, remove=False),
+    *map(run, ["admin capacity pool 5", "admin delay-rule other/ --max 5s", "admin settings locks_max=5000"]),
+    run("admin upgrade"),
+    post("release", **HELD, lock="config", slot=0),
+    post("break_lock", lock="pool", slot=0, token="${grant.token}", lock_delay_ms=0),
+    run("admin break leader --yes --lock-delay 0s"),
+    post("end_session", session="${other.session}", lock_delay_ms=0),
+    post("open_session", "third", key=OTHER + "2", ttl_ms=HOUR),
+    run("admin end-session ${third.session} --yes"),
+    post("close_session", key=HOLDER, if_unused=False),
+    read("bench grant --tasks 1 --duration 200ms"),
+    read("""drill drilled --ttl 2s --when ready --rejected-exit-code 4 --verify true --
+        sh -c '[ $PALISADE_DRILL = second ] || { echo ready; sleep 1; exit 4; }'"""),
+    read("conform http://${node.metrics} --lock conformed --write 'GET /livez' --racers 2"),
+    read("demo --round fenced --ttl 2s"),
+    post("move_leader", name="n2"),
+    run("admin move-leader"),
+    post("remove_nodes", names=["nobody"]),
+    run("admin remove-node nobody"),
+]
+
+STEPS = SETUP + READS + CHANGES

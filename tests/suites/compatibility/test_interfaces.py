@@ -1,0 +1,70 @@
+"""Checks that the program still has the protos, commands, flags, variables, routes, JSON fields and metrics of each release."""
+
+import re
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import commands
+import pytest
+from cluster import PROGRAM, REPOSITORY, Cluster
+from releases import RELEASES, assert_kept, recorded, source
+from replay import Player
+
+each_release = pytest.mark.parametrize("release", RELEASES)
+# The source code of the program and of each library.
+PRODUCTS = [
+    "crates/cli/**/*.rs",
+    "crates/server/src/**/*.rs",
+    "crates/client/src/**/*.rs",
+    "crates/fence/src/**/*.rs",
+    "clients/python/palisade_locks/**/*.py",
+    "clients/go/*.go",
+    "clients/java/src/main/**/*.java",
+    "clients/node/lib/*.js",
+]
+# Variables, the metrics of the fence library, and the keys of JSON literals.
+LITERAL = re.compile(r'(?<=["\'.])PALISADE_[A-Z_]+\b|(?<=TYPE )palisade_\w+ \w+|"[a-z_0-9]+"(?=: )')
+
+
+@each_release
+def test_protos_have_no_breaking_change(release):
+    subprocess.run(["buf", "breaking", REPOSITORY / "proto", "--against", source(release) / "proto"], check=True)
+
+
+@each_release
+def test_commands_and_flags_are_accepted(release):
+    lines = recorded(release, "commands.json")
+    with ThreadPoolExecutor(2) as pool:
+        accepted = pool.map(lambda line: line if commands.is_accepted(PROGRAM, line) else None, lines)
+    assert_kept(lines, accepted, "commands and flags")
+
+
+@pytest.mark.parametrize("line", ["nothing", "admin nothing", "lock --nothing", "lock --nothing VALUE", "-o nothing", "bench no"])
+def test_unknown_commands_and_flags_are_not_accepted(line):
+    assert not commands.is_accepted(PROGRAM, line)
+
+
+@each_release
+def test_requests_and_commands_have_their_results(release):
+    calls = recorded(release, "calls.json")
+    with Cluster("--audit") as cluster, Player(cluster) as player:
+        for step in calls["steps"]:
+            assert_kept(step["result"], player.play(step, step["result"]), f"results of {step['name']!r}")
+        assert_kept(calls["audit"], player.audit_fields(), "fields of the audit log")
+
+
+def literals(checkout):
+    for pattern in PRODUCTS:
+        for path in checkout.glob(pattern):
+            if "test" not in path.name and "tests" not in path.relative_to(checkout).parts:
+                code = re.split(r"^#\[cfg\(test\)\]\nmod tests \{", path.read_text(), flags=re.MULTILINE)[0]
+                code = re.sub(r"^\s*(//|/?\* ).*", "", code, flags=re.MULTILINE)
+                # Only the program prints JSON from literals.
+                found = (name for name in LITERAL.findall(code) if name[0] != '"' or pattern.startswith("crates/cli/"))
+                yield from (f"{pattern}: {name}" for name in found)
+
+
+@each_release
+def test_variables_and_rare_fields_are_still_in_the_code(release):
+    """Covers the names that no recorded call shows, such as a variable that a library reads."""
+    assert_kept(list(literals(source(release))), literals(REPOSITORY), "names")

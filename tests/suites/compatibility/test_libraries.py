@@ -1,0 +1,73 @@
+"""Checks that each library still has the public names and signatures of each release."""
+
+import os
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+
+import griffe
+import pytest
+import rust_api
+from cluster import REPOSITORY, TARGET
+from releases import RELEASES, assert_kept, recorded, source
+
+pytestmark = pytest.mark.parametrize("release", RELEASES)
+
+
+def output(*command, **options):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, **options).stdout
+
+
+def test_rust(release):
+    assert_kept(recorded(release, "rust.json"), rust_api.public_names(REPOSITORY, TARGET.resolve()), "Rust items")
+
+
+def test_python(release):
+    old, new = (
+        griffe.load("palisade_locks", search_paths=[checkout / "clients/python"], allow_inspection=False, resolve_aliases=True)
+        for checkout in (source(release), REPOSITORY)
+    )
+    # The value of an attribute is the code that assigns it.
+    changes = [change for change in griffe.find_breaking_changes(old, new) if change.kind.name != "ATTRIBUTE_CHANGED_VALUE"]
+    assert [change.explain() for change in changes] == []
+
+
+def test_go(release):
+    environment = os.environ | {"GOCACHE": str(TARGET.resolve() / "tmp/go-cache"), "GOFLAGS": "-buildvcs=false"}
+    old, new = (
+        output("go", "run", "go_api.go", checkout / "clients/go", cwd=Path(__file__).parent, env=environment).splitlines()
+        + output("head", "-1", checkout / "clients/go/go.mod").splitlines()
+        for checkout in (source(release), REPOSITORY)
+    )
+    assert_kept(old, new, "Go names")
+
+
+def java_members(checkout):
+    with tempfile.TemporaryDirectory() as classes:
+        output("javac", "-encoding", "UTF-8", "-d", classes, *checkout.glob("clients/java/src/main/**/*.java"))
+        listing = output("javap", "-protected", *Path(classes).rglob("*.class"))
+    for head, body in re.findall(r"^(public .*) \{\n((?:  .*\n)*)\}", listing, re.MULTILINE):
+        kind, _, interfaces = head.partition(" implements ")
+        yield from (f"{kind}: {line.strip()}" for line in ["", *interfaces.split(","), *body.splitlines()])
+
+
+def test_java(release):
+    assert_kept(list(java_members(source(release))), java_members(REPOSITORY), "Java members")
+
+
+def test_node(release, tmp_path):
+    old, new = (checkout / "clients/node" for checkout in (source(release), REPOSITORY))
+    script = "console.log(Object.keys(await import(process.argv[1])).join(' '))"
+    exports = [output("node", "--input-type=module", "-e", script, folder / "index.js").split() for folder in (old, new)]
+    assert_kept(*exports, "Node.js exports")
+
+    # TypeScript decides whether the new declarations can stand in for the old ones.
+    lines = [f'import type * as {name} from "{folder}/index.d.ts";' for name, folder in (("Old", old), ("New", new))]
+    lines += ["type Fits<Wanted, Found extends Wanted> = Found;", "export type Values = Fits<typeof Old, typeof New>;"]
+    for name in re.findall(r"^export (?:interface|class|type) (\w+)", (old / "index.d.ts").read_text(), re.MULTILINE):
+        # Programs create options, and get all other types from the library.
+        wanted, found = ("New", "Old") if name.endswith("Options") else ("Old", "New")
+        lines.append(f"export type {name} = [Fits<{wanted}.{name}, {found}.{name}>, Fits<keyof New.{name}, keyof Old.{name}>];")
+    (tmp_path / "fits.ts").write_text("\n".join(lines))
+    output("deno", "check", "--no-lock", "--no-config", "fits.ts", cwd=tmp_path)

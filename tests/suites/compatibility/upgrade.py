@@ -1,0 +1,113 @@
+"""Upgrades a real build of each release to the tested program, one node after another and under load.
+
+Then it runs the release's own clients and conformance suite against the tested program.
+
+    tests/suites/compatibility/run --upgrade [RELEASE...]
+"""
+
+import contextlib
+import json
+import subprocess
+import sys
+
+import stored
+from cluster import NODES, PROGRAM, Cluster, wait_until
+from releases import RELEASES, build, run_in, source
+
+HELD_BY_COMMANDS, HELD_BY_PYTHON, TAKING_TURNS = 5, 20, 4
+# Holds locks until its standard input ends. The release of a lock that was lost raises an error.
+PYTHON_HOLDER = f"""
+import contextlib, sys, palisade_locks
+client = palisade_locks.connect()
+with contextlib.ExitStack() as stack:
+    locks = [stack.enter_context(client.lock(f"held/python-{{number}}")) for number in range({HELD_BY_PYTHON})]
+    sys.stdin.read()
+    for held in locks:
+        held.check()
+"""
+# Takes one lock again and again. The two lines of one turn would be apart if two workers held the lock at once.
+WORKER = """
+until [ -e stop ]; do
+    "$0" -q lock turns -- sh -c 'echo $PALISADE_TOKEN >> turns; sleep 0.02; echo $PALISADE_TOKEN >> turns'
+done
+"""
+
+
+class Load(contextlib.ExitStack):
+    """Clients of a release that hold locks, take turns on one lock, and acquire locks as fast as they can."""
+
+    def __init__(self, cluster, release, program):
+        super().__init__()
+        self.cluster, self.program, self.turns = cluster, program, cluster.folder / "turns"
+        self.turns.touch()
+        self.clients = [self.start(program, "-q", "lock", f"held/{number}", "cat") for number in range(HELD_BY_COMMANDS)]
+        self.clients.append(self.start(sys.executable, "-c", PYTHON_HOLDER, PYTHONPATH=source(release) / "clients/python"))
+        self.clients += [self.start("sh", "-ec", WORKER, program) for _ in range(TAKING_TURNS)]
+        wait_until(lambda: len(self.holders()) == HELD_BY_COMMANDS + HELD_BY_PYTHON, "all locks are held")
+        self.held, self.grants = self.holders(), 0
+
+    def start(self, *command, **variables):
+        options = {"cwd": self.cluster.folder, "env": self.cluster.environment | variables, "text": True}
+        process = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, **options))
+        self.callback(process.kill)
+        return process
+
+    def holders(self):
+        return {lock["lock"]: lock["token"] for lock in self.cluster.call("list_locks", prefix="held/")["locks"]}
+
+    @contextlib.contextmanager
+    def busy(self):
+        """Runs the benchmark during the block, and for longer than a lease. It checks each grant that it gets."""
+        bench = self.start(self.program, "-o", "json", "bench", "grant", "--tasks", "16", "--duration", "12s")
+        wait_until(lambda: len(self.cluster.call("list_sessions", limit=99)["sessions"]) > len(self.held), "there is load")
+        yield
+        row = json.loads(bench.communicate(timeout=120)[0])["rows"][0]
+        assert bench.returncode == 0 and row["wrong"] == 0, row
+        self.grants += round(row["per_second"] * 12)
+        size = self.turns.stat().st_size
+        wait_until(lambda: self.turns.stat().st_size > size, "the workers continue")
+        assert self.holders() == self.held, "each holder must keep its lock and its token"
+
+    def finish(self):
+        (self.cluster.folder / "stop").touch()
+        for client in self.clients:
+            client.communicate(timeout=60)
+            assert client.returncode == 0, f"{client.args} exited with {client.returncode}"
+        tokens = [int(line) for line in self.turns.read_text().split()]
+        assert tokens[::2] == tokens[1::2] == sorted(set(tokens)), "turns must not overlap, and their tokens must rise"
+        assert self.cluster.call("list_incidents")["incidents"] == []
+        return f"{len(self.held)} locks were kept, {len(tokens) // 2} turns, {self.grants} other grants, no incident"
+
+
+def restart(cluster, node, program, is_killed=False):
+    print(f"n{node + 1} {'is killed' if is_killed else 'stops'} and starts as {program}", flush=True)
+    if is_killed:
+        cluster.kill(node)
+    else:
+        cluster.stop(node)
+    cluster.programs[node] = program
+    cluster.start(node)
+    cluster.run("status", "--wait-ready", "--timeout", "100s")
+
+
+def upgrade(release, old, engine):
+    # Frequent snapshots make a restarted node fetch one from a leader that runs the other program.
+    cluster = Cluster("--storage", engine, "--snapshot-count", "500", "--snapshot-catchup-entries", "50")
+    cluster.programs = [old for _ in NODES]
+    with cluster, Load(cluster, release, old) as load:
+        # n1 goes back once. Each program leads while the other one follows.
+        for node, program, leader in [(0, PROGRAM, 0), (0, old, 1), (0, PROGRAM, 1), (1, PROGRAM, 2), (2, PROGRAM, 0)]:
+            with load.busy():
+                restart(cluster, node, program, is_killed=node == 1)
+                cluster.call("move_leader", name=f"n{leader + 1}")
+        with load.busy():
+            cluster.run("admin", "upgrade")
+        print(f"upgraded {release} with {engine}: {load.finish()}", flush=True)
+
+
+if __name__ == "__main__":
+    for release in sys.argv[1:] or RELEASES:
+        program = build(release)
+        for engine in stored.ENGINES:
+            upgrade(release, program, engine)
+        run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))

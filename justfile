@@ -8,7 +8,7 @@ default:
 verify:
     .ci/run --quick
 
-# Run everything that the build server runs; needs more tools, and installs them with --install
+# Run everything that the build server runs, or the named steps; needs more tools, and installs them with --install
 ci *ARGUMENTS:
     .ci/run {{ARGUMENTS}}
 
@@ -25,16 +25,9 @@ deny:
 seed SEED:
     PALISADE_SIM_SEED={{SEED}} cargo test --locked --test simulation -- --nocapture
 
-# Run the long tests: more seeds and cases, and every checker on broken code; takes hours on two cores
-nightly:
-    PALISADE_SIM_SEEDS=200 PALISADE_PROPERTY_CASES=200000 PALISADE_FENCE_RUNS=10000 PALISADE_STORE_RUNS=500 .ci/run
-    tests/suites/kubernetes/run
-    tests/mutants/prove
-    tests/suites/migrating/consul
-    just deny
-    just peers
-    cargo run --release --locked -- demo
-    cargo bench --locked --bench cluster -- soak --minutes 10
+# Run the long tests: more seeds and cases, a rolling upgrade, and every checker on broken code; takes hours on two cores
+nightly *ARGUMENTS:
+    .ci/run --nightly {{ARGUMENTS}}
 
 # Check the benchmark against other services, which is a separate workspace; needs protoc
 peers:

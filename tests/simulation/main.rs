@@ -21,7 +21,7 @@ use std::thread;
 use palisade_testkit::sim::{Report, Scenario, run};
 use tempfile::TempDir;
 
-/// Number of seeds of `cargo test`. `.ci/run` sets a higher one.
+/// Number of seeds of `cargo test`. `just nightly` sets a higher one.
 const SEEDS: u64 = 4;
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 4;

@@ -1,6 +1,7 @@
 //! Checks that every test is run: none is ignored, and `.ci/run` runs each suite that `cargo test` doesn't.
 //!
-//! A suite is a test target with `test = false` in `Cargo.toml`, usually because it needs other programs, such as Docker.
+//! A suite is a folder in `tests/suites`, usually because it needs other programs, such as Docker. A suite in Rust is also a test
+//! target with `test = false` in `Cargo.toml`.
 
 use std::fs;
 
@@ -16,10 +17,12 @@ fn check_needs(suite: &str, text: &str) -> Option<String> {
         .then(|| format!("{suite}: a suite with `test = false` needs a line `//! {NEEDS} …` at its top"))
 }
 
-/// Returns a problem if `script`, the text of `.ci/run`, has no line `"name:tools"` for the suite.
-fn check_listed(suite: &str, script: &str) -> Option<String> {
-    let listed = script.lines().any(|line| line.trim().starts_with(&format!("\"{suite}:")));
-    (!listed).then(|| format!("{suite}: .ci/run does not list this suite, which has `test = false`"))
+/// Returns a problem if `steps`, the text of `.ci/steps`, has no step with the name of the suite.
+fn check_listed(suite: &str, steps: &str) -> Option<String> {
+    let mut names =
+        steps.lines().filter_map(|line| line.strip_prefix("step ").or(line.strip_prefix("suite ")));
+    let listed = names.any(|rest| rest.split(' ').next() == Some(suite));
+    (!listed).then(|| format!("{suite}: .ci/steps has no step for this suite"))
 }
 
 fn check_ignored(files: &[Text]) -> Vec<String> {
@@ -36,13 +39,16 @@ fn ci_runs_every_suite() {
     let packages = manifests["packages"].as_array().unwrap().iter();
     let targets = packages.flat_map(|package| package["targets"].as_array().unwrap());
     let suites = targets.filter(|target| target["kind"][0] == "test" && target["test"] == false);
-    let script = fs::read_to_string(root().join(".ci/run")).unwrap();
+    let script = fs::read_to_string(root().join(".ci/steps")).unwrap();
     let problems = suites.flat_map(|suite| {
         let path = suite["src_path"].as_str().unwrap();
         let needs = check_needs(path, &fs::read_to_string(path).unwrap());
         [needs, check_listed(suite["name"].as_str().unwrap(), &script)].into_iter().flatten()
     });
-    assert_none(&problems.collect::<Vec<_>>());
+    let folders =
+        fs::read_dir(root().join("tests/suites")).unwrap().map(|folder| folder.unwrap().file_name());
+    let unlisted = folders.filter_map(|name| check_listed(name.to_str().unwrap(), &script));
+    assert_none(&problems.chain(unlisted).collect::<Vec<_>>());
 }
 
 #[test]
@@ -55,8 +61,22 @@ fn no_test_is_ignored() {
 fn a_missing_suite_and_an_ignored_test_are_found() {
     assert!(check_needs("s", "//! Flushes.\n//!\n//! Needs: strace.\nuse std::fs;").is_none());
     assert!(check_needs("s", "//! Flushes.\nuse std::fs;\n// Needs: strace.").is_some());
-    assert!(check_listed("flush", "SUITES=(\n    \"flush:strace\"\n)").is_none());
-    assert!(check_listed("flush", "SUITES=(\n    # \"flush:strace\"\n)").is_some());
+    assert!(
+        check_listed(
+            "flush",
+            "step lint 100
+suite flush 50 '' strace"
+        )
+        .is_none()
+    );
+    assert!(
+        check_listed(
+            "flush",
+            "# suite flush 50
+step flush-all 50"
+        )
+        .is_some()
+    );
     let text = format!("    #[{}]\n    fn a() {{}}\n", "ignore = \"slow\"");
     assert_eq!(check_ignored(&[Text { path: "a.rs".into(), text }]).len(), 1);
 }

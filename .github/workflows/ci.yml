@@ -14,4 +14,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        # The compatibility checks read earlier releases from the history.
+        with: { fetch-depth: 0, persist-credentials: false }
+      - uses: ./.github/actions/prepare
       - run: .ci/run

@@ -17,10 +17,9 @@ jobs:
   program:
     strategy:
       matrix:
-        # The program only runs with a libc that is at least as new as that of the build machine. So these runners are old.
         include:
-          - { runner: ubuntu-22.04, processor: x86_64 }
-          - { runner: ubuntu-22.04-arm, processor: aarch64 }
+          - { runner: ubuntu-24.04, processor: x86_64 }
+          - { runner: ubuntu-24.04-arm, processor: aarch64 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
@@ -30,8 +29,16 @@ jobs:
         with: { persist-credentials: false }
       - name: Check that the tag is the version of the program
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      # The program only runs with a libc that is at least as new as the one that it was built with. So it is built in a
+      # container of an old system, with the Rust toolchain of the runner.
+      - name: Build the program
+        run: |
+          docker run --rm --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" ubuntu:22.04 sh -ec '
+              apt-get update -qq
+              apt-get install -y -qq --no-install-recommends build-essential ca-certificates
+              PATH=/rust/bin:$PATH cargo build --release --locked --bin palisade'
       - name: Build the archive
-        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/archive.sh dist
+        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/archive.sh dist target/release/palisade
       - name: Build the image with the program of the archive
         run: |
           mkdir -p image/prebuilt

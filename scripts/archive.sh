@@ -26,6 +26,7 @@ folder=$work/$name
 mkdir -p "$folder/completions" "$out"
 strip -o "$folder/palisade" "$program"
 cp -R README.md CHANGELOG.md SECURITY.md LICENSE-APACHE LICENSE-MIT deploy docs "$folder"
+cp --parents benches/RESULTS.md "$folder"
 sed -i "s|image: palisade:.*|image: ${PALISADE_IMAGE:-palisade:$version}|" "$folder/deploy/kubernetes/palisade.yaml"
 "$program" man --dir "$folder/man" >&2
 for shell in bash fish zsh; do

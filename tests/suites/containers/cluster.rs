@@ -72,7 +72,7 @@ impl Cluster {
         docker::run(self.program[0], &self.arguments(&arguments), &self.environment()).await
     }
 
-    /// Creates the contexts for clients on the host and in other containers, as `docs/reference/server.md` describes.
+    /// Creates the contexts for clients on the host and in other containers, as `docs/operate/docker.md` describes.
     pub(crate) async fn create_contexts(&self) {
         let on_host = (self.host_context(), self.endpoints().join(","));
         let in_container = (self.container_context(), NODES.map(|node| format!("{node}:7170")).join(","));

@@ -20,7 +20,9 @@ def output(*command, **options):
 
 
 def test_rust(release):
-    assert_kept(recorded(release, "rust.json"), rust_api.public_names(REPOSITORY, TARGET.resolve()), "Rust items")
+    # The step `clippy` has checked the dependencies in this folder.
+    current = rust_api.public_names(REPOSITORY, TARGET.resolve() / "check")
+    assert_kept(recorded(release, "rust.json"), current, "Rust items")
 
 
 def test_python(release):

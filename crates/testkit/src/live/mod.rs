@@ -60,7 +60,7 @@ static CLUSTER_ENDED: Condvar = Condvar::new();
 pub struct Turn(());
 
 impl Turn {
-    /// Waits until fewer than [`CLUSTERS_MAX`] clusters run. A test must hold only one `Turn` at a time. Two tests that each
+    /// Waits until fewer than `CLUSTERS_MAX` clusters run. A test must hold only one `Turn` at a time. Two tests that each
     /// hold one and wait for a second would block each other forever.
     pub fn wait() -> Self {
         let running = RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);

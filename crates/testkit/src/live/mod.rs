@@ -57,25 +57,30 @@ static RUNNING_CLUSTERS: Mutex<u32> = Mutex::new(0);
 static CLUSTER_ENDED: Condvar = Condvar::new();
 
 /// The permission to run a cluster. Dropping it lets the next test start one.
-pub struct Turn(());
+pub struct Turn(u32);
 
 impl Turn {
     /// Waits until fewer than `CLUSTERS_MAX` clusters run. A test must hold only one `Turn` at a time. Two tests that each
     /// hold one and wait for a second would block each other forever.
     pub fn wait() -> Self {
+        Self::wait_for(1)
+    }
+
+    /// Takes the place of `clusters` clusters.
+    fn wait_for(clusters: u32) -> Self {
         let running = RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let mut running = CLUSTER_ENDED
-            .wait_while(running, |running| *running >= CLUSTERS_MAX)
+            .wait_while(running, |running| *running + clusters > CLUSTERS_MAX)
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        *running += 1;
-        Self(())
+        *running += clusters;
+        Self(clusters)
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner) -= 1;
-        CLUSTER_ENDED.notify_one();
+        *RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner) -= self.0;
+        CLUSTER_ENDED.notify_all();
     }
 }
 
@@ -99,7 +104,10 @@ impl Live {
     }
 
     fn of(cluster: ProcessCluster) -> Self {
-        let turn = Turn::wait();
+        Self::with_turn(cluster, Turn::wait())
+    }
+
+    fn with_turn(cluster: ProcessCluster, turn: Turn) -> Self {
         let channels = (0..cluster.nodes().len()).map(|node| root_channel(&cluster, node)).collect();
         Self { cluster, channels, _turn: turn }
     }
@@ -117,6 +125,12 @@ impl Live {
     /// Like [`Live::start_with`], but the nodes run with `--insecure`. Use it only to test what differs in that mode.
     pub async fn start_insecure(count: usize, flags: &[&str]) -> Self {
         Self::of(processes(count, flags).insecure()).started().await
+    }
+
+    /// Like [`Live::start`], but no other cluster runs at the same time. Use it for a test that keeps all cores busy, which
+    /// would stall the leaders of other tests.
+    pub async fn start_alone(count: usize) -> Self {
+        Self::with_turn(processes(count, &[]), Turn::wait_for(CLUSTERS_MAX)).started().await
     }
 
     async fn started(mut self) -> Self {

@@ -53,7 +53,7 @@ class Load(contextlib.ExitStack):
         return process
 
     def holders(self):
-        return {lock["lock"]: lock["token"] for lock in self.cluster.call("list_locks", prefix="held/")["locks"]}
+        return {lock["name"]: lock["token"] for lock in self.cluster.call("list_locks", prefix="held/")["locks"]}
 
     @contextlib.contextmanager
     def busy(self):

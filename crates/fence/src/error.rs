@@ -135,7 +135,7 @@ pub enum FenceError {
         reason: String,
     },
     /// Another process has kept the resource locked for too long. It may be suspended.
-    #[error("{} is still locked by another process, which may be suspended; find this process, then try again", .path.display())]
+    #[error("{} is still locked by another process, which may be suspended; end this process, then try again; never delete the file", .path.display())]
     Busy {
         /// The lock file.
         path: PathBuf,
@@ -149,8 +149,7 @@ pub enum FenceError {
         /// The reason why the store is unsafe.
         reason: String,
     },
-    /// Another write happened at the same time, and this one had no effect. The only exception is an object store that has lost
-    /// its response to this write: then the write may have taken effect.
+    /// Another write happened at the same time, and this one had no effect.
     #[error("another write to {store} happened at the same time; try again with the same token")]
     Contended {
         /// The store.

@@ -70,6 +70,16 @@ impl Scope {
         self.writers = Writers::AlsoShared;
         self
     }
+
+    /// Returns the cluster whose holders are accepted.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// Returns the locks that protect the resource.
+    pub fn locks(&self) -> impl Iterator<Item = &LockName> {
+        self.locks.iter()
+    }
 }
 
 /// The lowest token that can still be valid, according to the cluster.
@@ -143,7 +153,8 @@ impl<S> Fence<S> {
         self
     }
 
-    /// Calls `report` with each rejected stale token, for logs. To report to the cluster, see [`FenceStats::take_rejections`].
+    /// Calls `report` with each rejected stale token, for logs. The caller waits for it, so it must not block. To report to the
+    /// cluster, see [`FenceStats::take_rejections`].
     #[must_use]
     pub fn on_stale(mut self, report: impl Fn(&Rejection<'_>) + Send + Sync + 'static) -> Self {
         self.on_stale = Box::new(report);
@@ -158,6 +169,11 @@ impl<S> Fence<S> {
     /// Returns the counts in the Prometheus text format: `palisade_fence_decisions_total` and more.
     pub fn metrics(&self) -> String {
         self.stats.metrics()
+    }
+
+    /// Returns the cluster and the locks that protect the resource.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
     }
 
     /// Returns the store, to read without a claim.
@@ -194,6 +210,8 @@ impl<S> Fence<S> {
     }
 
     /// Calls `write` if the holder's token is accepted. Some stores call it again if another write happened at the same time.
+    ///
+    /// With Redis, use `run` instead. Redis has no transaction that could cover a write of the closure.
     pub fn write_in<T, R>(
         &self,
         transaction: T,

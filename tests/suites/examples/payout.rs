@@ -154,3 +154,16 @@ async fn drill_passes_only_with_the_fence() {
         assert_eq!((code, output.split(' ').next()), (expected.0, Some(expected.1)), "{output}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_passes_if_the_worker_freezes_in_its_transaction() {
+    let live = Live::start(3).await;
+    let ledger = Ledger::new(&live, "frozen", &[]).await;
+    let program = ledger.program.to_str().unwrap().to_owned();
+    let command = [vec![program], ledger.run_arguments(&["--stop-before", "commit"])].concat();
+    let (code, output) =
+        drill(&live, LOCK, &[], &command.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("lost the connection to the database"), "{output}");
+    assert_eq!((ledger.paid(), ledger.owed_and_unsent()), (150, (0, 0)));
+}

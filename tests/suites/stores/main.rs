@@ -12,12 +12,16 @@ mod object;
 mod pages;
 mod postgres;
 mod redis;
+mod relay;
 mod released;
 mod server;
 
 use palisade_fence::conformance::Subject;
 use palisade_fence::conformance::runs::check;
 use palisade_fence::fence::Scope;
+
+/// Size of the largest value in `large_values`.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// Runs random histories in which paused or disconnected holders write to the resource that `make` creates. Panics if the fence
 /// accepts a stale write. Prints the statistics of the runs with the fence and of those without it.

@@ -6,21 +6,16 @@
 //!
 //! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
-use std::fmt;
-use std::future::Future;
-use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+mod failures;
+mod quirky;
 
-use async_trait::async_trait;
+use std::future::Future;
+use std::sync::Arc;
+
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
 use object_store::memory::InMemory;
 use object_store::path::Path;
-use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UpdateVersion,
-};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion};
 use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::{LockName, Slot};
 use palisade_core::token::Token;
@@ -30,8 +25,8 @@ use palisade_fence::conformance::{SigningCluster, Subject, check};
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::verifier::SignedFloor;
-use sha2::{Digest, Sha256};
 
+use self::quirky::{Quirk, QuirkyStore};
 use crate::random_runs;
 
 fn path() -> Path {
@@ -40,114 +35,6 @@ fn path() -> Path {
 
 fn block_on<R>(work: impl Future<Output = R>) -> R {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work)
-}
-
-/// How a `QuirkyStore` differs from the plain in-memory store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quirk {
-    /// The entity tag is a hash of the content, as in some stores.
-    ContentHashAsTag,
-    /// Each write succeeds, even if its condition is false.
-    IgnoresConditions,
-}
-
-struct QuirkyStore {
-    quirk: Quirk,
-    objects: InMemory,
-    /// Makes the check of a condition and its write one atomic step.
-    writing: tokio::sync::Mutex<()>,
-    /// If true, the next write succeeds but returns "condition failed". This happens with a real store if the response is lost:
-    /// its client library repeats the write, and the first attempt has changed the entity tag by then.
-    lose_response: AtomicBool,
-}
-
-impl QuirkyStore {
-    fn new(quirk: Quirk) -> Arc<Self> {
-        let (objects, writing) = (InMemory::new(), tokio::sync::Mutex::new(()));
-        Arc::new(Self { quirk, objects, writing, lose_response: AtomicBool::new(false) })
-    }
-
-    async fn tag(&self, at: &Path) -> Result<String> {
-        let content = self.objects.get(at).await?.bytes().await?;
-        Ok(Sha256::digest(&content).iter().map(|byte| format!("{byte:02x}")).collect())
-    }
-}
-
-impl fmt::Debug for QuirkyStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.quirk.fmt(f)
-    }
-}
-
-impl fmt::Display for QuirkyStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
-#[async_trait]
-impl ObjectStore for QuirkyStore {
-    async fn put_opts(&self, at: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let _writing = self.writing.lock().await;
-        let condition_failed = |why: &str| Error::Precondition { path: at.to_string(), source: why.into() };
-        if self.quirk == Quirk::ContentHashAsTag {
-            match options.mode {
-                PutMode::Overwrite => (),
-                PutMode::Create if self.objects.head(at).await.is_err() => (),
-                PutMode::Create => {
-                    return Err(Error::AlreadyExists {
-                        path: at.to_string(),
-                        source: "the object exists".into(),
-                    });
-                }
-                PutMode::Update(UpdateVersion { e_tag, .. }) => {
-                    if e_tag != Some(self.tag(at).await?) {
-                        return Err(condition_failed("the entity tag differs"));
-                    }
-                }
-            }
-        }
-        self.objects.put_opts(at, payload, PutOptions::default()).await?;
-        if self.lose_response.swap(false, Ordering::Relaxed) {
-            return Err(condition_failed("the first attempt has changed the entity tag"));
-        }
-        Ok(PutResult { e_tag: Some(self.tag(at).await?), version: None, extensions: Default::default() })
-    }
-
-    async fn put_multipart_opts(
-        &self,
-        at: &Path,
-        options: PutMultipartOptions,
-    ) -> Result<Box<dyn MultipartUpload>> {
-        self.objects.put_multipart_opts(at, options).await
-    }
-
-    async fn get_opts(&self, at: &Path, options: GetOptions) -> Result<GetResult> {
-        let _writing = self.writing.lock().await;
-        let mut result = self.objects.get_opts(at, options).await?;
-        result.meta.e_tag = Some(self.tag(at).await?);
-        Ok(result)
-    }
-
-    async fn get_ranges(&self, at: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        self.objects.get_ranges(at, ranges).await
-    }
-
-    fn delete_stream(&self, at: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        self.objects.delete_stream(at)
-    }
-
-    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.objects.list(prefix)
-    }
-
-    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.objects.list_with_delimiter(prefix).await
-    }
-
-    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.objects.copy_opts(from, to, options).await
-    }
 }
 
 /// The subject of the conformance tests: an object that is written through a fence.
@@ -298,9 +185,9 @@ fn identical_concurrent_writes_are_both_done() {
 fn write_with_a_lost_response_is_done_once() {
     let store = QuirkyStore::new(Quirk::ContentHashAsTag);
     let (cluster, subject) = setup(Arc::clone(&store) as _);
-    store.lose_response.store(true, Ordering::Relaxed);
+    store.lose_response(&path(), || ());
     subject.append(&cluster.exclusive("a", 34), "once").unwrap();
-    assert!(!store.lose_response.load(Ordering::Relaxed));
+    assert!(store.has_lost_response());
     assert_eq!(subject.lines(), ["once"]);
 }
 

@@ -141,7 +141,9 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for TableMarks {
         db.execute(insert, &[&key]).await.map_err(failed)?;
         let select = "SELECT mark FROM marks WHERE lock = $1 FOR UPDATE";
         let current: i64 = db.query_one(select, &[&key]).await.map_err(failed)?.get(0);
-        let current = Token::new(current.cast_unsigned()).map(HighWaterMark);
+        let damaged = || FenceError::Damaged { store: key.clone(), reason: "it is no token".into() };
+        let current = (current != 0).then(|| Token::new(current.cast_unsigned()).ok_or_else(damaged));
+        let current = current.transpose()?.map(HighWaterMark);
 
         let mark = step.next(current)?; // fails if a newer holder has claimed or written
         let number = mark.map_or(0, |HighWaterMark(token)| token.get().cast_signed());
@@ -189,15 +191,11 @@ fn code_in_redis_page_works() {
         redis::Client::open(format!("unix://{}/redis.sock", server.folder.path().display())).unwrap();
     let mut redis = client.get_connection().unwrap();
     // Create the marks in the way that the page describes for other languages.
-    let created: i64 = redis::cmd("HSETNX")
-        .arg("{orders}:marks")
-        .arg("version")
-        .arg("palisade-marks 1")
-        .query(&mut redis)
-        .unwrap();
-    assert_eq!(created, 1);
+    for (field, value) in [("version", "palisade-marks 1"), ("durable", "1")] {
+        redis::cmd("HSETNX").arg("{orders}:marks").arg(field).arg(value).exec(&mut redis).unwrap();
+    }
     let cluster = SigningCluster::new(1);
-    let orders = Fence::new(RedisMarks::open(&mut redis, "{orders}:marks").unwrap(), scope(&cluster));
+    let orders = Fence::new(RedisMarks::open_checked(&mut redis, "{orders}:marks").unwrap(), scope(&cluster));
     push(&orders, &mut redis, &cluster.exclusive(LOCK, 41), "one").unwrap();
     assert!(push(&orders, &mut redis, &cluster.exclusive(LOCK, 34), "stale").unwrap_err().is_stale());
 }
@@ -225,7 +223,7 @@ fn code_in_object_stores_page_works() {
         let body = store.get(&path).await.unwrap().bytes().await.unwrap();
         let text = String::from_utf8(body.to_vec()).unwrap();
         assert!(text.starts_with("palisade-object 1 {\"writes\":2,\"write_id\":"), "{text}");
-        assert!(text.contains(",\"marks\":[{\"cluster\":\"0101"), "{text}");
+        assert!(text.contains("\"slot\":4294967295,\"mark\":1},{\"cluster\":\"0101"), "{text}");
         assert!(text.ends_with("\"lock\":\"orders/shard-7\",\"slot\":0,\"mark\":41}]}\n0004\n"), "{text}");
     });
 }

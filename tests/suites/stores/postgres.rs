@@ -3,6 +3,8 @@
 //!
 //! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
+mod failures;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -2,6 +2,8 @@
 //!
 //! In the tests, 34 is the token of an earlier holder, and 41 that of the next one. "Mark" is short for high-water mark.
 
+mod failures;
+
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -9,7 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::{LockName, Slot};
 use palisade_core::token::Token;
-use palisade_fence::adapters::redis::{RedisMarks, RedisWrite, SCRIPT};
+use palisade_fence::adapters::redis::{RedisMarks, SCRIPT};
 use palisade_fence::admit::HighWaterMark;
 use palisade_fence::conformance::{SigningCluster, Subject, check};
 use palisade_fence::error::FenceError;
@@ -70,7 +72,7 @@ fn new_subject(scope: Scope) -> FencedLines {
 fn create_subject(server: Arc<Server>, number: u64, scope: Scope) -> FencedLines {
     // Redis Cluster stores keys with the same text in braces on the same node, which a script requires.
     let (marks, list) = (format!("{{s{number}}}:marks"), format!("{{s{number}}}:orders"));
-    let fence = Fence::new(RedisMarks::create(&mut connect(&server), &marks).unwrap(), scope.clone());
+    let fence = Fence::new(RedisMarks::create_checked(&mut connect(&server), &marks).unwrap(), scope.clone());
     FencedLines { fence, scope, marks, list, server }
 }
 
@@ -86,7 +88,7 @@ impl FencedLines {
 
 impl Subject for FencedLines {
     fn claim(&self, held: &dyn HeldLock) -> Result<(), FenceError> {
-        self.fence.claim_in(RedisWrite::from(&mut self.connect()), held)
+        self.fence.claim_on(&mut self.connect(), held)
     }
 
     fn append(&self, held: &dyn HeldLock, line: &str) -> Result<(), FenceError> {
@@ -94,7 +96,7 @@ impl Subject for FencedLines {
     }
 
     fn raise_to_floor(&self, floor: &SignedFloor) -> Result<HighWaterMark, FenceError> {
-        self.fence.raise_to_floor_in(RedisWrite::from(&mut self.connect()), floor)
+        self.fence.raise_to_floor_on(&mut self.connect(), floor)
     }
 
     fn lines(&self) -> Vec<String> {
@@ -102,7 +104,7 @@ impl Subject for FencedLines {
     }
 
     fn reopen(self) -> Self {
-        let marks = RedisMarks::open(&mut self.connect(), &self.marks).unwrap();
+        let marks = RedisMarks::open_checked(&mut self.connect(), &self.marks).unwrap();
         Self { fence: Fence::new(marks, self.scope.clone()), ..self }
     }
 
@@ -203,10 +205,9 @@ fn invalid_mark_rejects_every_token_until_it_is_reset() {
     let _: i64 = connection.hset(&subject.marks, format!("{}/0/a", cluster.id()), "many").unwrap();
     let result = subject.claim(&cluster.exclusive("a", 90));
     assert!(matches!(result, Err(FenceError::Damaged { .. })), "{result:?}");
-    let read =
-        |redis: &mut Connection| subject.fence.high_water_mark_in(RedisWrite::from(redis), &lock, Slot(0));
+    let read = |redis: &mut Connection| subject.fence.high_water_mark_on(redis, &lock, Slot(0));
     let reset = |redis: &mut Connection, mark| {
-        subject.fence.reset_high_water_mark_in(RedisWrite::from(redis), &lock, Slot(0), mark).unwrap()
+        subject.fence.reset_high_water_mark_on(redis, &lock, Slot(0), mark).unwrap()
     };
     assert!(read(&mut connection).is_err());
     assert_eq!(reset(&mut connection, mark), mark);

@@ -17,10 +17,10 @@ use palisade_core::mode::Mode;
 use palisade_core::token::Token;
 use palisade_fence::adapters::file::FileResource;
 use palisade_fence::adapters::object::ObjectResource;
-use palisade_fence::adapters::postgres::PostgresMarks;
+use palisade_fence::adapters::postgres::{self, PostgresMarks};
 use palisade_fence::adapters::redis::RedisMarks;
 use palisade_fence::adapters::sled::{SledMarks, SledResource};
-use palisade_fence::adapters::sqlite::SqliteResource;
+use palisade_fence::adapters::sqlite::{self, SqliteResource};
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::trusted::TrustedToken;
@@ -123,13 +123,16 @@ fn check_marks(store: &str, mut claim: impl FnMut(&dyn HeldLock) -> Result<(), F
     }
 }
 
-/// Opens the files of `write` with each adapter.
-fn check(folder: &Path) {
+/// Opens the files of `write` with each adapter. With `upgrades`, it first installs today's SQL, as the pages describe.
+fn check(folder: &Path, upgrades: bool) {
     let file = fence(FileResource::open(folder.join("file")).unwrap());
     assert_eq!(file.adapter().read().unwrap(), DATA.as_bytes());
     check_marks("file", |held| file.claim(held));
 
     let sqlite = rusqlite::Connection::open(folder.join("sqlite.db")).unwrap();
+    if upgrades {
+        sqlite.execute_batch(sqlite::UPGRADE).unwrap();
+    }
     let sqlite = fence(SqliteResource::open(sqlite).unwrap());
     let body = |db: &rusqlite::Connection| db.query_row("SELECT body FROM orders", [], |row| row.get(0));
     assert_eq!(sqlite.adapter().read::<String>(body).unwrap(), DATA);
@@ -163,6 +166,9 @@ fn check(folder: &Path) {
     runtime.block_on(async { connect_postgres(&postgres_server).await.batch_execute(&dump).await }).unwrap();
     // The dump has changed the search path of its connection.
     let mut db = runtime.block_on(connect_postgres(&postgres_server));
+    if upgrades {
+        runtime.block_on(db.batch_execute(postgres::SCHEMA)).unwrap();
+    }
     let postgres = fence(runtime.block_on(PostgresMarks::open(&db)).unwrap());
     check_marks("PostgreSQL", |held| {
         runtime.block_on(async {
@@ -182,7 +188,7 @@ fn marks_of_this_build_open() {
         std::env::var_os("PALISADE_WRITE_MARKS").map_or_else(|| temporary.path().into(), PathBuf::from);
     write(&folder);
     succeed(Command::new("cp").arg("-R").arg(folder.join(".")).arg(copy.path()));
-    check(copy.path());
+    check(copy.path(), false);
 }
 
 #[test]
@@ -191,9 +197,9 @@ fn marks_of_each_release_open() {
     let archives = releases.map(|release| release.unwrap().path().join("marks.tar.xz"));
     let archives: Vec<_> = archives.filter(|archive| archive.exists()).collect();
     assert!(!archives.is_empty());
-    for archive in archives {
+    for (archive, upgrades) in archives.iter().flat_map(|archive| [(archive, false), (archive, true)]) {
         let folder = TempDir::new().unwrap();
-        succeed(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder.path()));
-        check(folder.path());
+        succeed(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(folder.path()));
+        check(folder.path(), upgrades);
     }
 }

@@ -12,7 +12,8 @@
 //! before it calls the bank. So the next holder uses the same key if it has to repeat the call.
 //!
 //! Each payment has three steps: `order` stores the transfer in the database, `call` sends it to the bank, and `mark` records
-//! that it was sent. With `--stop-before STEP`, the worker pauses itself before this step. To see what the fence does:
+//! that it was sent. With `--stop-before STEP`, the worker pauses itself before this step. `--stop-before commit` pauses it inside
+//! the transaction of `order`. To see what the fence does:
 //!
 //! 1. Start a worker with `--stop-before order`.
 //! 2. After its lease has expired, start a second worker. It pays all debts.
@@ -87,6 +88,8 @@ struct Run {
 enum Step {
     /// Store the first transfer
     Order,
+    /// Commit that transfer, inside its open transaction
+    Commit,
     /// Call the bank
     Call,
     /// Mark the transfer as sent
@@ -121,15 +124,27 @@ async fn setup(db: &mut Client, held: &Held, unfenced: bool) -> anyhow::Result<(
     Ok(())
 }
 
-async fn pay(db: &mut Client, held: &Held, run: &Run, unfenced: bool) -> anyhow::Result<()> {
+async fn pay(db: &mut Client, database: &str, held: &Held, run: &Run, unfenced: bool) -> anyhow::Result<()> {
     let fence = match unfenced {
         true => None,
         false => Some(Fence::new(PostgresMarks::open(db).await?, held.scope())),
     };
     let pause = |step| Pause::new(run.stop_before == Some(step));
-    let pauses = Pauses { order: pause(Step::Order), call: pause(Step::Call), mark: pause(Step::Mark) };
+    let pauses = Pauses {
+        order: pause(Step::Order),
+        commit: pause(Step::Commit),
+        call: pause(Step::Call),
+        mark: pause(Step::Mark),
+    };
     let worker = Worker { fence, held: held.lock(), bank: Bank::at(run.bank.clone()), pauses };
-    worker.run(db).await
+    match worker.run(db).await {
+        // A newer holder may have ended the session. Start again on a new connection, where the claim tells whether it has.
+        Err(error) if db.check_connection().await.is_err() => {
+            eprintln!("lost the connection to the database: {error:#}");
+            worker.run(&mut connect(database).await?).await
+        }
+        result => result,
+    }
 }
 
 async fn execute(Arguments { command, database, unfenced }: &Arguments) -> anyhow::Result<()> {
@@ -140,7 +155,7 @@ async fn execute(Arguments { command, database, unfenced }: &Arguments) -> anyho
     let held = Held::take(lock).await?;
     match command {
         Command::Setup(_) => setup(&mut db, &held, *unfenced).await?,
-        Command::Run(run) => pay(&mut db, &held, run, *unfenced).await?,
+        Command::Run(run) => pay(&mut db, database, &held, run, *unfenced).await?,
     }
     held.release().await
 }

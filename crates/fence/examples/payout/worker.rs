@@ -14,6 +14,8 @@ use crate::pause::Pause;
 pub(crate) struct Pauses {
     /// Before it stores a transfer.
     pub(crate) order: Pause,
+    /// Before it commits that transfer. The row of the high-water mark is locked then.
+    pub(crate) commit: Pause,
     /// Before it calls the bank.
     pub(crate) call: Pause,
     /// Before it marks a transfer as sent.
@@ -72,6 +74,7 @@ impl Worker<'_> {
         transaction.execute(debit, &[&amount, &account]).await?;
         let insert = "INSERT INTO outbox (key, account, amount) VALUES ($1, $2, $3)";
         transaction.execute(insert, &[&key, &account, &amount]).await?;
+        self.pauses.commit.here();
         transaction.commit().await?;
         println!("stored a transfer of {amount} to account {account}: {key}");
         Ok(())

@@ -6,31 +6,33 @@
 //!
 //! Programs that write the file directly are not fenced. On some network file systems, `flock` doesn't exclude other hosts.
 //!
-//! A process that is suspended during a write keeps the file lock. Others get [`FenceError::Busy`], by default after 10 s.
+//! A process that is suspended during a write keeps the file lock. Others get [`FenceError::Busy`], by default after 10 s. Never
+//! delete `data.lock`: a new file would have a lock of its own. So only `create` creates it.
 
+mod lock;
 mod marks;
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
+use self::lock::FileLock;
 use super::marks::Marks;
-use super::{FenceStore, now};
-use crate::admit::{HighWaterMark, Step};
+use super::{FenceStore, folders, now};
+use crate::admit::{Change, HighWaterMark, Step};
 use crate::error::FenceError;
 
-/// Time between two attempts to get the lock from another process.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// The default time to wait for the file lock while another process has it.
 const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of symbolic links between a path and its file, as in Linux.
+const LINKS_MAX: usize = 40;
 
 /// A file and its high-water marks.
 #[derive(Debug)]
 pub struct FileResource {
-    contents: FileContents,
+    path: PathBuf,
     marks: PathBuf,
     lock: PathBuf,
     lock_timeout: Duration,
@@ -43,24 +45,31 @@ pub struct FileResource {
 #[derive(Debug)]
 pub struct FileContents {
     path: PathBuf,
+    lock: FileLock,
 }
 
 impl FileResource {
     /// Starts to fence a file, which may already exist. Fails if it already has high-water marks.
     pub fn create(path: impl Into<PathBuf>) -> Result<Self, FenceError> {
-        let resource = Self::at(path.into());
+        let resource = Self::at(&path.into())?;
+        // The first check keeps a lost lock file missing, and the second one notices another worker that was faster.
+        let check = || match exists(&resource.marks)? {
+            true => Err(FenceError::MarksExist { store: shown(&resource.marks) }),
+            false => Ok(()),
+        };
+        check()?;
+        lock::create(&resource.lock)?;
         let lock = resource.lock()?;
-        if exists(&resource.marks)? {
-            return Err(FenceError::MarksExist { store: shown(&resource.marks) });
-        }
-        marks::save(&Marks::default(), &resource.marks)?;
-        drop(lock);
+        check()?;
+        marks::save(&Marks::default(), &resource.marks, &lock)?;
+        let folder = folder_of(&resource.path);
+        folders::sync_with_parents(folder).map_err(|source| storage("syncing", folder, source))?;
         Ok(resource)
     }
 
     /// Opens a file that was fenced before. Fails if its high-water marks are missing, because they may be lost.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, FenceError> {
-        let resource = Self::at(path.into());
+        let resource = Self::at(&path.into())?;
         let lock = resource.lock()?;
         marks::load(&resource.marks)?;
         drop(lock);
@@ -77,34 +86,39 @@ impl FileResource {
 
     /// Reads without a claim. Use it only if you don't write afterwards.
     pub fn read(&self) -> Result<Vec<u8>, FenceError> {
-        self.contents.read()
+        read(&self.path)
     }
 
-    fn at(path: PathBuf) -> Self {
-        Self {
+    fn at(path: &Path) -> Result<Self, FenceError> {
+        let path = resolve(path).map_err(|source| storage("looking for", path, source))?;
+        Ok(Self {
             marks: with_suffix(&path, ".marks"),
             lock: with_suffix(&path, ".lock"),
-            contents: FileContents { path },
+            path,
             lock_timeout: DEFAULT_LOCK_TIMEOUT,
             thread_lock: Mutex::new(()),
-        }
+        })
     }
 
-    /// Locks the resource until the returned file is closed, or the process dies.
-    fn lock(&self) -> Result<File, FenceError> {
-        let failed = |source| storage("locking", &self.lock, source);
-        let file = OpenOptions::new().create(true).append(true).open(&self.lock).map_err(failed)?;
-        let mut waited = Duration::ZERO;
-        loop {
-            match file.try_lock() {
-                Ok(()) => return Ok(file),
-                Err(TryLockError::WouldBlock) if waited < self.lock_timeout => thread::sleep(RETRY_INTERVAL),
-                Err(TryLockError::WouldBlock) => return Err(FenceError::Busy { path: self.lock.clone() }),
-                Err(TryLockError::Error(error)) => return Err(failed(error)),
-            }
-            waited += RETRY_INTERVAL;
+    fn lock(&self) -> Result<FileLock, FenceError> {
+        if !exists(&self.lock)? && !exists(&self.marks)? {
+            return Err(FenceError::NoMarks { store: shown(&self.marks) });
         }
+        FileLock::acquire(&self.lock, self.lock_timeout)
     }
+}
+
+/// Returns the absolute path of the file itself, so that all its names lead to the same marks and the same lock. A symbolic link
+/// that already has marks keeps them.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let mut path = std::path::absolute(path)?;
+    for _ in 0..LINKS_MAX {
+        if !path.is_symlink() || with_suffix(&path, ".marks").try_exists()? {
+            return Ok(path);
+        }
+        path = folder_of(&path).join(fs::read_link(&path)?);
+    }
+    Err(io::Error::other(format!("it leads through more than {LINKS_MAX} symbolic links")))
 }
 
 impl FenceStore for FileResource {
@@ -122,30 +136,29 @@ impl FenceStore for FileResource {
         mut write: impl FnMut(Option<HighWaterMark>, &mut FileContents) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
         let _thread_lock = self.thread_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let _lock = self.lock()?;
+        let lock = self.lock()?;
         let before = marks::load(&self.marks)?;
         let mut marks = before.clone();
         let mark = marks.apply(step)?;
         if marks != before {
-            marks::save(&marks, &self.marks)?;
+            marks::save(&marks, &self.marks, &lock)?;
+        } else if step.change != Change::Read {
+            // The process that wrote this mark may have died before it made the new file durable.
+            sync_folder(&self.marks)?;
         }
-        write(mark, &mut FileContents { path: self.contents.path.clone() })
+        write(mark, &mut FileContents { path: self.path.clone(), lock })
     }
 }
 
 impl FileContents {
     /// Returns the whole content. It is empty if the file doesn't exist yet.
     pub fn read(&self) -> Result<Vec<u8>, FenceError> {
-        match fs::read(&self.path) {
-            Ok(bytes) => Ok(bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(storage("reading", &self.path, error)),
-        }
+        read(&self.path)
     }
 
     /// Replaces the whole content, durably. Readers see either the old or the new content, also after a crash.
     pub fn replace(&mut self, bytes: &[u8]) -> Result<(), FenceError> {
-        replace_file(&self.path, bytes)
+        replace_file(&self.path, bytes, &self.lock)
     }
 
     /// Appends `bytes`, durably. A crash can leave a part of them; use [`replace`](Self::replace) if that matters.
@@ -154,13 +167,21 @@ impl FileContents {
         let is_new = !exists(&self.path)?;
         let mut file = OpenOptions::new().create(true).append(true).open(&self.path).map_err(failed)?;
         let before = file.metadata().map_err(failed)?.len();
-        if let Err(error) = file.write_all(bytes) {
+        self.lock.check()?;
+        if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
             // Remove the part that was written. If this fails as well, the first error is still the one to report.
             let _ = file.set_len(before);
             return Err(failed(error));
         }
-        file.sync_all().map_err(failed)?;
         if is_new { sync_folder(&self.path) } else { Ok(()) }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, FenceError> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(storage("reading", path, error)),
     }
 }
 
@@ -183,31 +204,47 @@ fn exists(path: &Path) -> Result<bool, FenceError> {
 }
 
 /// Replaces a file, durably. The caller has the lock, so one name for the temporary file is enough.
-fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), FenceError> {
-    let temporary = with_suffix(path, ".new");
-    let write = || -> io::Result<()> {
-        // An attacker may have created a symbolic link with this name, to redirect the write to another file. So remove whatever
-        // is there, and use `create_new`, which never follows a link.
+fn replace_file(path: &Path, bytes: &[u8], lock: &FileLock) -> Result<(), FenceError> {
+    let failed = |source| storage("replacing", path, source);
+    // No file of the user has this name, unlike `data.new` or `data.tmp`.
+    let temporary = with_suffix(path, ".palisade-new");
+    lock.check()?;
+    if let Err(error) = write_copy(&temporary, path, bytes) {
+        // On a full disk, the incomplete file would use the last free space.
         let _ = fs::remove_file(&temporary);
-        let mut file = File::create_new(&temporary)?;
-        if let Ok(existing) = fs::metadata(path) {
-            file.set_permissions(existing.permissions())?;
-        }
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    write().map_err(|source| storage("replacing", path, source))?;
+        return Err(failed(error));
+    }
+    lock.check()?;
+    fs::rename(&temporary, path).map_err(failed)?;
     sync_folder(path)
+}
+
+/// Writes and syncs the file that is going to replace `original`.
+fn write_copy(copy: &Path, original: &Path, bytes: &[u8]) -> io::Result<()> {
+    // An attacker may have created a symbolic link with this name, to redirect the write to another file. So remove whatever
+    // is there, and use `create_new`, which never follows a link.
+    let _ = fs::remove_file(copy);
+    let mut file = File::create_new(copy)?;
+    if let Ok(existing) = fs::metadata(original) {
+        // One run as root must not take the file away from the usual writer. Other users can at most keep the group.
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt, fchown};
+            let (user, group) = (Some(existing.uid()), Some(existing.gid()));
+            let _ = fchown(&file, user, group).or_else(|_| fchown(&file, None, group));
+        }
+        file.set_permissions(existing.permissions())?;
+    }
+    file.write_all(bytes)?;
+    file.sync_all()
 }
 
 /// Makes new names and renames in the folder of `path` durable.
 fn sync_folder(path: &Path) -> Result<(), FenceError> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        Some(_) | None => Path::new("."),
-    };
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(|source| storage("syncing", folder, source))
+    let folder = folder_of(path);
+    folders::sync(folder).map_err(|source| storage("syncing", folder, source))
+}
+
+fn folder_of(absolute: &Path) -> &Path {
+    absolute.parent().unwrap_or(absolute)
 }

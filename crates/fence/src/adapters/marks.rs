@@ -36,6 +36,22 @@ impl Marks {
     }
 }
 
+/// The object adapter keeps an entry of its own among the marks.
+#[cfg(feature = "object-store")]
+impl Marks {
+    pub(super) fn lock_of(&self, cluster: palisade_core::ids::ClusterId, slot: Slot) -> Option<&LockName> {
+        self.0.keys().find(|key| key.cluster == cluster && key.slot == slot).map(|key| &key.lock)
+    }
+
+    pub(super) fn remove(&mut self, cluster: palisade_core::ids::ClusterId, slot: Slot) {
+        self.0.retain(|key, _| key.cluster != cluster || key.slot != slot);
+    }
+
+    pub(super) fn insert(&mut self, key: MarkKey, mark: HighWaterMark) {
+        self.0.insert(key, mark);
+    }
+}
+
 impl From<Marks> for Vec<Entry> {
     fn from(Marks(marks): Marks) -> Self {
         let entry = |(MarkKey { cluster, lock, slot }, HighWaterMark(mark)): (MarkKey, HighWaterMark)| {

@@ -2,6 +2,7 @@
 //! To add a store, implement `FenceStore`.
 
 pub mod file;
+mod folders;
 mod marks;
 pub mod memory;
 #[cfg(feature = "object-store")]

@@ -8,20 +8,21 @@
 //! if a write leaves the marks and the data as they were.
 //!
 //! Each claim or write transfers the whole object. Keep it small, and put large data into other objects: see
-//! [`Fence::data_path`]. [`ObjectResource::create`] rejects stores that ignore conditions.
+//! [`Fence::data_path`]. Before its first write, the adapter checks that the store respects conditions (`object/probe.rs`).
 
 mod body;
+mod probe;
 
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, UpdateVersion};
 use palisade_core::held_lock::HeldLock;
 
-use self::body::Body;
+use self::body::{Body, IDS_MAX, Outcome};
 use super::FenceStore;
 use crate::admit::{Change, HighWaterMark, Step};
 use crate::error::FenceError;
@@ -34,6 +35,10 @@ const ATTEMPTS_MAX: u32 = 16;
 pub struct ObjectResource {
     store: Arc<dyn ObjectStore>,
     path: Path,
+    /// The store has shown that it respects conditions.
+    is_probed: AtomicBool,
+    /// The IDs of the last writes that this value has confirmed, the newest first.
+    confirmed: Mutex<Vec<u64>>,
 }
 
 /// The object as it was read, and its version for the condition of the next write.
@@ -43,37 +48,30 @@ struct VersionedBody {
 }
 
 impl ObjectResource {
-    /// Creates the object, with empty data. Fails if the store ignores the conditions of a write.
+    /// Creates the object, with empty data. Fails if it exists, or if the store ignores the conditions of a write. To find that
+    /// out, it writes and deletes an object with the name `PATH.probe-RANDOM`.
     pub async fn create(store: Arc<dyn ObjectStore>, path: Path) -> Result<Self, FenceError> {
-        let object = Self { store, path };
+        let object = Self::at(store, path);
+        let exists = || FenceError::MarksExist { store: object.description() };
+        if object.store.head(&object.path).await.is_ok() {
+            return Err(exists());
+        }
+        probe::fully(&object).await?;
+        object.is_probed.store(true, Ordering::Relaxed);
         let mut body = Body::default();
-        match object.put(&body, PutMode::Create).await? {
-            None => return Err(FenceError::MarksExist { store: object.description() }),
-            Some(first) => {
-                // Test the store. It must reject a second creation, and an update of a version that was replaced.
-                let again = object.put(&body, PutMode::Create).await?;
-                body.writes += 1;
-                let second = object.put(&body, PutMode::Update(first.clone())).await?;
-                body.writes += 1;
-                let stale = object.put(&body, PutMode::Update(first)).await?;
-                if again.is_some() || second.is_none() || stale.is_some() {
-                    // If the object stayed, `open` would accept it later, and the fence would protect nothing.
-                    let reason = match object.store.delete(&object.path).await {
-                        Ok(()) => "it ignores the conditions of a write".to_owned(),
-                        Err(error) => {
-                            format!("it ignores the conditions of a write; delete the object ({error})")
-                        }
-                    };
-                    return Err(FenceError::Unfit { store: object.description(), reason });
-                }
-            }
+        body.count_write(&[]);
+        // If the response gets lost, the store's client repeats the request, and then finds the object of its first request.
+        if !object.put(&body, PutMode::Create).await?
+            && object.get().await?.body.outcome_of(&body) != Outcome::Done
+        {
+            return Err(exists());
         }
         Ok(object)
     }
 
     /// Opens an object that was created before.
     pub async fn open(store: Arc<dyn ObjectStore>, path: Path) -> Result<Self, FenceError> {
-        let object = Self { store, path };
+        let object = Self::at(store, path);
         object.get().await?;
         Ok(object)
     }
@@ -81,6 +79,14 @@ impl ObjectResource {
     /// Reads without a claim. Use it only if you don't write afterwards.
     pub async fn read(&self) -> Result<Bytes, FenceError> {
         Ok(self.get().await?.body.data)
+    }
+
+    fn at(store: Arc<dyn ObjectStore>, path: Path) -> Self {
+        Self { store, path, is_probed: AtomicBool::new(false), confirmed: Mutex::default() }
+    }
+
+    fn confirmed(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn get(&self) -> Result<VersionedBody, FenceError> {
@@ -97,24 +103,56 @@ impl ObjectResource {
         Ok(VersionedBody { body, version })
     }
 
-    /// Writes the object under the condition in `mode`, and returns its new version. Returns `None` if the condition was false.
-    async fn put(&self, body: &Body, mode: PutMode) -> Result<Option<UpdateVersion>, FenceError> {
-        let writing = |error: Box<dyn std::error::Error + Send + Sync>| {
-            FenceError::storage(format!("writing {}", self.description()), error)
-        };
-        let bytes = body.encode().map_err(|error| writing(error.into()))?;
+    /// Writes the object under the condition in `mode`. Returns false if the store reports that the condition was false.
+    async fn put(&self, body: &Body, mode: PutMode) -> Result<bool, FenceError> {
+        let bytes =
+            body.encode().map_err(|reason| FenceError::Unfit { store: self.description(), reason })?;
         let options = PutOptions { mode, ..PutOptions::default() };
         match self.store.put_opts(&self.path, bytes.into(), options).await {
-            Ok(put) => Ok(Some(put.into())),
+            Ok(_) => Ok(true),
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotFound { .. }) => {
-                Ok(None)
+                Ok(false)
             }
             Err(Error::NotImplemented { .. } | Error::NotSupported { .. }) => {
                 let reason = "it does not support conditional writes".to_owned();
                 Err(FenceError::Unfit { store: self.description(), reason })
             }
-            Err(error) => Err(writing(error.into())),
+            Err(error) => Err(FenceError::storage(format!("writing {}", self.description()), error)),
         }
+    }
+
+    /// Replaces this version of the object. Returns `None` if that has happened, and the newer object if another write
+    /// was faster. After `Storage`, the outcome is unknown.
+    ///
+    /// A false condition doesn't prove that nothing was written. The store's client repeats a request after a lost response or a
+    /// server error, and the repetition fails if the first request has succeeded. Only the object itself shows what happened.
+    async fn replace(
+        &self,
+        version: &UpdateVersion,
+        body: &Body,
+    ) -> Result<Option<VersionedBody>, FenceError> {
+        let unknown =
+            |why: &str| FenceError::storage(format!("writing {}", self.description()), why.to_owned());
+        for _ in 0..ATTEMPTS_MAX {
+            let failure = match self.put(body, PutMode::Update(version.clone())).await {
+                Ok(true) => return Ok(None),
+                Ok(false) => None,
+                Err(error @ FenceError::Storage { .. }) => Some(error),
+                Err(error) => return Err(error),
+            };
+            let current = self.get().await?;
+            match (current.body.outcome_of(body), failure) {
+                (Outcome::Done, _) => return Ok(None),
+                (_, Some(error)) => return Err(error),
+                (Outcome::Forgotten, None) => {
+                    return Err(unknown("too many other writers have followed to tell its result"));
+                }
+                // The first request may still be on its way. Sending the same body again can't apply it twice.
+                (Outcome::NotDone, None) if current.version == *version => {}
+                (Outcome::NotDone, None) => return Ok(Some(current)),
+            }
+        }
+        Err(unknown("the store rejects the entity tag that it has returned itself"))
     }
 
     fn description(&self) -> String {
@@ -142,29 +180,27 @@ impl FenceStore for ObjectResource {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut Bytes) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        // The body and the result of the previous attempt, if the store reported that its condition was false.
-        let mut tried: Option<(Body, R)> = None;
+        let mut current = self.get().await?;
+        if step.change != Change::Read && !self.is_probed.load(Ordering::Relaxed) {
+            probe::quickly(self, &current.version).await?;
+            self.is_probed.store(true, Ordering::Relaxed);
+        }
         for _ in 0..ATTEMPTS_MAX {
-            let VersionedBody { mut body, version } = self.get().await?;
-            // If the object is exactly what the previous attempt tried to write, that attempt has succeeded after all. This
-            // happens if the response gets lost and the store's client library repeats the request: the repetition fails, because
-            // the first request has changed the version. Writing again would apply the change twice.
-            if let Some((_, written)) = tried.take_if(|(tried, _)| *tried == body) {
-                return Ok(written);
-            }
+            let VersionedBody { mut body, version } = current;
             let written = write(body.marks.apply(step)?, &mut body.data)?;
             if step.change == Change::Read {
                 return Ok(written);
             }
-            body.writes += 1;
-            // A random ID makes this body unique. Otherwise, another task with the same token could write an identical body. The
-            // check above would mistake that write for ours, and ours would be lost. The shift keeps the ID below 2^53, so that
-            // all JSON parsers read it exactly.
-            body.write_id = RandomState::new().hash_one(body.writes) >> 11;
-            if self.put(&body, PutMode::Update(version)).await?.is_some() {
-                return Ok(written);
+            body.count_write(&self.confirmed());
+            match self.replace(&version, &body).await? {
+                None => {
+                    let mut confirmed = self.confirmed();
+                    confirmed.insert(0, body.write_id);
+                    confirmed.truncate(IDS_MAX);
+                    return Ok(written);
+                }
+                Some(newer) => current = newer,
             }
-            tried = Some((body, written));
         }
         Err(FenceError::Contended { store: self.description() })
     }
@@ -172,10 +208,7 @@ impl FenceStore for ObjectResource {
 
 impl Fence<ObjectResource> {
     /// Passes the current data to `update`, and stores the result. If another write happened at the same time, it calls `update`
-    /// again with the new data.
-    ///
-    /// Rarely, an update is applied twice. This happens if the store's response to a successful write is lost, and another write
-    /// changes the object before this method reads it again.
+    /// again with the new data. The result is stored at most once.
     pub async fn update(
         &self,
         held: &(impl HeldLock + ?Sized),

@@ -1,8 +1,10 @@
 //! Protects data in PostgreSQL. The high-water marks are in a table of the same database.
 //!
 //! The SQL functions in [`SCHEMA`] compare the tokens, so programs in any language can use them. This module calls the
-//! functions and translates their errors. `SCHEMA` also has functions for triggers that you can add to your tables. Such a
-//! trigger rejects the writes of a transaction that hasn't called `palisade_admit`.
+//! functions and translates their errors. `SCHEMA` also has `palisade_protect`, which makes a table reject the writes of a
+//! transaction that hasn't called `palisade_admit`.
+//!
+//! If a holder freezes inside its transaction, the next holder ends that database session after 1 s. So the frozen commit fails.
 
 use palisade_core::token::Token;
 use serde::Deserialize;
@@ -14,7 +16,8 @@ use super::FenceStore;
 use crate::admit::{Act, Change, HighWaterMark, Step};
 use crate::error::FenceError;
 
-/// The table of high-water marks, the functions that accept or reject tokens, and the functions for triggers.
+/// The table of high-water marks, the functions that accept or reject tokens, and the functions for triggers. Run it again
+/// after an upgrade of Palisade: it then replaces the functions, and keeps the marks.
 pub const SCHEMA: &str = include_str!("postgres.sql");
 /// The name of the store in errors.
 const STORE: &str = "the table palisade_marks of the PostgreSQL database";
@@ -28,11 +31,13 @@ impl PostgresMarks {
     /// Starts to fence a database: runs [`SCHEMA`]. Fails if it already has high-water marks.
     pub async fn create(client: &mut Client) -> Result<Self, FenceError> {
         if exists(client).await? {
-            return Err(FenceError::MarksExist { store: STORE.to_owned() });
+            return Err(marks_exist());
         }
         let creating = |error| failed("creating the table of high-water marks", error);
         let transaction = client.transaction().await.map_err(creating)?;
-        transaction.batch_execute(SCHEMA).await.map_err(creating)?;
+        // Another worker may create the marks in this moment. With this setting, `SCHEMA` then fails.
+        let schema = format!("SET LOCAL palisade.must_be_new = 'on'; {SCHEMA}");
+        transaction.batch_execute(&schema).await.map_err(creating)?;
         transaction.commit().await.map_err(creating)?;
         Ok(Self(()))
     }
@@ -126,19 +131,28 @@ async fn exists(client: &impl GenericClient) -> Result<bool, FenceError> {
     rows.first().map_or(Ok(false), |row| row.try_get(0)).map_err(looking)
 }
 
+fn marks_exist() -> FenceError {
+    FenceError::MarksExist { store: STORE.to_owned() }
+}
+
 fn no_marks() -> FenceError {
     FenceError::NoMarks { store: STORE.to_owned() }
 }
 
 fn failed(what: &str, error: tokio_postgres::Error) -> FenceError {
     let contended = || FenceError::Contended { store: "the PostgreSQL database".to_owned() };
+    let reason =
+        || error.as_db_error().map_or("", DbError::message).trim_start_matches("palisade: ").to_owned();
     match error.code() {
         Some(&SqlState::T_R_SERIALIZATION_FAILURE | &SqlState::T_R_DEADLOCK_DETECTED) => contended(),
         Some(&SqlState::LOCK_NOT_AVAILABLE) => contended(),
         Some(&SqlState::UNDEFINED_FUNCTION | &SqlState::UNDEFINED_TABLE) => no_marks(),
+        Some(&SqlState::DUPLICATE_TABLE) => marks_exist(),
+        Some(code) if code.code() == "PF410" => {
+            FenceError::Damaged { store: STORE.to_owned(), reason: reason() }
+        }
         Some(code) if code.code() == "PF500" => {
-            let reason = "synchronous_commit is off, so a crash could lose the high-water mark".to_owned();
-            FenceError::Unfit { store: "the PostgreSQL session".to_owned(), reason }
+            FenceError::Unfit { store: "the PostgreSQL session".to_owned(), reason: reason() }
         }
         Some(_) | None => FenceError::storage(format!("{what} in PostgreSQL"), error),
     }

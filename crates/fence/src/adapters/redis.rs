@@ -3,12 +3,16 @@
 //!
 //! Marks and data are only as durable as Redis is. With its default settings, a crash loses all writes since the last snapshot,
 //! which can be 1 h old. A failover can lose all writes that were not replicated yet. If Redis loses a raised mark in this way,
-//! it accepts the token of an earlier holder again. `docs/fence/adapters/redis.md` says what to configure. If the whole hash is
-//! missing, all claims and writes fail.
+//! it accepts the token of an earlier holder again. [`RedisMarks::open_checked`] refuses the settings that allow this in a crash.
+//! If the whole hash is missing, all calls fail.
+#![allow(deprecated, reason = "`RedisWrite` is still the way from `Fence` to the script")]
+
+mod settings;
 
 use std::mem;
 
 use palisade_core::held_lock::HeldLock;
+use palisade_core::ids::{LockName, Slot};
 use palisade_core::token::Token;
 use redis::{Arg, Cmd, ConnectionLike, RedisError, Script, Value, from_redis_value};
 
@@ -16,12 +20,15 @@ use super::{FenceStore, now};
 use crate::admit::{Change, HighWaterMark, MarkKey, Step};
 use crate::error::FenceError;
 use crate::fence::Fence;
+use crate::verifier::SignedFloor;
 
 /// The Lua script. Programs in other languages can run it as well.
 pub const SCRIPT: &str = include_str!("redis.lua");
 /// This field exists in every hash of marks. If it is missing, the marks were lost or never created.
 const VERSION_FIELD: &str = "version";
 const VERSION: &str = "palisade-marks 1";
+/// If the hash has this field, the script checks for each new holder that Redis keeps a log on its disk.
+const DURABLE_FIELD: &str = "durable";
 
 /// The Redis hash with the high-water marks that protect other Redis keys.
 #[derive(Debug)]
@@ -32,6 +39,9 @@ pub struct RedisMarks {
 
 /// A connection, and the commands that run in one step with the comparison of tokens.
 #[derive(Debug)]
+#[deprecated(
+    note = "with `write_in` and `admit_in`, it allows writes that aren't fenced; use `Fence::run` and `Fence::claim_on`"
+)]
 pub struct RedisWrite<'a, C> {
     /// The connection.
     pub connection: &'a mut C,
@@ -49,8 +59,24 @@ impl<'a, C> From<&'a mut C> for RedisWrite<'a, C> {
 }
 
 impl RedisMarks {
-    /// Creates the hash `key`, which stores the high-water marks. Fails if it already has marks. In a Redis cluster, all keys of
-    /// a write must be in the same hash slot as the marks, for example `{orders}:marks` and `{orders}:list`.
+    /// Creates the hash `key`, which stores the high-water marks. Fails if it already has marks, or if the settings of Redis
+    /// could lose them. In a Redis cluster, all keys of a write must be in the same hash slot as the marks, for example
+    /// `{orders}:marks` and `{orders}:list`.
+    pub fn create_checked(connection: &mut impl ConnectionLike, key: &str) -> Result<Self, FenceError> {
+        settings::check(connection)?;
+        let marks = Self::create(connection, key)?;
+        let set = redis::cmd("HSET").arg(key).arg(DURABLE_FIELD).arg(1).exec(connection);
+        set.map(|()| marks).map_err(|error| failed("creating high-water marks", error))
+    }
+
+    /// Opens marks that were created before. Fails if they are missing, or if the settings of Redis could lose them.
+    pub fn open_checked(connection: &mut impl ConnectionLike, key: &str) -> Result<Self, FenceError> {
+        settings::check(connection)?;
+        Self::open(connection, key)
+    }
+
+    /// Like [`create_checked`](Self::create_checked), but accepts all settings. Use it if your service keeps its data in another
+    /// way than with `appendonly`.
     pub fn create(connection: &mut impl ConnectionLike, key: &str) -> Result<Self, FenceError> {
         let mut set = redis::cmd("HSETNX");
         let created: bool = set
@@ -62,13 +88,10 @@ impl RedisMarks {
         if created { Ok(Self::of(key)) } else { Err(FenceError::MarksExist { store: store(key) }) }
     }
 
-    /// Opens marks that were created before. Fails if they are missing, because they may be lost.
+    /// Like [`open_checked`](Self::open_checked), but accepts all settings.
     pub fn open(connection: &mut impl ConnectionLike, key: &str) -> Result<Self, FenceError> {
-        match get(connection, key, VERSION_FIELD)?.as_deref() {
-            None => Err(FenceError::NoMarks { store: store(key) }),
-            Some(VERSION) => Ok(Self::of(key)),
-            Some(_) => Err(damaged(key)),
-        }
+        get(connection, key, VERSION_FIELD)?;
+        Ok(Self::of(key))
     }
 
     fn of(key: &str) -> Self {
@@ -146,7 +169,12 @@ impl<'a, C: ConnectionLike> FenceStore<RedisWrite<'a, C>> for RedisMarks {
             }
             Change::Read => {
                 let mark = get(redis.connection, &self.key, &field)?;
-                let token = |mark: String| mark.parse().ok().and_then(Token::new).map(HighWaterMark);
+                let token = |mark: Vec<u8>| {
+                    let digits = String::from_utf8(mark)
+                        .ok()
+                        .filter(|mark| mark.bytes().all(|byte| byte.is_ascii_digit()));
+                    digits?.parse().ok().and_then(Token::new).map(HighWaterMark)
+                };
                 (mark.map(|mark| token(mark).ok_or_else(|| damaged(&self.key))).transpose()?, Vec::new())
             }
             Change::Reset(mark) => {
@@ -178,6 +206,45 @@ impl Fence<RedisMarks> {
     ) -> Result<Vec<Value>, FenceError> {
         self.write_in(RedisWrite { connection, keys, commands }, held, |replies| Ok(mem::take(replies)))
     }
+
+    /// See [`claim`](Fence::claim).
+    pub fn claim_on(
+        &self,
+        connection: &mut impl ConnectionLike,
+        held: &(impl HeldLock + ?Sized),
+    ) -> Result<(), FenceError> {
+        self.claim_in(RedisWrite::from(connection), held)
+    }
+
+    /// See [`raise_to_floor`](Fence::raise_to_floor).
+    pub fn raise_to_floor_on(
+        &self,
+        connection: &mut impl ConnectionLike,
+        floor: &SignedFloor,
+    ) -> Result<HighWaterMark, FenceError> {
+        self.raise_to_floor_in(RedisWrite::from(connection), floor)
+    }
+
+    /// See [`high_water_mark`](Fence::high_water_mark).
+    pub fn high_water_mark_on(
+        &self,
+        connection: &mut impl ConnectionLike,
+        lock: &LockName,
+        slot: Slot,
+    ) -> Result<Option<HighWaterMark>, FenceError> {
+        self.high_water_mark_in(RedisWrite::from(connection), lock, slot)
+    }
+
+    /// See [`reset_high_water_mark`](Fence::reset_high_water_mark).
+    pub fn reset_high_water_mark_on(
+        &self,
+        connection: &mut impl ConnectionLike,
+        lock: &LockName,
+        slot: Slot,
+        mark: Option<HighWaterMark>,
+    ) -> Result<Option<HighWaterMark>, FenceError> {
+        self.reset_high_water_mark_in(RedisWrite::from(connection), lock, slot, mark)
+    }
 }
 
 /// Returns the field of the hash that stores the mark of `key`. Only the lock name can contain a slash, and it comes last, so two
@@ -186,9 +253,19 @@ fn field(key: &MarkKey) -> String {
     format!("{}/{}/{}", key.cluster, key.slot, key.lock)
 }
 
-fn get(connection: &mut impl ConnectionLike, key: &str, field: &str) -> Result<Option<String>, FenceError> {
-    let mut get = redis::cmd("HGET");
-    get.arg(key).arg(field).query(connection).map_err(|error| failed("reading high-water marks", error))
+/// Returns a field of the hash. Fails if the hash is lost, so that this doesn't look like a lock without a mark.
+fn get(connection: &mut impl ConnectionLike, key: &str, field: &str) -> Result<Option<Vec<u8>>, FenceError> {
+    let mut get = |field: &str| -> Result<Option<Vec<u8>>, FenceError> {
+        let value = redis::cmd("HGET").arg(key).arg(field).query(connection);
+        value.map_err(|error| failed("reading high-water marks", error))
+    };
+    // The version comes second, so that it also shows a loss between the two commands.
+    let value = get(field)?;
+    match get(VERSION_FIELD)? {
+        None => Err(FenceError::NoMarks { store: store(key) }),
+        Some(version) if version == VERSION.as_bytes() => Ok(value),
+        Some(_) => Err(damaged(key)),
+    }
 }
 
 fn store(key: &str) -> String {
@@ -203,5 +280,9 @@ fn damaged(key: &str) -> FenceError {
 }
 
 fn failed(what: &str, error: RedisError) -> FenceError {
-    FenceError::storage(format!("{what} in Redis"), error)
+    match error.code() {
+        Some("UNFIT") => settings::unfit(error.detail().unwrap_or_default()),
+        Some("INVALID") => FenceError::effect(error),
+        Some(_) | None => FenceError::storage(format!("{what} in Redis"), error),
+    }
 }

@@ -5,8 +5,9 @@
 //! sled reports a commit before it is on the disk, and its own flush doesn't call `fsync`. So call [`SledMarks::make_durable`] after
 //! each transaction that claims or writes. [`SledResource`] does that itself.
 
+mod files;
+
 use std::cell::RefCell;
-use std::fs::File;
 use std::path::Path;
 
 use palisade_core::token::Token;
@@ -16,6 +17,7 @@ use sled::transaction::{
 };
 use sled::{Db, Tree};
 
+use self::files::Files;
 use super::{FenceStore, now};
 use crate::admit::{HighWaterMark, MarkKey, Step};
 use crate::error::FenceError;
@@ -30,25 +32,17 @@ const VERSION: &[u8] = b"palisade-marks 1";
 #[derive(Debug)]
 pub struct SledMarks {
     tree: Tree,
-    /// The data file of sled. It is opened a second time, to sync it.
-    file: File,
+    files: Files,
 }
 
 impl SledMarks {
     /// Starts to fence the database at `path`. Fails if it already has high-water marks.
     pub fn create(db: &Db, path: &Path) -> Result<Self, FenceError> {
         let marks = Self::at(db, path)?;
-        if marks
-            .tree
-            .contains_key(VERSION_KEY)
-            .map_err(|error| failed("looking for high-water marks", error))?
-        {
+        let created = marks.tree.compare_and_swap(VERSION_KEY, None::<&[u8]>, Some(VERSION));
+        if created.map_err(|error| failed("creating high-water marks", error))?.is_err() {
             return Err(FenceError::MarksExist { store: store() });
         }
-        marks
-            .tree
-            .insert(VERSION_KEY, VERSION)
-            .map_err(|error| failed("creating high-water marks", error))?;
         marks.make_durable()?;
         Ok(marks)
     }
@@ -65,10 +59,10 @@ impl SledMarks {
     }
 
     fn at(db: &Db, path: &Path) -> Result<Self, FenceError> {
+        let files = Files::open(db, path)?;
         let tree =
             db.open_tree(TREE).map_err(|error| failed("opening the tree of high-water marks", error))?;
-        let file = File::options().read(true).write(true).open(path.join("db"));
-        Ok(Self { tree, file: file.map_err(|error| FenceError::storage("opening sled's file", error))? })
+        Ok(Self { tree, files })
     }
 
     /// Returns the tree of high-water marks. Your transaction must include it.
@@ -79,7 +73,7 @@ impl SledMarks {
     /// Returns when everything that was committed before is on the disk. Acknowledge a claim or a write only then.
     pub fn make_durable(&self) -> Result<(), FenceError> {
         self.tree.flush().map_err(|error| failed("flushing", error))?;
-        self.file.sync_data().map_err(|error| FenceError::storage("syncing sled's file", error))
+        self.files.sync().map_err(|error| FenceError::storage("syncing sled's files", error))
     }
 
     fn apply(marks: &TransactionalTree, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {

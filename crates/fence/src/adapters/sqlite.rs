@@ -3,6 +3,10 @@
 //! [`SqliteMarks`] checks tokens in your own transactions. [`SqliteResource`] owns the connection and runs the transactions itself.
 //! `sqlite.sql`, next to this file, does the same for programs in other languages. SQLite has one writing transaction at a time,
 //! so tokens are accepted in the order of the commits. Don't use it on network file systems: SQLite can't rely on their locks.
+//!
+//! `sqlite/settings.rs` makes sure that commits survive a power failure.
+
+mod settings;
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -13,13 +17,15 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, Transactio
 use super::{FenceStore, now};
 use crate::admit::{Change, HighWaterMark, Step};
 use crate::error::FenceError;
+use crate::fence::{Fence, Scope};
 
 /// The table of high-water marks, and a view with a trigger that admits tokens.
 pub const SCHEMA: &str = include_str!("sqlite.sql");
+/// Replaces the trigger that `SCHEMA` of an earlier release has created. Only programs that use the view need it.
+pub const UPGRADE: &str = include_str!("sqlite_upgrade.sql");
+const GUARD: &str = include_str!("sqlite_guard.sql");
 /// The name of the store in errors.
 const STORE: &str = "the table palisade_marks of the SQLite database";
-/// The lowest value of `PRAGMA synchronous` with which a commit survives a power failure.
-const SYNCHRONOUS_FULL: i64 = 2;
 
 /// The high-water marks of a database, for transactions of your own.
 // The private field ensures that only `create` and `open` make this value, so the marks exist.
@@ -29,20 +35,27 @@ pub struct SqliteMarks(());
 impl SqliteMarks {
     /// Starts to fence a database. Fails if it already has high-water marks.
     pub fn create(connection: &Connection) -> Result<Self, FenceError> {
-        if exists(connection)? {
-            return Err(FenceError::MarksExist { store: STORE.to_owned() });
-        }
-        let schema = format!("BEGIN IMMEDIATE; {SCHEMA}; COMMIT;");
-        connection
-            .execute_batch(&schema)
-            .map_err(|error| failed("creating the table of high-water marks", error))?;
+        let creating = |error| failed("creating the table of high-water marks", error);
+        // The first check needs no write lock, and the second one notices another worker that was faster.
+        let check = || match database_of_marks(connection)? {
+            Some(_) => Err(FenceError::MarksExist { store: STORE.to_owned() }),
+            None => Ok(()),
+        };
+        check()?;
+        settings::strengthen(connection, "main")?;
+        let transaction =
+            Transaction::new_unchecked(connection, TransactionBehavior::Immediate).map_err(creating)?;
+        check()?;
+        transaction.execute_batch(SCHEMA).map_err(creating)?;
+        transaction.commit().map_err(creating)?;
         Ok(Self(()))
     }
 
     /// Opens a database that was fenced before. Fails if the table of high-water marks is missing: without the earlier marks, the
     /// fence would accept stale tokens.
     pub fn open(connection: &Connection) -> Result<Self, FenceError> {
-        if exists(connection)? { Ok(Self(())) } else { Err(FenceError::NoMarks { store: STORE.to_owned() }) }
+        settings::strengthen(connection, &database_of_marks(connection)?.ok_or_else(no_marks)?)?;
+        Ok(Self(()))
     }
 
     fn apply(&self, transaction: &Transaction<'_>, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
@@ -67,9 +80,11 @@ impl SqliteMarks {
         let before = before.map(|mark| token(mark).ok_or_else(damaged)).transpose()?;
         let mark = step.next(before)?;
         let set = match mark {
-            _ if mark == before => Ok(0),
+            _ if step.change == Change::Read => Ok(0),
+            // An unchanged mark is written as well, because the triggers of `protect` learn the token from this statement.
             Some(HighWaterMark(mark)) => transaction.execute(
-                "REPLACE INTO palisade_marks (cluster, lock, slot, mark) VALUES (?1, ?2, ?3, ?4)",
+                "INSERT INTO palisade_marks (cluster, lock, slot, mark) VALUES (?1, ?2, ?3, ?4)
+                 ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = excluded.mark",
                 params![cluster, lock, slot, mark.get().cast_signed()],
             ),
             None => transaction.execute(
@@ -159,20 +174,55 @@ impl FenceStore for SqliteResource {
     }
 }
 
-/// Checks that the connection is set to commit durably. Then takes the write lock of the database, so that nobody else can raise
-/// the mark.
+impl Fence<SqliteMarks> {
+    /// Makes this connection check its token again at each write to `table`. So a write fails if a newer holder has claimed, even
+    /// if it runs outside the checked transaction. Call this once for each connection and table, outside a transaction.
+    pub fn protect(&self, connection: &Connection, table: &str) -> Result<(), FenceError> {
+        protect(connection, self.scope(), table)
+    }
+}
+
+impl Fence<SqliteResource> {
+    /// Makes each write to `table` check the token again. This fences the statements that follow a `COMMIT` inside a closure.
+    pub fn protect(&self, table: &str) -> Result<(), FenceError> {
+        protect(&*self.adapter().connection()?, self.scope(), table)
+    }
+}
+
+fn protect(connection: &Connection, scope: &Scope, table: &str) -> Result<(), FenceError> {
+    // SQLite has no parameters for the text of a trigger.
+    let name = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
+    let locks: Vec<String> =
+        scope.locks().map(|lock| format!("'{}'", lock.as_str().replace('\'', "''"))).collect();
+    let condition = format!("cluster = '{}' AND lock IN ({})", scope.cluster(), locks.join(", "));
+    let triggers = ["INSERT", "UPDATE", "DELETE"].map(|event| {
+        format!(
+            "CREATE TEMP TRIGGER IF NOT EXISTS {} BEFORE {event} ON {} BEGIN
+                SELECT RAISE(ABORT, 'palisade: this connection has no current token')
+                    WHERE NOT EXISTS (SELECT 1 FROM palisade_current WHERE {condition});
+            END;",
+            name(&format!("palisade {event} {table}")),
+            name(table)
+        )
+    });
+    let sql = format!("{GUARD}{}", triggers.concat());
+    connection.execute_batch(&sql).map_err(|error| failed(&format!("protecting the table {table}"), error))
+}
+
+/// Checks that the transaction is open and will commit durably. Then takes the write lock of the database, so that nobody else can
+/// raise the mark.
 fn prepare_to_write(transaction: &Transaction<'_>) -> Result<(), FenceError> {
-    let synchronous: i64 = transaction
-        .pragma_query_value(None, "synchronous", |row| row.get(0))
-        .map_err(|error| failed("reading its settings", error))?;
-    if synchronous < SYNCHRONOUS_FULL {
+    // Some errors and a `COMMIT` in a batch end the transaction, although the value still exists.
+    if transaction.is_autocommit() {
         let reason =
-            "PRAGMA synchronous is below FULL, so a power failure could lose the high-water mark".to_owned();
+            "its transaction has already ended, so a newer holder could write before your write".to_owned();
         return Err(FenceError::Unfit { store: "the SQLite connection".to_owned(), reason });
     }
-    // This statement changes no row, but it takes the write lock.
-    let lock = transaction.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE", []);
-    lock.map(drop).map_err(|error| failed("locking the database", error))
+    // This statement changes no row, but it takes the write lock. It must come first: SQLite doesn't wait for that lock in a
+    // transaction that has already read.
+    let locked = transaction.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE", []);
+    locked.map_err(|error| failed("locking the database", error))?;
+    settings::require_durable(transaction, &database_of_marks(transaction)?.ok_or_else(no_marks)?)
 }
 
 /// Lets a write use `?` on its statements. If one fails, the transaction is rolled back.
@@ -182,10 +232,25 @@ impl From<rusqlite::Error> for FenceError {
     }
 }
 
-fn exists(connection: &Connection) -> Result<bool, FenceError> {
-    connection
-        .table_exists(None, "palisade_marks")
-        .map_err(|error| failed("looking for the table of high-water marks", error))
+/// Returns `main`, or the name of the attached database that has the marks. Each database has its own settings.
+fn database_of_marks(connection: &Connection) -> Result<Option<String>, FenceError> {
+    for database in settings::databases(connection)? {
+        // `Connection::table_exists` would use a cached schema, and miss a table that another connection has just created.
+        let mut exists = false;
+        let listed = connection.pragma(Some(&database), "table_info", "palisade_marks", |_| {
+            exists = true;
+            Ok(())
+        });
+        listed.map_err(|error| failed("looking for the table of high-water marks", error))?;
+        if exists {
+            return Ok(Some(database));
+        }
+    }
+    Ok(None)
+}
+
+fn no_marks() -> FenceError {
+    FenceError::NoMarks { store: STORE.to_owned() }
 }
 
 fn failed(what: &str, error: rusqlite::Error) -> FenceError {

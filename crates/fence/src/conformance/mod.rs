@@ -4,9 +4,12 @@
 //! adapter is wrong. Finally, it repeats the scenarios with writes that bypass the fence, and expects them to fail. This proves
 //! that they can detect a stale write in this store.
 //!
+//! Also call [`large_values`], [`concurrent_setup`] and [`lost_response`], which need more from the test than a `Subject`.
+//!
 //! [`runs`] has randomized tests for the same [`Subject`]: holders are paused or disconnected, and their clocks jump.
 
 mod cluster;
+mod failures;
 mod hazards;
 pub mod runs;
 mod scenarios;
@@ -14,6 +17,7 @@ mod scenarios;
 use palisade_core::held_lock::HeldLock;
 
 pub use self::cluster::SigningCluster;
+pub use self::failures::{concurrent_setup, large_values, lost_response};
 pub use self::hazards::{crash_before_commit, lost_marks, missing_token, without_fence, wrong_clock};
 pub use self::scenarios::{
     claim_then_stale, concurrent_writers, equal_token, forged_sequencer, identical_bytes, impossible_tokens,

@@ -13,20 +13,21 @@ use palisade_core::ids::{LockName, Slot};
 use palisade_core::token::Token;
 use palisade_fence::adapters::file::FileResource;
 use palisade_fence::admit::HighWaterMark;
-use palisade_fence::conformance::{SigningCluster, Subject, check};
+use palisade_fence::conformance::{SigningCluster, Subject, check, concurrent_setup, large_values};
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::verifier::SignedFloor;
 use tempfile::TempDir;
 
-use super::{folder, random_runs};
+use super::{LARGE_BYTES, folder, random_runs};
 
 struct Lines {
     fence: Fence<FileResource>,
     scope: Scope,
     path: PathBuf,
     method: WriteMethod,
-    _folder: TempDir,
+    /// `None` if the test owns the folder.
+    _folder: Option<TempDir>,
 }
 
 #[derive(Clone, Copy)]
@@ -39,7 +40,7 @@ fn lines(scope: Scope, method: WriteMethod) -> Lines {
     let folder = folder();
     let path = folder.path().join("orders");
     let fence = Fence::new(FileResource::create(&path).unwrap(), scope.clone());
-    Lines { fence, scope, path, method, _folder: folder }
+    Lines { fence, scope, path, method, _folder: Some(folder) }
 }
 
 impl Subject for Lines {
@@ -107,6 +108,29 @@ fn replacing_a_file_passes_all_scenarios() {
 #[test]
 fn file_passes_random_runs() {
     random_runs("file", |scope| lines(scope, WriteMethod::Append));
+}
+
+#[test]
+fn file_stores_large_values() {
+    for method in [WriteMethod::Append, WriteMethod::Replace] {
+        large_values(&|scope| lines(scope, method), LARGE_BYTES);
+    }
+}
+
+#[test]
+fn workers_can_set_up_a_file_at_once() {
+    for _ in 0..20 {
+        let folder = folder();
+        let path = folder.path().join("orders");
+        let lines = |resource, scope: Scope| {
+            let fence = Fence::new(resource, scope.clone());
+            Lines { fence, scope, path: path.clone(), method: WriteMethod::Replace, _folder: None }
+        };
+        concurrent_setup(
+            |scope| Ok(lines(FileResource::create(&path)?, scope)),
+            |scope| lines(FileResource::open(&path).unwrap(), scope),
+        );
+    }
 }
 
 fn setup(method: WriteMethod) -> (SigningCluster, Lines) {
@@ -179,8 +203,8 @@ fn leftover_temporary_files_are_ignored() {
     let (cluster, subject) = setup(WriteMethod::Replace);
     subject.append(&cluster.exclusive("a", 34), "whole").unwrap();
     // These files remain if a process dies while it replaces the data or the marks. Their content is only half written.
-    fs::write(subject.path.with_extension("new"), "ha").unwrap();
-    fs::write(subject.path.with_extension("marks.new"), "ha").unwrap();
+    fs::write(subject.path.with_extension("palisade-new"), "ha").unwrap();
+    fs::write(subject.path.with_extension("marks.palisade-new"), "ha").unwrap();
     subject.append(&cluster.exclusive("a", 35), "next").unwrap();
     assert_eq!(subject.lines(), ["whole", "next"]);
 }

@@ -5,16 +5,21 @@
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod file;
+mod file_failures;
 mod memory;
 mod pages;
 mod service;
 mod sled;
 mod sqlite;
+mod sqlite_failures;
 
 use palisade_fence::conformance::Subject;
 use palisade_fence::conformance::runs::check;
 use palisade_fence::fence::Scope;
 use tempfile::TempDir;
+
+/// Size of the largest value in `large_values`.
+const LARGE_BYTES: usize = 4 << 20;
 
 fn random_runs<S: Subject>(name: &str, make: impl Fn(Scope) -> S) {
     let runs = std::env::var("PALISADE_FENCE_RUNS").map_or(200, |runs| runs.parse().unwrap());

@@ -9,14 +9,14 @@ use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::LockName;
 use palisade_fence::adapters::sled::{SledMarks, SledResource};
 use palisade_fence::admit::HighWaterMark;
-use palisade_fence::conformance::{SigningCluster, Subject, check_with};
+use palisade_fence::conformance::{SigningCluster, Subject, check_with, concurrent_setup, large_values};
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::verifier::SignedFloor;
 use sled::transaction::{TransactionError, Transactional, abort};
 use tempfile::TempDir;
 
-use super::{folder, random_runs};
+use super::{LARGE_BYTES, folder, random_runs};
 
 /// The resource for the conformance tests.
 struct Lines {
@@ -24,7 +24,8 @@ struct Lines {
     open: Option<Open>,
     scope: Scope,
     path: PathBuf,
-    _folder: TempDir,
+    /// `None` if the test owns the folder.
+    _folder: Option<TempDir>,
 }
 
 struct Open {
@@ -68,7 +69,7 @@ fn lines(scope: Scope) -> Lines {
     let folder = folder();
     let path = folder.path().join("db");
     let open = Some(Open::at(&path, &scope, SledMarks::create));
-    Lines { open, scope, path, _folder: folder }
+    Lines { open, scope, path, _folder: Some(folder) }
 }
 
 impl Lines {
@@ -176,4 +177,34 @@ fn transaction_changes_trees_and_marks_together() {
     // Passing another tree instead of the marks is an error.
     let wrong = (&orders, &stock).transaction(|(orders, _)| fence.admit_in(orders, &new).or_else(abort));
     assert!(matches!(wrong, Err(TransactionError::Abort(FenceError::NoMarks { .. }))));
+}
+
+#[test]
+fn sled_stores_large_values() {
+    large_values(&lines, LARGE_BYTES);
+}
+
+#[test]
+fn workers_can_set_up_sled_at_once() {
+    for _ in 0..20 {
+        let folder = folder();
+        let (db, path) = (sled::open(folder.path()).unwrap(), folder.path());
+        let orders = db.open_tree("orders").unwrap();
+        let lines = |marks, scope: Scope| {
+            let fence = Fence::new(SledResource::new(marks, [orders.clone()]), scope.clone());
+            Lines { open: Some(Open { db: db.clone(), fence }), scope, path: path.into(), _folder: None }
+        };
+        concurrent_setup(
+            |scope| Ok(lines(SledMarks::create(&db, path)?, scope)),
+            |scope| lines(SledMarks::open(&db, path).unwrap(), scope),
+        );
+    }
+}
+
+/// The adapter would sync the files of the other database.
+#[test]
+fn path_of_another_database_is_refused() {
+    let (own, other) = (folder(), folder());
+    let (db, _other) = (sled::open(own.path()).unwrap(), sled::open(other.path()).unwrap());
+    assert!(matches!(SledMarks::create(&db, other.path()), Err(FenceError::Unfit { .. })));
 }

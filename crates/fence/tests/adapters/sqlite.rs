@@ -9,7 +9,7 @@ use palisade_core::ids::{LockName, Slot};
 use palisade_core::token::Token;
 use palisade_fence::adapters::sqlite::{SqliteMarks, SqliteResource};
 use palisade_fence::admit::HighWaterMark;
-use palisade_fence::conformance::{SigningCluster, Subject, check};
+use palisade_fence::conformance::{SigningCluster, Subject, check, concurrent_setup, large_values};
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::stats::Counts;
@@ -17,7 +17,7 @@ use palisade_fence::verifier::SignedFloor;
 use rusqlite::{Connection, TransactionBehavior};
 use tempfile::TempDir;
 
-use super::{folder, random_runs};
+use super::{LARGE_BYTES, folder, random_runs};
 
 const TABLE: &str = "CREATE TABLE orders (id INTEGER PRIMARY KEY, line TEXT NOT NULL)";
 const INSERT: &str = "INSERT INTO orders (line) VALUES (?1)";
@@ -27,7 +27,8 @@ struct Lines {
     fence: Fence<SqliteResource>,
     scope: Scope,
     path: PathBuf,
-    _folder: TempDir,
+    /// `None` if the test owns the folder.
+    _folder: Option<TempDir>,
 }
 
 fn connect(path: &std::path::Path) -> Connection {
@@ -42,7 +43,7 @@ fn lines(scope: Scope) -> Lines {
     let connection = connect(&path);
     connection.execute_batch(&format!("PRAGMA journal_mode = WAL; {TABLE};")).unwrap();
     let fence = Fence::new(SqliteResource::create(connection).unwrap(), scope.clone());
-    Lines { fence, scope, path, _folder: folder }
+    Lines { fence, scope, path, _folder: Some(folder) }
 }
 
 fn all(connection: &Connection) -> rusqlite::Result<Vec<String>> {
@@ -105,6 +106,30 @@ fn sqlite_passes_all_scenarios() {
 #[test]
 fn sqlite_passes_random_runs() {
     random_runs("SQLite", lines);
+}
+
+#[test]
+fn sqlite_stores_large_values() {
+    large_values(&lines, LARGE_BYTES);
+}
+
+#[test]
+fn workers_can_set_up_sqlite_at_once() {
+    for _ in 0..20 {
+        let folder = folder();
+        let path = folder.path().join("orders.db");
+        connect(&path).execute_batch(TABLE).unwrap();
+        let lines = |resource, scope: Scope| Lines {
+            fence: Fence::new(resource, scope.clone()),
+            scope,
+            path: path.clone(),
+            _folder: None,
+        };
+        concurrent_setup(
+            |scope| Ok(lines(SqliteResource::create(connect(&path))?, scope)),
+            |scope| lines(SqliteResource::open(connect(&path)).unwrap(), scope),
+        );
+    }
 }
 
 /// Two fences on the same database: `subject` runs its own transactions, and `fence` uses those of the test.

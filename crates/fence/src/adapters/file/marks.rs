@@ -9,6 +9,7 @@ use std::path::Path;
 
 use sha2::{Digest, Sha256};
 
+use super::lock::FileLock;
 use super::{replace_file, shown, storage};
 use crate::adapters::marks::Marks;
 use crate::error::FenceError;
@@ -17,10 +18,15 @@ const VERSION: &str = "palisade-marks 1";
 /// Enough for ten thousand locks with the longest names. A longer file counts as damaged.
 const BYTES_MAX: u64 = 16 * 1_024 * 1_024;
 
-pub(super) fn save(marks: &Marks, path: &Path) -> Result<(), FenceError> {
+pub(super) fn save(marks: &Marks, path: &Path, lock: &FileLock) -> Result<(), FenceError> {
     let body =
         serde_json::to_string_pretty(marks).map_err(|error| storage("encoding", path, error.into()))?;
-    replace_file(path, format!("{VERSION} {}\n{body}\n", checksum(&body)).as_bytes())
+    let text = format!("{VERSION} {}\n{body}\n", checksum(&body));
+    if text.len() as u64 > BYTES_MAX {
+        let reason = format!("its high-water marks would need more than {BYTES_MAX} bytes");
+        return Err(FenceError::Unfit { store: shown(path), reason });
+    }
+    replace_file(path, text.as_bytes(), lock)
 }
 
 pub(super) fn load(path: &Path) -> Result<Marks, FenceError> {

@@ -1,0 +1,81 @@
+//! Locks the file `data.lock` (flock), so that one process at a time checks a token and writes.
+
+use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use super::{shown, storage};
+use crate::error::FenceError;
+
+/// Time between two attempts to get the lock from another process.
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The lock of a resource. It ends when this value is dropped, or when the process dies.
+#[derive(Debug)]
+pub(super) struct FileLock {
+    file: File,
+    path: PathBuf,
+}
+
+/// Creates the lock file, unless it exists.
+pub(super) fn create(path: &Path) -> Result<(), FenceError> {
+    let created = OpenOptions::new().create(true).append(true).open(path);
+    created.map(drop).map_err(|source| storage("creating", path, source))
+}
+
+impl FileLock {
+    pub(super) fn acquire(path: &Path, timeout: Duration) -> Result<Self, FenceError> {
+        let file = OpenOptions::new().append(true).open(path).map_err(|error| failed(path, error))?;
+        let mut waited = Duration::ZERO;
+        loop {
+            match file.try_lock() {
+                Ok(()) => break,
+                Err(TryLockError::WouldBlock) if waited < timeout => thread::sleep(RETRY_INTERVAL),
+                Err(TryLockError::WouldBlock) => return Err(FenceError::Busy { path: path.to_owned() }),
+                Err(TryLockError::Error(error)) => return Err(failed(path, error)),
+            }
+            waited += RETRY_INTERVAL;
+        }
+        let lock = Self { file, path: path.to_owned() };
+        lock.check().map(|()| lock)
+    }
+
+    /// Fails if somebody has deleted or replaced the lock file. Another process could then have a lock as well.
+    pub(super) fn check(&self) -> Result<(), FenceError> {
+        let named = fs::metadata(&self.path).map_err(|error| failed(&self.path, error))?;
+        let locked = self.file.metadata().map_err(|error| failed(&self.path, error))?;
+        if identity(&named) == identity(&locked) {
+            return Ok(());
+        }
+        let reason = "it was replaced while this process had locked it".to_owned();
+        Err(FenceError::Damaged { store: shown(&self.path), reason })
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // Closing isn't enough if a child process has inherited the descriptor.
+        let _ = self.file.unlock();
+    }
+}
+
+#[cfg(unix)]
+fn identity(file: &Metadata) -> impl Eq {
+    use std::os::unix::fs::MetadataExt;
+    (file.dev(), file.ino())
+}
+
+#[cfg(not(unix))]
+fn identity(file: &Metadata) -> impl Eq {
+    file.created().ok()
+}
+
+fn failed(path: &Path, error: io::Error) -> FenceError {
+    if error.kind() != io::ErrorKind::NotFound {
+        return storage("locking", path, error);
+    }
+    let reason = "it was deleted; end all writers, also suspended ones, and then create it as an empty file";
+    FenceError::Damaged { store: shown(path), reason: reason.to_owned() }
+}

@@ -1,0 +1,70 @@
+//! Finds out whether an object store respects the conditions of a write. Some stores and proxies ignore them.
+//!
+//! The tests use an object with a random name. The fenced object must stay out of them: another worker may already be writing it,
+//! and a store that ignores a condition would overwrite it.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use object_store::path::Path;
+use object_store::{ObjectStoreExt, PutMode, UpdateVersion};
+
+use super::ObjectResource;
+use super::body::Body;
+use crate::error::FenceError;
+
+/// Fails with `Unfit` unless the store rejects a second creation, and an update of a version that was replaced.
+pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
+    let probe = probe_beside(object);
+    let is_fit = respects_conditions(&probe).await;
+    // Without the right to delete, a small object stays behind.
+    let _ = probe.store.delete(&probe.path).await;
+    if is_fit? {
+        return Ok(());
+    }
+    let reason = "its store ignores the conditions of a write (If-Match, If-None-Match)".to_owned();
+    Err(FenceError::Unfit { store: object.description(), reason })
+}
+
+/// Like `fully`, but a good store needs only one request, which it rejects: an update of an object that doesn't exist. An error
+/// counts as a rejection, because a program may have the right to write only the fenced object.
+pub(super) async fn quickly(object: &ObjectResource, version: &UpdateVersion) -> Result<(), FenceError> {
+    let probe = probe_beside(object);
+    if !probe.put(&Body::default(), PutMode::Update(version.clone())).await.unwrap_or(false) {
+        return Ok(());
+    }
+    let _ = probe.store.delete(&probe.path).await;
+    // Some stores check the condition only if the object exists, which is enough.
+    fully(object).await
+}
+
+fn probe_beside(object: &ObjectResource) -> ObjectResource {
+    let name = format!("{}.probe-{:016x}", object.path, RandomState::new().hash_one(0));
+    // `Path::from` would escape the path a second time.
+    let path = Path::parse(&name).unwrap_or_else(|_| Path::from(name));
+    ObjectResource::at(Arc::clone(&object.store), path)
+}
+
+async fn respects_conditions(probe: &ObjectResource) -> Result<bool, FenceError> {
+    let created = write(probe, 1, PutMode::Create).await?;
+    let again = write(probe, 2, PutMode::Create).await?;
+    let updated = write(probe, 3, PutMode::Update(created.version.clone())).await?;
+    let stale = write(probe, 4, PutMode::Update(created.version)).await?;
+    Ok(created.is_stored
+        && updated.is_stored
+        && [again, stale].iter().all(|write| !write.is_stored && !write.is_confirmed))
+}
+
+struct Written {
+    is_confirmed: bool,
+    /// This can be true without a confirmation, if the response was lost.
+    is_stored: bool,
+    /// The version that a read returns afterwards.
+    version: UpdateVersion,
+}
+
+async fn write(probe: &ObjectResource, number: u64, mode: PutMode) -> Result<Written, FenceError> {
+    let is_confirmed = probe.put(&Body { writes: number, ..Body::default() }, mode).await?;
+    let stored = probe.get().await?;
+    Ok(Written { is_confirmed, is_stored: stored.body.writes == number, version: stored.version })
+}

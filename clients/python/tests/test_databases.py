@@ -38,8 +38,9 @@ def execute(db, statement):
 
 def test_schemas_equal_those_of_the_rust_adapters():
     adapters = ROOT / "../../crates/fence/src/adapters"
-    assert (adapters / "sqlite.sql").read_text() == SqliteFence.SCHEMA, "copy the file to palisade_locks/fence"
-    assert (adapters / "postgres.sql").read_text() == PostgresFence.SCHEMA, "copy the file to palisade_locks/fence"
+    for name in ("sqlite.sql", "sqlite_guard.sql", "postgres.sql", "mysql.sql"):
+        copy = ROOT / "palisade_locks/fence" / name
+        assert (adapters / name).read_text() == copy.read_text(), "copy the file to palisade_locks/fence"
 
 
 def test_claim_rejects_the_earlier_holder(store, client, name):

@@ -1,4 +1,4 @@
-"""Defines `Fence`, which checks a holder's cluster, lock, slot and mode. The subclasses in _databases.py compare its token."""
+"""Defines `Fence`, which checks a holder's cluster, lock, slot and mode. Its subclasses compare its token."""
 
 import contextlib
 import copy
@@ -10,6 +10,8 @@ from .._held import Held
 from ._errors import RESPONSES, FenceError, StaleToken
 from ._reporter import Reporter
 from ._sequencer import Sequencer, claims_of
+
+TOKEN_MAX = 2**53 - 1
 
 
 class Fence:
@@ -68,6 +70,9 @@ class Fence:
             raise
 
     def _check_scope(self, held: Held | Sequencer) -> None:
+        # A program can make a `Sequencer` from any values. NaN would be neither above nor below a mark.
+        if not re.fullmatch("[0-9]{1,16}", str(held.token)) or not 1 <= int(held.token) <= TOKEN_MAX:
+            raise FenceError("MALFORMED", f"{held.token!r} is not a token", "Pass the grant as you got it from the cluster.")
         expected = f"palisade:{self._cluster}"
         # A cluster without a cluster key returns empty sequencers. They have no issuer to compare, so they pass this check.
         if (issuer := claims_of(held.sequencer).get("iss", expected)) != expected:
@@ -76,7 +81,7 @@ class Fence:
         if held.name not in self._locks:
             advice = f"Acquire {' or '.join(sorted(self._locks))}."
             raise FenceError("WRONG_LOCK", f"{held.name} does not protect this resource", advice)
-        if held.slot >= self._capacity:
+        if not 0 <= held.slot < self._capacity:
             detail = f"slot {held.slot} of {held.name} does not exist here, because the capacity is {self._capacity}"
             raise FenceError("WRONG_SLOT", detail, "Increase the capacity of the fence first.")
 

@@ -1,0 +1,65 @@
+"""Starts private PostgreSQL, MariaDB and MySQL servers for tests. Each listens only on a socket in a temporary folder."""
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+from cluster import memory_folder, wait_until
+
+
+@contextlib.contextmanager
+def _running(command, is_ready, stop, log, **options):
+    with open(log, "ab") as output, subprocess.Popen(command, stdout=output, stderr=output, **options) as server:
+
+        def is_up():
+            assert server.poll() is None, Path(log).read_text()
+            return subprocess.run(is_ready, capture_output=True).returncode == 0
+
+        try:
+            wait_until(is_up, "the database accepts connections")
+            yield
+        finally:
+            server.send_signal(stop)
+
+
+@contextlib.contextmanager
+def postgres():
+    """Yields the folder of the socket. PALISADE_POSTGRES can name a folder with other programs than those of Debian."""
+    newest = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=shutil.which("initdb"))
+    assert newest, "these tests need PostgreSQL"
+    programs = Path(os.environ.get("PALISADE_POSTGRES") or Path(newest).parent)
+    # The path of a socket must be short, and the user postgres must reach it.
+    with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
+        options = {"cwd": folder}
+        if os.geteuid() == 0:
+            shutil.chown(folder, "postgres")
+            options["user"] = "postgres"
+        create = [programs / "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", "--no-locale", "data"]
+        subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **options)
+        command = [programs / "postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
+        is_ready = [programs / "pg_isready", "-U", "postgres", "-h", folder]
+        with _running(command, is_ready, signal.SIGINT, f"{folder}/log", **options):
+            yield folder
+
+
+@contextlib.contextmanager
+def mysql():
+    """Yields the path of the socket. The server is MariaDB, unless PALISADE_MYSQLD names the `mysqld` of MySQL."""
+    with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
+        socket = f"{folder}/socket"
+        common = ["--no-defaults", f"--datadir={folder}/data", *(["--user=root"] if os.geteuid() == 0 else [])]
+        if program := os.environ.get("PALISADE_MYSQLD"):
+            create, own = [program, *common, "--initialize-insecure"], ["--mysqlx=OFF"]
+        else:
+            program = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
+            create = ["mariadb-install-db", *common, "--auth-root-authentication-method=normal", "--skip-test-db"]
+            own = ["--log-bin=binlog", "--server-id=1", "--sync-binlog=1"]
+        created = subprocess.run(create, capture_output=True, text=True)
+        assert created.returncode == 0, created.stdout + created.stderr
+        command = [program, *common, *own, "--skip-networking", f"--socket={socket}", f"--pid-file={folder}/pid"]
+        with _running(command, ["test", "-S", socket], signal.SIGKILL, f"{folder}/log"):
+            yield socket

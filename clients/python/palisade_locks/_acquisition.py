@@ -12,10 +12,11 @@ import contextlib
 import secrets
 from concurrent.futures import Future
 
-from ._engine import engine, log
+from ._engine import engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import STOP_ADVICE, Held
 from ._http import Document
+from ._log import log
 from ._nodes import REFUSED_SECONDS, RESPONSE_SECONDS, Call, Nodes, Response
 from ._rules import Lease, Moment, renewal_due
 

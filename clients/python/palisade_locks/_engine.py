@@ -7,7 +7,6 @@ survive a fork, so a child process starts its own engine.
 import asyncio
 import atexit
 import contextlib
-import logging
 import os
 import selectors
 import threading
@@ -16,13 +15,12 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from ._http import Pool
+from ._log import log
 
 T = TypeVar("T")
 
 # An exiting process waits at most this long for its unlock requests, and for the reports that fences send to the cluster.
 EXIT_SECONDS = 5
-
-log = logging.getLogger("palisade_locks")
 
 
 class Engine:
@@ -89,6 +87,7 @@ def _drain() -> None:
     if _current:
         with contextlib.suppress(TimeoutError):
             _current.submit(_current.drain()).result(EXIT_SECONDS)
+    log.flush()
 
 
 if hasattr(os, "register_at_fork"):

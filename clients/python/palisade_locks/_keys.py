@@ -9,8 +9,8 @@ import time
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ._engine import log
 from ._errors import PalisadeError
+from ._log import log
 from ._nodes import Nodes
 from .fence import FenceError, Sequencer
 from .fence._sequencer import claims_of, decode

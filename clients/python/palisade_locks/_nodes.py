@@ -17,9 +17,10 @@ import time
 from dataclasses import dataclass, field
 
 from ._context import Context
-from ._engine import engine, log
+from ._engine import engine
 from ._errors import LockTimeout, PalisadeError
 from ._http import Connection, Document
+from ._log import log
 from ._rules import Action, Moment, classify, hedge_delay, poll_hedge_delay
 
 # A copy fails if it has no response this long after its hedge delay. This is also the timeout of a handshake, and of a whole call

@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterator
 from typing import Any, cast
 
 from ._client import AsyncClient, Client
-from ._engine import engine, log
+from ._engine import engine
 from ._keys import Keys, Unverified
+from ._log import log
 from .fence import Fence, FenceError, Sequencer
 
 __all__ = ["HEADER", "Verifier"]

@@ -5,7 +5,7 @@ import textwrap
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import break_lock, output_of, python, wait_for_queue, wait_for_release
+from support import break_lock, output_of, python, run, wait_for_queue, wait_for_release
 
 from palisade_locks import LockLost
 
@@ -170,3 +170,30 @@ def test_decorator_refuses_functions_that_run_later(client, name):
     for function in (coroutine, lambda: (yield)):
         with pytest.raises(TypeError, match="after the release"):
             client.lock(name)(function)
+
+
+BLOCKED_LOG = """
+import logging, threading, palisade_locks
+from palisade_locks.fence import Fence, FenceError, Reporter
+is_blocked = threading.Event()
+class Blocked(logging.Handler):
+    def handle(self, record):
+        is_blocked.set()
+        threading.Event().wait()
+logging.getLogger("palisade_locks").addHandler(Blocked())
+client = palisade_locks.connect(ttl=60)
+# The cluster refuses this name of a resource, so the report ends with a warning.
+fence = Fence("other", cluster=client.cluster_id(), reporter=Reporter(client, "x" * 1000))
+with client.lock("blocked-log") as held:
+    try:
+        with fence.step(held):
+            pass
+    except FenceError:
+        is_blocked.wait()
+with client.lock("blocked-log", timeout=0):
+    print("released")
+"""
+
+
+def test_blocked_log_handler_delays_no_release(cluster):
+    assert run("-c", BLOCKED_LOG) == "released\n"

@@ -5,10 +5,11 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from .._client import AsyncClient, Client
-from .._engine import Engine, engine, log
+from .._engine import Engine, engine
 from .._errors import PalisadeError
 from .._held import Held
 from .._http import Document
+from .._log import log
 from ._sequencer import Sequencer, claims_of
 
 # The cluster accepts at most this many stale holders in one report.

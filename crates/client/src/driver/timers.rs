@@ -49,8 +49,9 @@ impl Driver {
         }
         for (session, record) in self.sessions.extract_if(.., |_, record| record.shared.lose_if_lease_ended())
         {
-            tracing::warn!(session, "a lock is lost: its lease was not renewed in time");
+            // The program's logger can block, so tell the holder first.
             record.lose(LostReason::LeaseEnded);
+            tracing::warn!(session, "a lock is lost: its lease was not renewed in time");
         }
         let (mut is_renewal_due, mut is_waiting) = (false, false);
         for record in self.sessions.values_mut() {
@@ -224,8 +225,8 @@ impl SessionRecord {
         let has_lease_ended = self.shared.deadline() <= now;
         match self.shared.reported() {
             SessionState::Active | SessionState::Reconnected if has_lease_ended => {
-                tracing::warn!(session = %self.shared.id(), "session is suspended: its lease was not renewed in time");
                 self.shared.report(SessionState::Suspended);
+                tracing::warn!(session = %self.shared.id(), "session is suspended: its lease was not renewed in time");
                 self.next_renew = self.next_renew.min(now);
             }
             SessionState::Reconnected if self.reconnected.is_none_or(|since| instant >= since + TICK) => {

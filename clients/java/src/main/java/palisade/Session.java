@@ -85,7 +85,11 @@ final class Session {
             try {
                 unlock();
             } catch (PalisadeException | InterruptedException error) {
-                Background.log(level, "could not release " + name + ", so it expires after its TTL: " + error.getMessage());
+                // The program may exit right after `close`, so give the warning a moment to appear.
+                Background.log(level, "could not release " + name + ", so it expires after its TTL: " + error.getMessage())
+                        .completeOnTimeout(null, 200, MILLISECONDS)
+                        .exceptionally(failure -> null)
+                        .join();
             } finally {
                 forget();
             }

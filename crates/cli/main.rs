@@ -11,14 +11,16 @@
 mod output;
 
 mod args;
-mod audit_writer;
 mod child;
 mod commands;
 mod exit;
 mod help;
 mod log_limit;
+mod logging;
+mod stderr;
 mod svg;
 mod topics;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -27,10 +29,6 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use tracing_subscriber::Layer;
-use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
 use args::Globals;
 use child::ExecChildArgs;
@@ -170,7 +168,29 @@ enum Command {
     ExecChild(ExecChildArgs),
 }
 
+impl Command {
+    /// Returns whether the command holds locks or runs nodes, so that it can't wait for the reader of its messages.
+    fn must_not_block(&self) -> bool {
+        let runs_nodes = matches!(self, Self::Serve(_) | Self::Dev(_) | Self::Demo(_) | Self::DemoWorker(_));
+        runs_nodes
+            || matches!(
+                self,
+                Self::Lock(_) | Self::Elect(_) | Self::Drill(_) | Self::Conform(_) | Self::Bench(_)
+            )
+    }
+}
+
+/// Writes the queued messages when `main` ends, also after a panic.
+struct FlushStderr;
+
+impl Drop for FlushStderr {
+    fn drop(&mut self) {
+        stderr::flush();
+    }
+}
+
 fn main() -> ExitCode {
+    let _flush = FlushStderr;
     let cli = match parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(error) => return usage(&error).into(),
@@ -178,7 +198,10 @@ fn main() -> ExitCode {
     if let Command::ExecChild(arguments) = &cli.command {
         return child::exec(arguments).into();
     }
-    start_logging(&cli);
+    if cli.command.must_not_block() {
+        stderr::start_queue();
+    }
+    logging::start(&cli);
     if matches!(cli.command, Command::Serve(_) | Command::Dev(_)) {
         commands::serve::prepare_process();
     }
@@ -190,6 +213,7 @@ fn main() -> ExitCode {
     };
     if runs_command && matches!(result, Ok(Exit::INTERRUPTED)) && std::io::stdin().is_terminal() {
         // After Ctrl-C, a shell script stops only if this process dies of SIGINT. An exit code isn't enough.
+        stderr::flush();
         child::die_of_sigint();
     }
     match result {
@@ -278,46 +302,6 @@ fn usage(error: &clap::Error) -> Exit {
         _ if subcommand.is_some_and(|name| name == "lock" || name == "elect") => Exit::FAILED,
         _ => Exit::USAGE,
     }
-}
-
-/// Prints log messages to stderr.
-///
-/// Nodes log by default. All other commands print only messages of this program, unless `-v` asks for those of the libraries.
-fn start_logging(cli: &Cli) {
-    let (default, audit) = match &cli.command {
-        Command::Serve(arguments) => (LevelFilter::INFO, arguments.audit),
-        Command::Dev(arguments) => (LevelFilter::WARN, arguments.audit),
-        _ => (LevelFilter::OFF, false),
-    };
-    let level = match (cli.globals.quiet, cli.globals.verbose) {
-        (true, _) => default.min(LevelFilter::ERROR),
-        (false, 0) => default,
-        (false, 1) if default < LevelFilter::INFO => LevelFilter::INFO,
-        (false, 1..) => LevelFilter::DEBUG,
-    };
-    // While a node is down, third-party libraries log each failed heartbeat. Our own messages contain what an admin needs.
-    let libraries = if cli.globals.verbose > 0 { level } else { level.min(LevelFilter::ERROR) };
-    let program = level.max(if cli.globals.quiet { LevelFilter::ERROR } else { LevelFilter::WARN });
-    let targets = Targets::new()
-        .with_default(libraries)
-        // This prefix matches all crates of the project: `palisade_client`, `palisade_server` and so on.
-        .with_target("palisade", level)
-        // These are the modules of this program. Their warnings appear even without `-v`, unless `--quiet` hides them.
-        .with_target("palisade::", program)
-        .with_target("audit", LevelFilter::OFF);
-    let ansi = std::io::stderr().is_terminal();
-    let lines =
-        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false).with_ansi(ansi);
-    let audit = audit.then(|| {
-        let json = tracing_subscriber::fmt::layer().json().flatten_event(true).with_level(false);
-        let writer = audit_writer::AuditWriter::start(std::io::stderr());
-        json.with_writer(move || writer.clone())
-            .with_filter(Targets::new().with_target("audit", LevelFilter::INFO))
-    });
-    tracing_subscriber::registry()
-        .with(lines.with_filter(targets.and(log_limit::LogLimit::default())))
-        .with(audit)
-        .init();
 }
 
 #[cfg(test)]

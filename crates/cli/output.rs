@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{Color, Format, Globals};
+use crate::stderr::{self, Lines};
 
 /// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed. In `palisade lock`, that would
 /// release the lock while the command is still running.
@@ -18,7 +19,7 @@ macro_rules! say {
 
 pub(crate) fn say(text: Arguments<'_>) {
     // One write for each line, so that the lines of several processes don't mix.
-    let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
+    stderr::write(Lines::Messages, format!("{text}\n").as_bytes());
 }
 
 /// The output settings of this run.
@@ -75,6 +76,8 @@ impl Output {
         // Move the cursor to the upper left corner and clear the screen.
         let clear = self.repeated && self.format == Format::Table && io::stdout().is_terminal();
         let prefix = if clear { "\x1b[H\x1b[J" } else { "" };
+        // A result follows the messages that led to it.
+        stderr::flush();
         let mut stdout = io::stdout().lock();
         writeln!(stdout, "{prefix}{}", text.trim_end())?;
         stdout.flush()

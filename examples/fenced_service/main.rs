@@ -28,8 +28,10 @@ mod grpc;
 mod wrong;
 
 use std::error::Error;
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Extension, State};
@@ -165,6 +167,18 @@ fn open_or_create(data: &Path) -> Result<FileResource, Box<dyn Error>> {
     Ok(if new { FileResource::create(data)? } else { FileResource::open(data)? })
 }
 
+/// Prints a line on another thread, so that no response waits for a full pipe. If 1,000 lines are waiting, it drops the line.
+fn log(line: String) {
+    static LINES: LazyLock<SyncSender<String>> = LazyLock::new(|| {
+        let (sender, lines) = sync_channel(1_000);
+        std::thread::spawn(|| {
+            lines.into_iter().for_each(|line: String| drop(std::io::stderr().write_all(line.as_bytes())))
+        });
+        sender
+    });
+    let _ = LINES.try_send(line + "\n");
+}
+
 async fn fetch_keys(client: &Client) -> anyhow::Result<KeySet> {
     Ok(KeySet::from_jwks(&client.keys().await?)?)
 }
@@ -174,7 +188,7 @@ fn refresh_keys(client: Client, verifier: Arc<Verifier>) -> std::io::Result<Arc<
     let runtime = tokio::runtime::Handle::current();
     let fetch = move || {
         let keys = runtime.block_on(fetch_keys(&client));
-        keys.inspect_err(|error| eprintln!("could not fetch the keys: {error:#}")).ok()
+        keys.inspect_err(|error| log(format!("could not fetch the keys: {error:#}"))).ok()
     };
     KeyRefresh::start(verifier, RefreshTiming::default(), fetch).map(Arc::new)
 }
@@ -201,10 +215,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let fence = Fence::new(open_or_create(&arguments.data)?, scope).with_stats(stats);
     let orders = Arc::new(fence.on_stale(|rejection| {
         let client = rejection.client.map_or("an unknown client", ClientName::as_str);
-        eprintln!(
-            "rejected token {} of {client}, the lowest accepted is {}",
-            rejection.presented, rejection.lowest_accepted
-        );
+        let (presented, lowest) = (rejection.presented, rejection.lowest_accepted);
+        log(format!("rejected token {presented} of {client}, the lowest accepted is {lowest}"));
     }));
     let metrics = metrics(Arc::clone(&orders));
     let service = match arguments.wrong {

@@ -1,13 +1,13 @@
 //! Temporary files in which the command of `palisade lock` saves its checkpoint and reports its progress.
 
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::time::SystemTime;
 
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use tempfile::NamedTempFile;
 
-use super::lock_env::private_file;
+use super::private_file::{check_room, private_file};
 
 /// The temporary files of one command. Dropping this value removes them.
 pub(crate) struct CommandFiles {
@@ -21,12 +21,9 @@ impl CommandFiles {
     /// Creates the files. `checkpoint` is the checkpoint of the previous holder, or `None` if the command needs no file for it.
     /// `progress` says whether the command needs a progress file.
     pub(crate) fn new(checkpoint: Option<&str>, progress: bool) -> io::Result<Self> {
-        let checkpoint = checkpoint.map(|previous| {
-            let mut file = private_file("checkpoint")?;
-            file.write_all(previous.as_bytes())?;
-            Ok::<_, io::Error>((file, previous.to_owned()))
-        });
-        let progress = progress.then(|| private_file("progress"));
+        let checkpoint = checkpoint
+            .map(|previous| private_file("checkpoint", previous).map(|file| (file, previous.to_owned())));
+        let progress = progress.then(|| private_file("progress", ""));
         Ok(Self { checkpoint: checkpoint.transpose()?, progress: progress.transpose()? })
     }
 
@@ -55,6 +52,10 @@ impl CommandFiles {
             return Err(io::Error::other(format!("it has more than {PAYLOAD_BYTES_MAX} bytes")));
         }
         let text = String::from_utf8(text).map_err(|_| io::Error::other("it isn't text in UTF-8"))?;
+        // On a full disk, `echo 7 > file` empties the file and then fails. Saving that would destroy the previous checkpoint.
+        if let Some(folder) = file.path().parent().filter(|_| text.is_empty() && !previous.is_empty()) {
+            check_room(folder)?;
+        }
         Ok((text != *previous).then_some(text))
     }
 }

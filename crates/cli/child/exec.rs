@@ -26,13 +26,18 @@ pub(crate) struct ExecChildArgs {
 
 /// Replaces this process with the command. Returns only if that fails.
 pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
+    // The lock stays held until this process has ended, so a blocked stderr must not keep it alive.
+    let report = |message: String| {
+        crate::stderr::start_queue();
+        say!("palisade: {message}");
+    };
     if let Err(error) = die_with_parent(arguments.parent) {
-        say!("palisade: {error}");
+        report(error.to_string());
         return Exit::FAILED;
     }
     let Some((program, rest)) = arguments.command.split_first() else { return Exit::FAILED };
     let error = Command::new(program).args(rest).exec();
-    say!("palisade: could not run {}: {error}", program.display());
+    report(format!("could not run {}: {error}", program.display()));
     if error.kind() == io::ErrorKind::NotFound { Exit::NO_SUCH_COMMAND } else { Exit::NOT_RUNNABLE }
 }
 

@@ -5,27 +5,20 @@
 //! the loss either way. `LockEnv` has the values of the variables, and `ExposedLock` owns the file and the pipe.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, PipeReader, PipeWriter, Write};
+use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use anyhow::Context;
 use palisade_client::{CallError, ContextInUse, LockGuard};
 use palisade_core::ids::SessionId;
 use palisade_host::Moment;
 use palisade_proto::convert::ErrorName;
-use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::{FdFlags, fcntl_setfd};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-/// Private files are named `palisade-RANDOM.SUFFIX`.
-const PREFIX: &str = "palisade-";
-const SUFFIXES: [&str; 3] = [".sequencer", ".checkpoint", ".progress"];
-/// Minimum age of a file that is cleaned up as abandoned. The owner of a newer file may not have called `flock` on it yet.
-const REMOVE_AFTER: Duration = Duration::from_secs(60);
+use super::private_file::private_file;
 
 /// The values of the environment variables for one command.
 #[derive(Clone, Debug)]
@@ -112,28 +105,12 @@ impl LockEnv {
     }
 }
 
-/// Creates a file that other users can't read. Dropping it removes it.
-///
-/// This process holds a `flock` on the file. If it is killed, a later `palisade lock` finds the file unlocked and removes it.
-pub(super) fn private_file(kind: &str) -> io::Result<NamedTempFile> {
-    let folder = std::env::var_os("XDG_RUNTIME_DIR").map_or_else(std::env::temp_dir, Into::into);
-    // If XDG_RUNTIME_DIR can't be used, the file is created in the temporary folder. So old files can be in both.
-    for folder in [&folder, &std::env::temp_dir()] {
-        remove_abandoned_files(folder);
-    }
-    let suffix = format!(".{kind}");
-    let name = tempfile::Builder::new().prefix(PREFIX).suffix(&suffix).to_owned();
-    let file = name.tempfile_in(folder).or_else(|_| name.tempfile())?;
-    // The kernel unlocks the file when this process ends. The command doesn't inherit the descriptor.
-    flock(file.as_file(), FlockOperation::NonBlockingLockExclusive)?;
-    Ok(file)
-}
-
 /// The private file and the pipe for a command. Dropping this value removes the file and closes the pipe, which tells the
 /// command that the lock is lost.
 pub(crate) struct ExposedLock {
     values: LockEnv,
-    file: NamedTempFile,
+    /// Few commands need the file, and one may be the job that cleans up a full disk. So an error doesn't stop it.
+    file: io::Result<NamedTempFile>,
     reader: PipeReader,
     _writer: PipeWriter,
 }
@@ -141,12 +118,16 @@ pub(crate) struct ExposedLock {
 impl ExposedLock {
     /// Writes the private file and opens the pipe.
     pub(crate) fn new(values: LockEnv) -> io::Result<Self> {
-        let mut file = private_file("sequencer")?;
-        writeln!(file, "{}", values.sequencer)?;
+        let file = private_file("sequencer", &format!("{}\n", values.sequencer));
         let (reader, writer) = io::pipe()?;
         // The command inherits only the reading end.
         fcntl_setfd(&reader, FdFlags::empty())?;
         Ok(Self { values, file, reader, _writer: writer })
+    }
+
+    /// Returns why the command gets no file with the sequencer.
+    pub(crate) fn file_error(&self) -> Option<&io::Error> {
+        self.file.as_ref().err()
     }
 
     /// Returns the environment variables for the command. `palisade lock --help` explains them.
@@ -158,7 +139,6 @@ impl ExposedLock {
             ("PALISADE_SLOT", values.slot.to_string().into()),
             ("PALISADE_HELD", values.held.clone().into()),
             ("PALISADE_SEQUENCER", values.sequencer.clone().into()),
-            ("PALISADE_SEQUENCER_FILE", self.file.path().into()),
             ("PALISADE_SESSION", values.session.to_string().into()),
             ("PALISADE_ENDPOINTS", values.endpoints.join(",").into()),
             ("PALISADE_SAFE_UNTIL_BOOTTIME_NS", values.safe_until_boottime_ns.to_string().into()),
@@ -168,37 +148,11 @@ impl ExposedLock {
             environment.push(("PALISADE_PREVIOUS_TOKEN", token.to_string().into()));
             environment.push(("PALISADE_PREVIOUS_ENDED", ended.into()));
         }
+        environment.extend(self.file.iter().map(|file| ("PALISADE_SEQUENCER_FILE", file.path().into())));
         environment.extend(values.context.iter().map(|path| ("PALISADE_CONTEXT", path.into())));
         environment.extend(values.files.iter().cloned());
         environment
     }
-}
-
-/// Removes the private files of `palisade lock` processes that were killed. No process holds a `flock` on these files.
-///
-/// Errors are ignored, because they mean that another user owns the file or that it's already gone.
-fn remove_abandoned_files(folder: &Path) {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
-    let ours = entries.filter(|entry| {
-        let name = entry.file_name();
-        name.to_str().is_some_and(|name| {
-            name.starts_with(PREFIX) && SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
-        })
-    });
-    for path in ours.map(|entry| entry.path()) {
-        if is_abandoned(&path).unwrap_or(false) {
-            let _ = std::fs::remove_file(path);
-        }
-    }
-}
-
-fn is_abandoned(path: &Path) -> io::Result<bool> {
-    // Another user can put a symbolic link or a named pipe into /tmp. Don't follow the link, and don't block on the pipe.
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = File::from(rustix::fs::open(path, flags, rustix::fs::Mode::empty())?);
-    let metadata = file.metadata()?;
-    let old = metadata.modified()?.elapsed().is_ok_and(|age| age > REMOVE_AFTER);
-    Ok(metadata.is_file() && old && flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok())
 }
 
 /// A lock of an outer `palisade lock`. In `palisade lock a -- palisade lock b -- ./job`, the inner process inherits `a`.
@@ -251,28 +205,5 @@ mod tests {
         assert_eq!(locks(r#"[{"lock": "a", "sequencer": "x.y.z"}, {"lock": "b"}, 7]"#), ["a"]);
         assert!(locks("").is_empty());
         assert!(locks("nonsense").is_empty());
-    }
-
-    #[test]
-    fn only_unlocked_old_files_are_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str, age: u64| {
-            let path = folder.path().join(name);
-            let file = File::create(&path).unwrap();
-            file.set_modified(std::time::SystemTime::now() - Duration::from_secs(age)).unwrap();
-            (path, file)
-        };
-        let (abandoned, _) = file("palisade-a.sequencer", 120);
-        let (held, holder) = file("palisade-b.sequencer", 120);
-        let (young, _) = file("palisade-c.sequencer", 1);
-        let (other, _) = file("palisade.toml", 120);
-        flock(&holder, FlockOperation::NonBlockingLockExclusive).unwrap();
-        remove_abandoned_files(folder.path());
-        assert_eq!([&abandoned, &held, &young, &other].map(|path| path.exists()), [false, true, true, true]);
-        // Unlock explicitly instead of closing the file. If another test forks at this moment, its child has a copy of the
-        // descriptor, which would keep the file locked.
-        flock(&holder, FlockOperation::Unlock).unwrap();
-        remove_abandoned_files(folder.path());
-        assert!(!held.exists());
     }
 }

@@ -12,6 +12,7 @@ mod command_files;
 mod exec;
 mod group;
 mod lock_env;
+mod private_file;
 mod signals;
 mod terminal;
 
@@ -191,6 +192,10 @@ pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io:
         .arg(std::process::id().to_string())
         .arg("--")
         .args(program.command);
+    // These variables are optional, so the command could otherwise inherit those of an outer `palisade lock`.
+    for variable in ["PALISADE_SEQUENCER_FILE", "PALISADE_PREVIOUS_TOKEN", "PALISADE_PREVIOUS_ENDED"] {
+        command.env_remove(variable);
+    }
     command.envs(exposed.environment());
     if program.process_group == ProcessGroup::OwnGroup {
         command.process_group(0);
@@ -200,7 +205,12 @@ pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io:
 
 /// Returns a path to this program that works even if its file was replaced.
 pub(crate) fn own_path() -> io::Result<std::path::PathBuf> {
-    if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+    let link = std::path::Path::new("/proc/self/exe");
+    if link.is_symlink() {
+        return Ok(link.into());
+    }
+    // A chroot may have no `/proc`. Then only the name with which this program was started is left.
+    std::env::current_exe().or_else(|error| std::env::args_os().next().map(Into::into).ok_or(error))
 }
 
 fn pid(child: &Child) -> io::Result<Pid> {

@@ -33,6 +33,10 @@ impl Signals {
     /// command inherits these as ignored, too.
     pub(crate) fn catch() -> io::Result<Self> {
         let ignored = ignored();
+        if ignored & bit(Signal::XFSZ) == 0 {
+            // With a handler, a write beyond `ulimit -f` fails instead of killing this process. The handler stays after the drop.
+            drop(unix::signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?);
+        }
         let wanted = FORWARDED.into_iter().filter(|signal| ignored & bit(*signal) == 0);
         let caught = wanted.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
         Ok(Self { caught: caught.collect::<io::Result<_>>()? })
@@ -72,6 +76,7 @@ pub(super) fn asks_to_end(signal: Signal) -> bool {
 
 /// Stops this process, as SIGTSTP does if it isn't caught.
 pub(crate) fn stop_self() {
+    crate::stderr::flush();
     // If this fails, the process simply continues.
     let _ = rustix::process::kill_process(rustix::process::getpid(), Signal::STOP);
 }

@@ -88,8 +88,9 @@ impl Terminal {
             return;
         }
         self.take_back();
+        // `Drain` would wait for the terminal's output, which Ctrl-S can stop for any time.
         if let Some(settings) = &self.settings
-            && let Err(error) = tcsetattr(&self.device, OptionalActions::Drain, settings)
+            && let Err(error) = tcsetattr(&self.device, OptionalActions::Now, settings)
         {
             tracing::debug!(%error, "could not restore the settings of the terminal");
         }
@@ -113,6 +114,7 @@ fn sigttou() -> SigSet {
 
 /// Stops this process and the rest of its process group, for example a script that runs it. Returns after SIGCONT.
 pub(super) fn stop_own_group() {
+    crate::stderr::flush();
     signal_own_group(Signal::STOP);
 }
 

@@ -40,7 +40,12 @@ pub(crate) struct ElectArgs {
     #[command(flatten)]
     pub(crate) run: RunLockedArgs,
     /// Command to run and its arguments, without a shell
-    #[arg(trailing_var_arg = true, required_unless_present = "observe", value_name = "COMMAND")]
+    #[arg(
+        trailing_var_arg = true,
+        required_unless_present = "observe",
+        group = "job",
+        value_name = "COMMAND"
+    )]
     pub(crate) command: Vec<OsString>,
 }
 
@@ -80,6 +85,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
         command: &arguments.command,
         grant_verb: "leads",
         restart: arguments.restart,
+        is_silent: false,
     };
     run_locked::run(globals, &plan, &arguments.run).await
 }
@@ -89,6 +95,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
 async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Result<Exit, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    crate::watchdog::start()?;
     let client = client(globals)?;
     let mut observer = client.election(name.clone()).observe();
     let mut shown = 0;

@@ -1,8 +1,10 @@
 //! `palisade lock`: runs a command while holding one or more locks.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 
 use anyhow::anyhow;
+use clap::builder::FalseyValueParser;
 use clap::{ArgAction, Args};
 use palisade_client::Part;
 use palisade_core::ids::LockName;
@@ -17,6 +19,7 @@ use crate::exit::Exit;
 #[command(
     override_usage = "palisade lock [OPTIONS] NAME COMMAND [ARGUMENT]...
        palisade lock [OPTIONS] NAME... -- COMMAND [ARGUMENT]...
+       palisade lock [OPTIONS] NAME -c TEXT
        palisade lock [OPTIONS] NAME",
     after_help = EXIT_CODES,
     after_long_help = LOCK_HELP
@@ -30,6 +33,9 @@ pub(crate) struct LockArgs {
     /// Shared holders that overlap in time have the same token, so use this mode for reads only.
     #[arg(short, long, conflicts_with_all = ["capacity", "slots"])]
     pub(crate) shared: bool,
+    /// Acquire the lock in exclusive mode, which is the default
+    #[arg(short = 'x', short_alias = 'e', long, conflicts_with = "shared", hide_short_help = true)]
+    exclusive: bool,
     /// Number of slots of the semaphore; must be the same for all its users
     #[arg(long, value_name = "SLOTS", hide_short_help = true)]
     pub(crate) capacity: Option<u32>,
@@ -40,7 +46,7 @@ pub(crate) struct LockArgs {
     #[arg(
         long,
         conflicts_with = "slots",
-        requires = "command",
+        requires = "job",
         hide_short_help = true,
         help_heading = "Command"
     )]
@@ -48,10 +54,23 @@ pub(crate) struct LockArgs {
     /// Text that others can read about this holder, for example its address (up to 4 KiB)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) metadata: String,
+    /// Report the grant, or a lock that is busy, even if stderr isn't a terminal
+    #[arg(long, env = "PALISADE_ANNOUNCE", value_parser = FalseyValueParser::new(), hide_short_help = true)]
+    announce: bool,
     #[command(flatten)]
     pub(crate) run: RunLockedArgs,
+    /// Text to run with $SHELL -c, instead of a command
+    #[arg(
+        short = 'c',
+        long = "command",
+        value_name = "TEXT",
+        group = "job",
+        hide_short_help = true,
+        help_heading = "Command"
+    )]
+    shell_text: Option<OsString>,
     /// Command to run and its arguments, without a shell [default: hold the lock until Ctrl-C]
-    #[arg(last = true, value_name = "COMMAND")]
+    #[arg(last = true, group = "job", value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
@@ -67,6 +86,9 @@ Examples:
   palisade lock nightly
 
 Without a command, palisade holds the lock until you press Ctrl-C.
+
+Like flock, palisade prints only errors and warnings if stderr isn't a terminal, so cron sends no mail. To see grants and
+busy locks in a log, add --announce.
 
 If -- appears anywhere, everything before it belongs to palisade. So write -- before a command that has a -- itself:
 palisade lock nightly -- git log -- README.md
@@ -135,6 +157,13 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         }
         Ok((name, part))
     });
+    let shell =
+        std::env::var_os("SHELL").filter(|shell| !shell.is_empty()).unwrap_or_else(|| "/bin/sh".into());
+    let command = arguments
+        .shell_text
+        .clone()
+        .map_or_else(|| arguments.command.clone(), |text| vec![shell, "-c".into(), text]);
+    let is_watched = io::stderr().is_terminal() || arguments.announce || globals.verbose > 0;
     let plan = LockPlan {
         display_names: arguments.names.join(", "),
         parts: parts.collect::<Result<_, Failure>>()?,
@@ -142,9 +171,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         semaphore: arguments.capacity.is_some_and(|slots| slots > 1),
         metadata: &arguments.metadata,
         checkpoint: arguments.checkpoint,
-        command: &arguments.command,
+        command: &command,
         grant_verb: "acquired",
         restart: false,
+        is_silent: !is_watched && !command.is_empty(),
     };
     run_locked::run(globals, &plan, &arguments.run).await
 }

@@ -35,6 +35,7 @@ pub(super) async fn repeat(
     };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    crate::watchdog::start()?;
     let mut stdout_closed = pin!(stdout_closed());
     let output = Output::repeated(globals);
     loop {

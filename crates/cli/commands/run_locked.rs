@@ -59,6 +59,8 @@ pub(super) struct LockPlan<'a> {
     pub(super) grant_verb: &'static str,
     /// If set, a lost lock is acquired again, and the command starts again.
     pub(super) restart: bool,
+    /// If set, neither a grant nor a lock that is busy is reported. Cron would send each message as a mail.
+    pub(super) is_silent: bool,
 }
 
 /// Carries out the plan and returns the exit code. With `plan.restart`, starts over whenever the lock was lost.
@@ -118,16 +120,19 @@ async fn run_once(
         Err(error) => {
             // If no node responds in this time, the cluster ends the session when its lease expires.
             let _ = timeout(CLOSE_MAX, client.close()).await;
-            return not_acquired(options, error);
+            return not_acquired(plan, options, error);
         }
     };
-    if !globals.quiet {
+    if !globals.quiet && !plan.is_silent {
         let waited = span(SystemClock.now().since(started));
         let (token, lease) = (first_token(&guards), span(options.ttl));
         let (verb, names) = (plan.grant_verb, &plan.display_names);
         say!("palisade: {verb} {names}, token {token}, lease {lease}, waited {waited}");
+    }
+    if !globals.quiet {
         warn_about_overlap(plan, options, &guards);
     }
+    crate::stderr::flushed().await;
 
     let work = Work { globals, context: &context, plan, options, session: &session, guards: &guards };
     let ended = match work.run(signals).await {
@@ -226,13 +231,15 @@ fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &Gua
 }
 
 /// Returns the exit code of `--conflict-exit-code` if the lock wasn't free in time, and a `Failure` for all other errors.
-fn not_acquired(options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Failure> {
+fn not_acquired(plan: &LockPlan<'_>, options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Failure> {
     match error {
         AcquireError::Held { .. }
         | AcquireError::HasWaiters { .. }
         | AcquireError::InLockDelay { .. }
         | AcquireError::TimedOut { .. } => {
-            say!("palisade: {error}");
+            if !plan.is_silent {
+                say!("palisade: {error}");
+            }
             Ok(Exit::from_code(options.conflict_exit_code))
         }
         AcquireError::SessionLost(_) | AcquireError::Unavailable { .. } => {

@@ -4,6 +4,7 @@
 
 mod admin;
 mod bench;
+mod blocked_output;
 mod conform;
 mod demo;
 mod display;
@@ -13,6 +14,7 @@ mod elect;
 mod exec_child;
 mod failing_stderr;
 mod lock_codes;
+mod lock_cron;
 mod lock_environment;
 mod lock_loss;
 mod lock_messages;

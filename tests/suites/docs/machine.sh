@@ -8,6 +8,8 @@
 path_without_programs=$REPOSITORY/tests/suites/docs/bin:$PATH:/usr/sbin
 export PATH=$PROGRAMS:$PROGRAMS/examples:$path_without_programs
 export XDG_CONFIG_HOME=$PWD/.config
+# A reader has a terminal, but this shell has a pipe.
+export PALISADE_ANNOUNCE=1
 unset PALISADE_CONTEXT PALISADE_ENDPOINTS
 ip link set lo up
 hostname host-1

@@ -142,6 +142,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
         let drawn = std::fs::write(path, svg::draw(&recording));
         drawn.with_context(|| format!("could not write {}", path.display())).map_err(failed)?;
     }
+    crate::watchdog::start()?;
     Output::new(globals).report(
         "palisade.demo/1",
         |output| render::page(&recording, width(), &|tone, word| output.paint(tone, word)),

@@ -151,6 +151,6 @@ fn print_examples(arguments: &DevArgs, context: &DevContext, endpoint: &str) {
   console: {console}
 "
     );
-    // The cluster works even if stdout is closed.
-    let _ = io::stdout().lock().write_all(text.as_bytes());
+    // The nodes run on this thread, and must work even if stdout is closed or blocked.
+    std::thread::spawn(move || io::stdout().lock().write_all(text.as_bytes()));
 }

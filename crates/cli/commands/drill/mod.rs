@@ -125,15 +125,17 @@ pub(crate) async fn run(globals: &Globals, arguments: &DrillArgs) -> Result<Exit
         _ = terminate.recv() => return Ok(Exit::signalled(Signal::TERM.as_raw())),
         _ = interrupt.recv() => return Ok(Exit::signalled(Signal::INT.as_raw())),
     };
+    crate::watchdog::start()?;
     Output::new(globals).report("palisade.drill/1", |output| report.to_text(output), || report.to_json())?;
     Ok(report.exit())
 }
 
 async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failure> {
     check_reachable(globals).await?;
-    let log = |text: String| {
+    let log = async |text: String| {
         if !globals.quiet {
             say!("palisade: {text}");
+            crate::stderr::flushed().await;
         }
     };
     let (lock, limit) = (&arguments.name, arguments.run_timeout);
@@ -155,7 +157,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
         // This is a placeholder until the runs have ended.
         verdict: Verdict::Inconclusive(String::new()),
     };
-    log(format!("the first holder acquired {lock}, token {}", env.token));
+    log(format!("the first holder acquired {lock}, token {}", env.token)).await;
     let mut first_run = Run::start("first", &arguments.command, env, globals.quiet)?;
     let condition =
         arguments.when.clone().map_or(StopCondition::Time(arguments.after), StopCondition::Output);
@@ -174,16 +176,19 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
     log(match stopped {
         StopReason::Itself => "the first run stopped itself; froze its holder as well".to_owned(),
         StopReason::Time | StopReason::Output => "stopped the first run and froze its holder".to_owned(),
-    });
+    })
+    .await;
 
     let (second, env) =
         SecondHolder::acquire(config(SECOND_CLIENT, SECOND_TTL)?, lock.clone(), limit).await?;
     report.second = Some(env.token);
-    log(format!("the lease expired; the second holder acquired {lock}, token {}", env.token));
+    log(format!("the lease expired; the second holder acquired {lock}, token {}", env.token)).await;
     let ended = Run::start("second", &arguments.command, env, globals.quiet)?.end(limit).await?;
     let second_ended = console::now();
     report.verdict = match ended {
-        None => Verdict::Inconclusive(format!("the second run didn't end within {limit:?}")),
+        None => Verdict::Inconclusive(format!(
+            "the second run didn't end within {limit:?}. It may be waiting for a transaction or a file lock of the frozen run"
+        )),
         Some(ended) if !ended.status.success() => Verdict::Inconclusive(format!(
             "the second run failed ({}), although its token is current. A resource that rejects everything proves nothing",
             ended.status
@@ -192,7 +197,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
             Verdict::Inconclusive("the second holder lost the lock during its run".to_owned())
         }
         Some(_) => {
-            log("the second run ended; the first one continues".to_owned());
+            log("the second run ended; the first one continues".to_owned()).await;
             first_run.resume()?;
             judge_late_write(arguments, first_run).await?
         }
@@ -203,7 +208,7 @@ async fn drill(globals: &Globals, arguments: &DrillArgs) -> Result<Report, Failu
     let config = client_config(globals, None)?;
     let overview = console::find_overview(&config.context.context).await;
     if let Err(error) = timeline::report_writes(config, lock, &report, ends).await {
-        log(format!("could not add the writes to the timeline: {error}"));
+        log(format!("could not add the writes to the timeline: {error}")).await;
     }
     report.console = overview.map(|overview| console::timeline(&overview, lock, began..console::now()));
     Ok(report)

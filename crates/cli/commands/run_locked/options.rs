@@ -15,11 +15,11 @@ Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 p
 /// Options of `palisade lock` and `palisade elect`.
 #[derive(Debug, Args)]
 pub(crate) struct RunLockedArgs {
-    /// Give up after this time, for example 30s or 1m30s; 0s means don't wait [default: wait forever]
-    #[arg(short, long, value_name = "DURATION", value_parser = duration, conflicts_with = "nonblock")]
+    /// Give up after this time, for example 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
+    #[arg(short, long, value_name = "DURATION", value_parser = seconds_or_duration, conflicts_with = "nonblock")]
     pub(crate) wait: Option<Duration>,
     /// Fail immediately if the lock is not free
-    #[arg(short, long)]
+    #[arg(short, long, aliases = ["nb", "nonblocking"])]
     pub(crate) nonblock: bool,
     /// Exit code if the lock was not acquired in time
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = Exit::NOT_ACQUIRED.code(), hide_short_help = true)]
@@ -41,7 +41,7 @@ pub(crate) struct RunLockedArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true, help_heading = "Command")]
     pub(crate) hold_max: Option<Duration>,
     /// Stop the command if it doesn't touch $PALISADE_PROGRESS_FILE for this time [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "command", hide_short_help = true, help_heading = "Command")]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job", hide_short_help = true, help_heading = "Command")]
     pub(crate) progress_timeout: Option<Duration>,
     /// Time between SIGTERM and SIGKILL when the command must be stopped
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s", hide_short_help = true, help_heading = "Command")]
@@ -52,4 +52,9 @@ pub(crate) struct RunLockedArgs {
     /// Name shown as the holder [default: host name and process ID]
     #[arg(long, value_name = "NAME", env = "PALISADE_CLIENT_NAME", hide_short_help = true)]
     pub(crate) client_name: Option<String>,
+}
+
+/// Parses a duration. A plain number means seconds, as in `flock -w 30`.
+fn seconds_or_duration(text: &str) -> Result<Duration, String> {
+    if text.parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
 }

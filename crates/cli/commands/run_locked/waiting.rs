@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use palisade_client::Client;
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::LockPlan;
 use crate::args::Globals;
 use crate::commands::view;
+use crate::stderr::{self, Lines};
 
 /// Time before the line appears. If the lock is granted sooner, nothing is shown.
 const FIRST_AFTER: Duration = Duration::from_millis(300);
@@ -74,8 +75,7 @@ impl StatusLine {
         let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
         let columns = if columns == 0 { COLUMNS } else { columns };
         let text: String = text.chars().take(columns - 1).collect();
-        // If the terminal is gone, the wait continues without it.
-        let _ = io::stderr().lock().write_all(format!("\r\x1b[K{text}").as_bytes());
+        stderr::write(Lines::Messages, format!("\r\x1b[K{text}").as_bytes());
     }
 }
 

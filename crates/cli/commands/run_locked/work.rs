@@ -61,14 +61,26 @@ impl Work<'_> {
             Ok(started) => started,
             Err(error) => return not_started(&error),
         };
+        if let Some(error) = exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet) {
+            say!("palisade: warning: PALISADE_SEQUENCER_FILE isn't set: {error}");
+        }
         let held = || self.guards.check().is_ok();
         let lost = wait_until_lost(self.session, self.guards);
-        let ended = tokio::select! {
+        let mut ended = tokio::select! {
             ended = child::watch(child, &program, exposed, signals, Terminal::open(), lost, held) => ended?,
             never = self.report_progress(&files) => match never {},
         };
-        if ended.survivors == 0 && held() {
-            self.save_checkpoint(&files).await;
+        if ended.survivors == 0
+            && ended.exit != Exit::LOST
+            && let Err(error) = self.save_checkpoint(&files).await
+        {
+            say!(
+                "palisade: could not save the checkpoint, so the next holder may get the previous one: {error}"
+            );
+            // If the command has failed, its own exit code says more.
+            if ended.exit == Exit::OK {
+                ended.exit = Exit::FAILED;
+            }
         }
         Ok(ended)
     }
@@ -138,17 +150,13 @@ impl Work<'_> {
     }
 
     /// Saves the command's checkpoint for the next holder.
-    async fn save_checkpoint(&self, files: &CommandFiles) {
-        let checkpoint = match files.new_checkpoint() {
-            Ok(Some(checkpoint)) => checkpoint,
-            Ok(None) => return,
-            Err(error) => return say!("palisade: could not read the checkpoint: {error}"),
-        };
+    async fn save_checkpoint(&self, files: &CommandFiles) -> anyhow::Result<()> {
         // `--checkpoint` can't be used with several locks or slots, so there is only one guard.
-        let Some(guard) = self.guards.guards().next() else { return };
-        if let Err(error) = guard.save_checkpoint(&checkpoint).await {
-            say!("palisade: could not save the checkpoint: {error}");
-        }
+        let (Some(checkpoint), Some(guard)) = (files.new_checkpoint()?, self.guards.guards().next()) else {
+            return Ok(());
+        };
+        guard.check()?;
+        Ok(guard.save_checkpoint(&checkpoint).await?)
     }
 }
 

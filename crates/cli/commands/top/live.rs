@@ -62,6 +62,7 @@ pub(super) async fn run(
         .collect::<Result<Vec<_>, _>>()?;
     let mut suspended = signal(SignalKind::from_raw(SignalNumber::TSTP.as_raw()))?;
     let mut resized = signal(SignalKind::window_change())?;
+    crate::watchdog::start()?;
     let mut screen = FullScreen::enter()?;
     let mut keys = terminal::keys()?;
     let mut view = View::new(Output::new(globals), arguments.limit);

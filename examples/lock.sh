@@ -6,16 +6,21 @@
 # It uses the first node of the context file in PALISADE_CONTEXT, or of the selected context.
 context() { jq -r "$1" "${PALISADE_CONTEXT:-${XDG_CONFIG_HOME:-$HOME/.config}/palisade/current.json}"; }
 URL=https://$(context '.endpoints[0]') || exit 1
-AUTHORITY=$(mktemp) KEY=$(openssl rand -hex 16) SECONDS=0
+AUTHORITY=$(mktemp) RESPONSE=$(mktemp) KEY=$(openssl rand -hex 16) SECONDS=0
 context .authority >"$AUTHORITY"
 # The access token and the secret session key reach curl through pipes, because other users can read the arguments of a process.
+# The response goes to a file, which curl empties before each attempt. Its stdout would also have those of the failed attempts.
 call() {
-    curl -sS --fail-with-body --retry 5 --retry-connrefused --cacert "$AUTHORITY" \
+    curl -sS --fail-with-body --retry 5 --retry-connrefused --cacert "$AUTHORITY" -o "$RESPONSE" \
         -H @<(context '"Authorization: Bearer " + .token') --json @- "$URL/v1/$1" <<<"$2"
 }
-trap 'call unlock "{\"key\":\"$KEY\"}" >/dev/null; rm "$AUTHORITY"' EXIT
+trap 'call unlock "{\"key\":\"$KEY\"}"; rm "$AUTHORITY" "$RESPONSE"' EXIT
 # With this trap, bash waits for the command before it exits. Otherwise a signal would release the lock while the command runs.
 trap 'exit 143' TERM HUP
-grant=$(call lock "{\"key\":\"$KEY\",\"lock\":\"nightly\",\"wait_ms\":60000,\"ttl_ms\":600000}") || { echo "$grant" >&2; exit 1; }
+call lock "{\"key\":\"$KEY\",\"lock\":\"nightly\",\"wait_ms\":60000,\"ttl_ms\":600000}" || { cat "$RESPONSE" >&2; exit 1; }
+TOKEN=$(jq -e .token "$RESPONSE") || exit 1
 # safe_ms counts from when the request was sent, so subtract the time since then. Bash's SECONDS is rounded, so subtract 1 s more.
-TOKEN=$(jq .token <<<"$grant") timeout -s KILL "$(jq ".safe_ms / 1000 - $SECONDS - 1 | floor" <<<"$grant")" "$@"
+SAFE=$(jq ".safe_ms / 1000 - $SECONDS - 1 | floor" "$RESPONSE")
+# For `timeout`, 0 would mean no limit.
+[ "$SAFE" -gt 0 ] || exit 1
+TOKEN=$TOKEN timeout -s KILL "$SAFE" "$@"

@@ -3,10 +3,13 @@
 //! Both are in `crates/fence/examples`. In each test, one process is paused until its lease has expired, a second one gets the
 //! lock and writes, and then the first one continues. Each example is tested with its fence and without it.
 //!
-//! Needs: PostgreSQL.
+//! `lock_script.rs` tests `examples/lock.sh` during an outage.
+//!
+//! Needs: PostgreSQL, `curl`, `jq` and `openssl`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod compaction;
+mod lock_script;
 mod payout;
 #[path = "../stores/server.rs"]
 #[allow(dead_code, reason = "the suite `stores` uses the rest")]

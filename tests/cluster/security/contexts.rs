@@ -119,9 +119,10 @@ async fn dev_is_secure_and_needs_no_export() {
 async fn dev_leaves_other_contexts_unchanged() {
     let (_turn, user) = (Turn::wait(), User::new());
     user.run("key new cluster.key");
-    // The user has selected a context of their own. In the second pass, it even has the name that `palisade dev` uses.
+    // The user has selected a context of their own. In the second pass, it even has the name that `palisade dev` uses. Its
+    // endpoint is a closed local port, like that of a tunnel that is down.
     for name in ["production", "dev"] {
-        user.run(&format!("context new {name} --key cluster.key --endpoints 10.0.0.1:7170"));
+        user.run(&format!("context new {name} --key cluster.key --endpoints 127.0.0.1:1"));
         let before = user.run("context show");
         let dev = user.dev("").await;
         user.run(&format!("--context {} {STATUS}", dev.export.as_ref().unwrap()));

@@ -3,11 +3,13 @@
 //! It saves the context as "dev" in the user's folder and selects it, so that `palisade lock` works without options. If that
 //! would displace a context of another cluster, the user is told to set `PALISADE_CONTEXT` instead.
 
+use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use palisade_client::{Context, ContextFolder};
+use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::commands::context::{overriding_variable, store};
@@ -63,6 +65,7 @@ impl Drop for DevContext {
         // The user may have replaced the file in the meantime.
         if Context::read(&self.path).is_ok_and(|found| found == self.context) {
             let _ = store::remove(&self.path);
+            let _ = fs::remove_file(marker_of(&self.path));
         }
     }
 }
@@ -72,18 +75,31 @@ fn write_named(context: &Context) -> anyhow::Result<ContextFolder> {
     let path = folder.file(NAME);
     ensure!(!path.exists() || is_abandoned(&path, context), "{} belongs to another cluster", path.display());
     store::write(&path, context)?;
+    // Without the marker, a later `palisade dev` merely keeps this file.
+    let _ = fs::write(marker_of(&path), fingerprint(context));
     Ok(folder)
 }
 
-/// Returns whether a killed `palisade dev` has left this file behind. That is assumed if each of its endpoints is a closed port
-/// on this machine, or now belongs to this cluster (`own`).
+/// Returns the file that shows that `palisade dev` wrote this context. It can't be a field, because released clients refuse those
+/// that they don't know.
+fn marker_of(path: &Path) -> PathBuf {
+    path.with_extension("written-by-dev")
+}
+
+fn fingerprint(context: &Context) -> Vec<u8> {
+    Sha256::digest(context.to_json()).to_vec()
+}
+
+/// Returns whether a killed `palisade dev` has left this file behind. Then it has a matching marker, and each of its endpoints is
+/// a closed port on this machine, or now belongs to this cluster (`own`).
 fn is_abandoned(path: &Path, own: &Context) -> bool {
     let is_gone = |endpoint: &String| {
         let is_closed =
             |address: SocketAddr| address.ip().is_loopback() && TcpStream::connect(address).is_err();
         own.endpoints.contains(endpoint) || endpoint.parse().is_ok_and(is_closed)
     };
-    Context::read(path).is_ok_and(|old| old.endpoints.iter().all(is_gone))
+    let is_marked = |old: &Context| fs::read(marker_of(path)).is_ok_and(|marker| marker == fingerprint(old));
+    Context::read(path).is_ok_and(|old| is_marked(&old) && old.endpoints.iter().all(is_gone))
 }
 
 /// Selects the context "dev". Returns an error with the reason if commands won't use it by default.

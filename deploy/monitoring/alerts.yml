@@ -43,7 +43,7 @@ groups:
           description: Run `palisade incidents --since 1h` to find the process, and stop it.
 
       - alert: PalisadeInvalidSequencers
-        expr: sum by (job, reason) (increase(palisade_resource_rejections_total{reason=~"forged|wrong_cluster|wrong_lock"}[10m])) > 0
+        expr: sum by (job, reason) (increase(palisade_resource_rejections_total{reason=~"forged|unknown_key|wrong_cluster|wrong_lock"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: A resource rejected a sequencer with the reason {{ $labels.reason }}.

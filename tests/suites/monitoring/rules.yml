@@ -45,6 +45,13 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeWritesRejected"}', value: 1}]}
       - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeInvalidSequencers"}', value: 1}]}
 
+  - name: a sequencer with an unknown key fires an alert
+    interval: 1m
+    input_series:
+      - {series: 'palisade_resource_rejections_total{job="palisade", instance="n1", reason="unknown_key"}', values: 0 0 1+0x3}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeInvalidSequencers"}', value: 1}]}
+
   - name: a short rejection storm fires no alert
     interval: 15s
     input_series:

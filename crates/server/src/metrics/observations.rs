@@ -67,6 +67,10 @@ impl Metrics {
                 Event::Lock(LockEvent::HoldEnded { ended, .. }) => {
                     freed = true;
                     self.holds_ended.add(hold_end::of(*ended), 1);
+                    // The HTTP call `unlock` releases by closing its session.
+                    if matches!(ended, EndReason::Released | EndReason::Closed) {
+                        self.releases.add("released", 1);
+                    }
                 }
                 Event::Lock(LockEvent::WaitEnded { ended: EndReason::Deadlocked, .. }) => {
                     // A grant completed the cycle, so the youngest waiter failed.
@@ -87,9 +91,7 @@ impl Metrics {
         }
         // A repeated release gets the same reply as the first one, but ends no hold.
         match (command, &applied.reply) {
-            (Command::Release(_), Reply::Released(_)) => {
-                self.releases.add(if freed { "released" } else { "repeated" }, 1);
-            }
+            (Command::Release(_), Reply::Released(_)) => self.releases.add("repeated", u64::from(!freed)),
             (Command::Release(_), _) => self.releases.add("not_held", 1),
             _ => {}
         }

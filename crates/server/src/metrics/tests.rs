@@ -70,6 +70,15 @@ fn releases_are_counted_by_their_result() {
     metrics.applied(&release, &applied(late, Vec::new()));
     let releases = ["released", "repeated", "not_held"].map(|result| metrics.releases.count(result));
     assert_eq!(releases, [1, 1, 1]);
+    // `unlock` closes the session, and an expiry is no release.
+    for ended in [EndReason::Closed, EndReason::Expired] {
+        let lock = LockName::new("orders/7").expect("a valid name");
+        let held =
+            LockEvent::HoldEnded { acquisition: acquisition(), lock, slot: Slot(0), token: token(), ended };
+        let other = Command::Cancel(Cancel { acquisition: acquisition() });
+        metrics.applied(&other, &applied(Reply::Released(ended), vec![Event::Lock(held)]));
+    }
+    assert_eq!(metrics.releases.count("released"), 2);
     assert_eq!(["immediate", "waited"].map(|reason| metrics.grants.count(reason)), [0, 1]);
 }
 

@@ -219,8 +219,11 @@ impl Coordinator {
         let mut not_renewed = Vec::new();
         for (session, activity) in renewals {
             match activity {
-                // The session may have ended meanwhile.
-                Some(_) if clock.deadline(session).is_none() => not_renewed.push(session),
+                // The session may have ended meanwhile, or its expiry may have been proposed.
+                Some(activity) if !clock.can_confirm(session) => {
+                    clock.end_activity(activity, false);
+                    not_renewed.push(session);
+                }
                 Some(activity) => clock.end_activity(activity, renewed),
                 None => not_renewed.push(session),
             }

@@ -275,6 +275,15 @@ impl LeaseClock {
         self.timers.sessions.get(&session).map(|lease| lease.deadline.at)
     }
 
+    /// Returns whether a pending keepalive of the session may still be confirmed. It delays the expiry for at most `PENDING_MAX`,
+    /// so a slow one can outlast the proposal of the expiry. For a lease that is kept in the log, the order of the entries decides.
+    pub(crate) fn can_confirm(&self, session: SessionId) -> bool {
+        self.timers
+            .sessions
+            .get(&session)
+            .is_some_and(|lease| lease.expiring.is_none() || self.is_kept_in_log(session))
+    }
+
     /// Returns how much later than scheduled a keepalive arrives `now`, as a fraction of the TTL. Only a metric uses this.
     ///
     /// Returns `None` if the keepalive is on time, and for TTLs above a minute. Such a lease can begin with less than its full

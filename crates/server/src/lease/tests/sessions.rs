@@ -91,6 +91,17 @@ fn a_repeated_open_renews_the_lease() {
 }
 
 #[test]
+fn keepalive_that_outlasts_the_expiry_is_not_confirmed() {
+    let mut leader = Leader::ready();
+    let session = leader.open();
+    let _pending = leader.clock.begin_activity(session, leader.now);
+    assert!(leader.clock.can_confirm(session));
+    leader.advance(2 * LEASE);
+    assert_eq!(expired(&leader.due()), [session]);
+    assert!(!leader.clock.can_confirm(session));
+}
+
+#[test]
 fn an_expiring_session_is_refused() {
     let mut leader = Leader::ready();
     let session = leader.open();

@@ -15,10 +15,10 @@ use palisade_proto::v1::{self, restore_result::Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use super::Failure;
 use super::backup_file::BackupFile;
 use super::confirm::confirm;
 use super::endpoints::connect;
+use super::{Failure, view};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, table};
@@ -62,6 +62,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
         arguments.check_origin(path, &file.header, &cluster)?;
     }
     let (items, lines) = newest_items(&files);
+    // An old backup revives access that was revoked since, so the admin must see who gets it.
+    let age = view::ago(files.iter().map(|file| file.header.last_command_at_us).max().unwrap_or_default());
     let (mut counts, mut sent) = (BTreeMap::<_, Counts>::new(), 0);
     while sent < lines.len() {
         let batch = first_batch(&lines[sent..]);
@@ -70,6 +72,12 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
         })?;
         for (item, result) in items[sent..].iter().zip(results) {
             counts.entry(kind_of(item)).or_default().add(item, &result);
+            if let ItemValue::Principal(name, Some(account)) = &item.value
+                && account.credential.is_some()
+                && result.kind() == Kind::Restored
+            {
+                say!("palisade: {name} has access again, as in a backup whose last change is {age} old");
+            }
         }
         sent += batch.len();
     }

@@ -25,6 +25,7 @@ mod replica;
 mod run_in_background;
 mod runtime;
 mod snapshot_data;
+mod snapshot_repair;
 pub mod snapshot_store;
 mod state_hash;
 mod state_machine;

@@ -134,6 +134,15 @@ impl FileSnapshots {
         unpack(bytes).map_err(|source| OpenError::decode(path, source))
     }
 
+    /// Keeps only this number of the newest snapshots.
+    fn remove_all_but(&self, kept: usize) -> Result<(), OpenError> {
+        for old in self.indexes()?.iter().rev().skip(kept) {
+            let old = self.file_path(*old);
+            fs::remove_file(&old).map_err(|source| OpenError::io(&old, source))?;
+        }
+        Ok(())
+    }
+
     fn write(&self, path: &Path, write: WriteSnapshot<'_>) -> io::Result<()> {
         let mut blocks = BlockWriter::begin(palisade_host::create_private(path)?)?;
         write(&mut blocks)?;
@@ -161,8 +170,10 @@ impl BlockWriter {
         self.len += self.block.len() as u64;
         let checksum = crc32fast::hash(&self.block);
         self.block.extend_from_slice(&checksum.to_le_bytes());
-        self.file.write_all(&self.block)?;
+        // The block must be empty even after an error, because a buffered writer in front of this one writes again when it is dropped.
+        let written = self.file.write_all(&self.block);
         self.block.clear();
+        written?;
         self.blocks += 1;
         if self.blocks.is_multiple_of(SYNC_BLOCKS) { self.file.sync_data() } else { Ok(()) }
     }
@@ -214,15 +225,17 @@ impl SnapshotStore for FileSnapshots {
     fn save(&self, index: u64, write: WriteSnapshot<'_>) -> Result<(), OpenError> {
         let path = self.file_path(index);
         let temporary = path.with_extension("tmp");
-        self.write(&temporary, write).map_err(|source| OpenError::io(&temporary, source))?;
+        if let Err(source) = self.write(&temporary, write) {
+            // The log needs the space more. The error to report is the first one.
+            let _ = fs::remove_file(&temporary);
+            if source.kind() == io::ErrorKind::StorageFull {
+                let _ = self.remove_all_but(1);
+            }
+            return Err(OpenError::io(&temporary, source));
+        }
         let renamed = fs::rename(&temporary, &path).and_then(|()| File::open(&self.dir)?.sync_all());
         renamed.map_err(|source| OpenError::io(&path, source))?;
-        let indexes = self.indexes()?;
-        for old in indexes.iter().rev().skip(KEPT) {
-            let old = self.file_path(*old);
-            fs::remove_file(&old).map_err(|source| OpenError::io(&old, source))?;
-        }
-        Ok(())
+        self.remove_all_but(KEPT)
     }
 
     fn blocks(&self) -> bool {

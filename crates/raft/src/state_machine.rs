@@ -30,6 +30,7 @@ use crate::network::credentials::Credentials;
 use crate::replica::{Committed, Observer};
 use crate::run_in_background::run_in_background;
 use crate::snapshot_data::SnapshotData;
+use crate::snapshot_repair::WatchedSnapshots;
 use crate::snapshot_store::SnapshotStore;
 use crate::types::{ApplyResult, EncodedCommand, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::version::TooOld;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     /// Set when an entry or a snapshot has a cluster version that this program doesn't support. This is a separate
     /// channel, because an error that passes through openraft keeps only its text and loses its type.
     pub(crate) too_old: watch::Sender<Option<TooOld>>,
+    pub(crate) snapshots: Arc<WatchedSnapshots>,
 }
 
 impl Shared {
@@ -61,7 +63,7 @@ pub(crate) struct StateMachine {
     /// The mutex is never locked, only accessed with `get_mut`. It exists because openraft requires a `Sync` state
     /// machine, and an observer doesn't have to be `Sync`.
     observer: Mutex<Box<dyn Observer>>,
-    store: Arc<dyn SnapshotStore>,
+    store: Arc<WatchedSnapshots>,
     credentials: Arc<Credentials>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -76,6 +78,7 @@ impl StateMachine {
         mut observer: Box<dyn Observer>,
         credentials: Arc<Credentials>,
     ) -> Result<(Self, Arc<Shared>), OpenError> {
+        let store = WatchedSnapshots::new(store);
         let (path, reader) = (store.path(), store.clone());
         let found = run_in_background(store.blocks(), move || {
             let Some(bytes) = reader.newest()? else { return Ok(None) };
@@ -90,8 +93,12 @@ impl StateMachine {
         }
         credentials.record(&table, &meta.last_membership);
         let (applied, _) = watch::channel(meta.last_log_id.map_or(0, |id| id.index));
-        let shared =
-            Arc::new(Shared { table: Mutex::new(table), applied, too_old: watch::Sender::new(None) });
+        let shared = Arc::new(Shared {
+            table: Mutex::new(table),
+            applied,
+            too_old: watch::Sender::new(None),
+            snapshots: store.clone(),
+        });
         let machine = Self {
             shared: shared.clone(),
             observer: Mutex::new(observer),
@@ -167,17 +174,15 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         let snapshot = snapshot.bytes().await?;
-        let store = self.store.clone();
-        let saved = run_in_background(self.store.blocks(), move || {
-            let (found, table) = decode_snapshot(&snapshot).map_err(io::Error::other)?;
-            let mut write = |to: &mut dyn Write| to.write_all(&snapshot);
-            store.save(index_of(&found), &mut write).map_err(io::Error::other)?;
-            Ok::<_, io::Error>((found, table))
-        });
-        let (found, table) = saved.await??;
+        let bytes = snapshot.clone();
+        let decoded = run_in_background(self.store.blocks(), move || decode_snapshot(&bytes));
+        let (found, table) = decoded.await?.map_err(io::Error::other)?;
         if found != *meta {
             return Err(io::Error::other("the snapshot covers other entries than its sender announced"));
         }
+        self.store
+            .save_patiently(index_of(&found), move |to: &mut dyn Write| to.write_all(&snapshot))
+            .await?;
         self.credentials.record(&table, &found.last_membership);
         *self.newest_snapshot.lock() = Some(found.clone());
         self.applied = found.last_log_id;
@@ -206,7 +211,7 @@ pub(crate) struct SnapshotBuilder {
     meta: SnapshotMeta,
     /// `None` after `build_snapshot` has taken it.
     table: Option<LockTable>,
-    store: Arc<dyn SnapshotStore>,
+    store: Arc<WatchedSnapshots>,
     newest: Arc<Mutex<Option<SnapshotMeta>>>,
 }
 
@@ -214,19 +219,15 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (meta, store, newest) = (self.meta.clone(), self.store.clone(), self.newest.clone());
+        let (meta, written) = (self.meta.clone(), self.meta.clone());
         let table = self.table.take().ok_or_else(|| io::Error::other("this builder was used before"))?;
-        let built = run_in_background(self.store.blocks(), move || {
-            let mut write = |to: &mut dyn Write| write_snapshot(&meta, &table, to);
-            store.save(index_of(&meta), &mut write).map_err(io::Error::other)?;
-            let mut newest = newest.lock();
-            // A snapshot that the leader sent meanwhile can be newer.
-            if newest.as_ref().is_none_or(|newest| newest.last_log_id < meta.last_log_id) {
-                *newest = Some(meta.clone());
-            }
-            Ok::<_, io::Error>(meta)
-        });
-        let meta = built.await??;
+        let write = move |to: &mut dyn Write| write_snapshot(&written, &table, to);
+        self.store.save_patiently(index_of(&meta), write).await?;
+        let mut newest = self.newest.lock();
+        // A snapshot that the leader sent meanwhile can be newer.
+        if newest.as_ref().is_none_or(|newest| newest.last_log_id < meta.last_log_id) {
+            *newest = Some(meta.clone());
+        }
         let snapshot = SnapshotData::in_store(self.store.clone(), index_of(&meta));
         Ok(Snapshot { meta, snapshot })
     }

@@ -86,6 +86,7 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         replace_after_s: config.replace_after.as_secs(),
         silences: silences.collect(),
         not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
+        snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
     }
 }
 

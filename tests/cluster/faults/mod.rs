@@ -4,6 +4,7 @@
 //! Each file covers one topic, and `load.rs` has the background clients that several of them use. A test first checks that its
 //! fault really happened, because it would prove nothing otherwise.
 
+mod damaged_snapshot;
 mod dead_waiter;
 mod different_state;
 mod election;

@@ -1,6 +1,6 @@
 //! Checks that nodes write to disk before they acknowledge anything (`docs/spec.md`, section 11).
 //!
-//! Needs: strace.
+//! Needs: strace, and user namespaces.
 //!
 //! The nodes run under strace. A test checks that the system calls of a node have this order:
 //!
@@ -17,6 +17,7 @@
 //! - [`files`] checks that new files are flushed before and after they get their names.
 //! - [`failed_flush`] makes a flush fail. The process must exit and must not repeat the flush.
 //! - [`damage`] changes bytes of stored files. The node must not start.
+//! - [`full_disk`] leaves no room for a snapshot or for the next file of the log. The node must keep running.
 //!
 //! The other modules are helpers: `holder` is the client, `trace` starts strace and searches its output, `strace` parses that
 //! output, and `http2` finds the gRPC calls in it.
@@ -29,6 +30,7 @@ mod damage;
 mod failed_flush;
 mod files;
 mod follower;
+mod full_disk;
 mod holder;
 mod http2;
 mod one_voter;

@@ -86,8 +86,8 @@ struct Inner {
     pristine: AtomicBool,
     /// False between `pause_voting` and `resume_voting`.
     may_vote: AtomicBool,
-    /// The tasks of the modules `watch` and `heartbeat`.
-    tasks: [JoinHandle<()>; 2],
+    /// The tasks of the modules `watch`, `heartbeat` and `snapshot_repair`.
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Replica {
@@ -260,6 +260,11 @@ impl Replica {
         self.inner.engine.flushes().pending_for()
     }
 
+    /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …".
+    pub fn snapshot_problem(&self) -> Option<String> {
+        self.inner.shared.snapshots.problem()
+    }
+
     /// Returns how long the latest flushes of the log took.
     pub fn flush_times(&self) -> FlushTimes {
         self.inner.engine.flushes().times()
@@ -350,6 +355,7 @@ impl Replica {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.inner.admission.close();
+            self.inner.shared.snapshots.stop();
             if tokio::time::timeout(SHUTDOWN_WAIT, self.inner.raft.shutdown()).await.is_err() {
                 tracing::warn!("could not stop openraft in time");
             }
@@ -366,6 +372,7 @@ impl Replica {
 
 impl Drop for Inner {
     fn drop(&mut self) {
+        self.shared.snapshots.stop();
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }

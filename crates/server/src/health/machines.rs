@@ -23,6 +23,7 @@ impl Survey {
             [
                 slow_disk(member),
                 disk_space(member),
+                snapshot_failed(member),
                 log_restarted(member),
                 open_files(member),
                 self.clock_offset(member),
@@ -88,6 +89,14 @@ fn disk_space(member: &Member) -> Option<Problem> {
         text,
         "Enlarge the disk, or delete files outside the data directory.",
     ))
+}
+
+fn snapshot_failed(member: &Member) -> Option<Problem> {
+    let problem = &member.report.snapshot_problem;
+    (!problem.is_empty()).then(|| {
+        let fix = "Make room on its disk, or check the disk. Don't restart the node: it writes a new snapshot by itself.";
+        Code::SnapshotFailed.of_member(member, format!("{} {problem}.", member.node.name), fix)
+    })
 }
 
 fn log_restarted(member: &Member) -> Option<Problem> {

@@ -46,6 +46,7 @@ codes! {
     UpgradePending: "upgrade_pending", Versions, Warning;
     SlowDisk: "slow_disk", Storage, Failure;
     DiskSpace: "disk_space", Storage, Failure;
+    SnapshotFailed: "snapshot_failed", Storage, Failure;
     LogRestarted: "log_restarted", Storage, Warning;
     OpenFiles: "open_files", OpenFiles, Failure;
     ClockOffset: "clock_offset", Clocks, Failure;

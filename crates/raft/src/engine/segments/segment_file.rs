@@ -92,6 +92,12 @@ impl SegmentFile {
     /// name, and `bytes` is the size.
     pub(super) fn create(dir: &Path, name: u64, bytes: u64) -> io::Result<Self> {
         let path = dir.join(format!("{NAME_PREFIX}{name:06}"));
+        // On a full disk, the incomplete file would use the last free space.
+        Self::create_at(dir, path.clone(), bytes)
+            .inspect_err(|_| drop(fs::remove_file(path.with_extension("tmp"))))
+    }
+
+    fn create_at(dir: &Path, path: PathBuf, bytes: u64) -> io::Result<Self> {
         let temporary = path.with_extension("tmp");
         let mut file = palisade_host::create_private(&temporary)?;
         let zeros = vec![0; 1 << 20];

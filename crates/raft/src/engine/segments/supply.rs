@@ -10,9 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use super::SPARES_MAX;
 use super::segment_file::SegmentFile;
+
+/// Time between two attempts to create a file in advance. Each one can fill the disk for a moment.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Job {
     /// Creates a file with this number in its name.
@@ -28,6 +32,8 @@ pub(super) struct Supply {
     next_name: u64,
     /// Whether the thread is creating a file.
     creating: bool,
+    /// When the last attempt to create a file in advance failed. `None` if it succeeded.
+    failed_at: Option<Instant>,
     /// Sends work to the thread. `drop` sets it to `None`, which ends the thread.
     jobs: Option<Sender<Job>>,
     /// Receives the results of `Job::Create`.
@@ -67,6 +73,7 @@ impl Supply {
             free: VecDeque::new(),
             next_name,
             creating: false,
+            failed_at: None,
             jobs: Some(jobs),
             created,
             thread: Some(thread),
@@ -92,11 +99,23 @@ impl Supply {
             && let Ok(result) = self.created.try_recv()
         {
             self.creating = false;
-            // Ignore an error here. When the file is needed, `take` tries again, and returns the error if that fails
-            // too.
-            self.free.extend(result.ok().map(Arc::new));
+            match result {
+                Ok(file) => {
+                    self.failed_at = None;
+                    self.free.push_back(Arc::new(file));
+                }
+                // When the file is needed, `take` tries again, and returns the error if that fails too.
+                Err(error) => {
+                    if self.failed_at.replace(Instant::now()).is_none() {
+                        tracing::warn!(%error, "could not create the next file of the log; make room before the current one is full");
+                    }
+                }
+            }
         }
-        if self.free.is_empty() && !self.creating {
+        if self.free.is_empty()
+            && !self.creating
+            && self.failed_at.is_none_or(|at| at.elapsed() >= RETRY_INTERVAL)
+        {
             self.create();
         }
     }

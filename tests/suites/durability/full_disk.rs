@@ -1,0 +1,82 @@
+//! Runs a node on a small file system in memory. As long as its log has room, it must keep granting locks.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use palisade_testkit::live::{Live, eventually, name};
+
+/// Starts a node whose data directory has this size. Returns the path under which the test reaches that directory.
+async fn start(megabytes: u64, flags: &[&str]) -> (Live, PathBuf) {
+    let mut live = Live::prepare(1);
+    let data = live.cluster.data_directory(0);
+    let script = format!(
+        r#"mkdir -p "$0" && mount -t tmpfs -o size={megabytes}m tmpfs "$0" && exec "$@" {}"#,
+        flags.join(" ")
+    );
+    let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &script, data.to_str().unwrap()];
+    live.cluster.wrap(0, wrapper.map(str::to_owned).to_vec());
+    live.cluster.start_all().unwrap();
+    live.ready().await;
+    let inside =
+        format!("/proc/{}/root{}", live.cluster.pid(0).unwrap(), data.canonicalize().unwrap().display());
+    (live, inside.into())
+}
+
+/// Takes locks with 4,000 bytes of metadata each, so that a snapshot has several blocks.
+async fn take_locks(live: &Live, prefix: &str) {
+    let client = live.client(Duration::from_secs(60));
+    let session = client.open_session().await.unwrap();
+    let mut guards = Vec::new();
+    for number in 0..100 {
+        guards.push(
+            session
+                .lock(name(&format!("{prefix}/{number}")))
+                .metadata(&"x".repeat(4_000))
+                .acquire()
+                .await
+                .unwrap(),
+        );
+    }
+    client.close().await;
+}
+
+fn names_in(folder: &Path) -> Vec<String> {
+    fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+async fn snapshot_problem(live: &Live) -> Option<String> {
+    let problems = live.status(0).await.unwrap().problems;
+    problems.into_iter().find(|problem| problem.code == "snapshot_failed").map(|problem| problem.text)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshot_that_does_not_fit_is_saved_later() {
+    let (live, data) = start(32, &["--snapshot-count", "50"]).await;
+    let mut junk = File::create(data.join("junk")).unwrap();
+    while junk.write_all(&[0; 4_096]).is_ok() {}
+    drop(junk);
+    take_locks(&live, "full").await;
+    let problem = eventually("the status shows the problem", async || snapshot_problem(&live).await).await;
+    assert!(problem.contains("No space left on device"), "{problem}");
+    assert_eq!(live.cluster.log(0).matches("could not save a snapshot").count(), 1);
+
+    fs::remove_file(data.join("junk")).unwrap();
+    eventually("the problem ends", async || snapshot_problem(&live).await.is_none().then_some(())).await;
+    assert!(names_in(&data.join("snapshots")).iter().any(|name| !name.ends_with(".tmp")));
+    take_locks(&live, "free").await;
+    assert!(!live.cluster.log(0).contains("panicked"), "{}", live.cluster.log(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nearly_full_disk_does_not_fill_with_leftovers() {
+    // The first file of the log has 8 MiB, and the second one doesn't fit. The node tries that when the first is half full.
+    let (live, data) = start(12, &[]).await;
+    for round in 0..14 {
+        take_locks(&live, &round.to_string()).await;
+    }
+    let leftovers = || names_in(&data.join("log")).into_iter().filter(|name| name.ends_with(".tmp")).count();
+    eventually("no incomplete file is left", async || (leftovers() == 0).then_some(())).await;
+    assert_eq!(live.cluster.log(0).matches("could not create the next file of the log").count(), 1);
+}

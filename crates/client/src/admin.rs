@@ -6,7 +6,8 @@
 //!
 //! - `break_lock`, `end_session` and `confirm_floor` name a token or a session, so a second copy changes nothing. If the response
 //!   to the first copy was lost, the caller can get the error that the hold or the session has already ended.
-//! - A late copy of `set_capacity`, `set_delay_rule` or `set_settings` can undo a change that was made in the meantime.
+//! - A second copy of `set_capacity`, `set_delay_rule` or `set_settings` could undo a change that was made in the meantime. So the
+//!   client doesn't repeat them if the first copy may have taken effect, and returns `CallError::Unavailable`.
 
 use std::time::Duration;
 

@@ -89,6 +89,10 @@ pub(crate) fn classify(error: &v1::Error) -> ErrorClass {
     }
 }
 
+pub(crate) fn is_outcome_unknown(error: &v1::Error) -> bool {
+    ErrorName::parse(&error.name) == Some(ErrorName::OutcomeUnknown)
+}
+
 fn retry_after(error: &v1::Error) -> Option<Duration> {
     (error.retry_after_ms > 0).then(|| Duration::from_millis(error.retry_after_ms))
 }

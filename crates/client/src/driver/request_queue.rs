@@ -24,6 +24,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The pause doubles up to this limit. Each pause is then extended by up to half at random.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// The reason for giving up a request that `CallOp::overwrites`.
+pub(super) const MAYBE_CHANGED: &str =
+    "the change may have taken effect; read the current value before you repeat it";
+
 /// A request. Most variants have only the numbers that identify it. Everything else is in the records of the client's task
 /// (`record.rs`), and each copy is built from them when it is sent.
 ///
@@ -76,7 +80,7 @@ pub(super) struct CallOp {
 
 impl Op {
     /// Returns whether the request is still needed. A caller whose deadline has passed gets `Unavailable`.
-    fn is_wanted(&mut self, now: Instant, last_error: &str) -> bool {
+    pub(super) fn is_wanted(&mut self, now: Instant, last_error: &str) -> bool {
         match self {
             Self::Call(call) => call.is_wanted(now, last_error),
             Self::Open { .. }
@@ -91,11 +95,32 @@ impl Op {
 }
 
 impl CallOp {
+    /// Returns whether a second copy could undo what another admin has done since the first one.
+    pub(super) fn overwrites(&self) -> bool {
+        use v1::request::Op::{
+            ChangePrincipal, EndSessions, RevokePrincipal, SetCapacity, SetDelayRule, SetSettings,
+        };
+        matches!(
+            self.message,
+            SetCapacity(_)
+                | SetDelayRule(_)
+                | SetSettings(_)
+                | ChangePrincipal(_)
+                | RevokePrincipal(_)
+                | EndSessions(_)
+        )
+    }
+
+    /// Tells the caller that the outcome is unknown.
+    pub(super) fn give_up(&mut self, why: &str) {
+        if let Some(reply) = self.reply.take() {
+            let _ = reply.send(Err(CallError::Unavailable { last: why.to_owned() }));
+        }
+    }
+
     fn is_wanted(&mut self, now: Instant, last_error: &str) -> bool {
-        if now >= self.deadline
-            && let Some(reply) = self.reply.take()
-        {
-            let _ = reply.send(Err(CallError::Unavailable { last: last_error.to_owned() }));
+        if now >= self.deadline {
+            self.give_up(last_error);
         }
         self.reply.as_ref().is_some_and(|reply| !reply.is_closed())
     }
@@ -222,13 +247,16 @@ impl RequestQueue {
 
     /// Queues all requests without a response again, in their order and before all others. Paused requests follow at
     /// the end, without the rest of their pause. `Op::Bind` requests are dropped, because they were only valid for the
-    /// old stream or leader.
+    /// old stream or leader. A sent request that `overwrites` fails instead.
     pub(super) fn requeue_unanswered(&mut self) {
         let in_flight = std::mem::take(&mut self.in_flight);
         self.unsent.extend(self.paused.drain(..));
         self.paused_until = None;
         for copy in in_flight.into_values().rev() {
-            self.unsent.push_front(copy.op);
+            match copy.op {
+                Op::Call(mut call) if call.overwrites() => call.give_up(MAYBE_CHANGED),
+                op => self.unsent.push_front(op),
+            }
         }
         self.unsent.retain(|op| !matches!(op, Op::Bind { .. }));
     }

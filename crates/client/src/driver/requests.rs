@@ -32,6 +32,8 @@ enum Prepared {
     NotBound {
         session: u64,
     },
+    /// Try again after a pause.
+    Later,
     /// Drop the request, because it is no longer needed.
     Skip,
 }
@@ -205,6 +207,7 @@ impl Driver {
                         record.held_back.push(op);
                     }
                 }
+                Prepared::Later => self.queue.repeat_later(op, None, Instant::now()),
                 Prepared::Skip => self.skip(op),
             }
         }
@@ -229,6 +232,8 @@ impl Driver {
                 None => Prepared::Skip,
             },
             Op::CloseUnwanted { session } => Prepared::Send { session: *session, message: close_message() },
+            // This request is sent only once. So wait for the node's first message, after which the client may move to the leader.
+            Op::Call(call) if call.overwrites() && self.leader_generation.is_none() => Prepared::Later,
             Op::Call(call) => match (&call.reply, &call.session) {
                 (Some(reply), None) if !reply.is_closed() => {
                     Prepared::Send { session: 0, message: call.message.clone() }

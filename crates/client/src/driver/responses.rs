@@ -8,7 +8,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::response::Result as ResponseBody;
 use tokio::time::Instant;
 
-use super::request_queue::Op;
+use super::request_queue::{MAYBE_CHANGED, Op};
 use super::{Driver, TimedResponse};
 use crate::error::{CallError, LostReason};
 use crate::wire::{self, ErrorClass};
@@ -53,7 +53,12 @@ impl Driver {
             Some(ResponseBody::Error(error)) => match wire::classify(&error) {
                 ErrorClass::Repeat { after } => {
                     self.last_error = format!("{}: {}", error.name, error.message);
-                    self.queue.repeat_later(op, after, now);
+                    match op {
+                        Op::Call(mut call) if call.overwrites() && wire::is_outcome_unknown(&error) => {
+                            call.give_up(MAYBE_CHANGED);
+                        }
+                        op => self.queue.repeat_later(op, after, now),
+                    }
                     return;
                 }
                 ErrorClass::NotBound => return self.handle_not_bound(op, error),

@@ -190,6 +190,9 @@ impl Driver {
 
     fn remove_unwanted_requests(&mut self, now: Instant) {
         let Self { queue, sessions, openings, last_error, .. } = self;
+        for record in sessions.values_mut() {
+            record.held_back.retain_mut(|op| op.is_wanted(now, last_error));
+        }
         queue.remove_unwanted(now, last_error, |op| match op {
             Op::Open { number } => openings.contains_key(number),
             Op::Acquire { session, number } => {

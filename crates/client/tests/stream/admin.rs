@@ -85,3 +85,26 @@ async fn a_check_sends_the_sequencer_and_the_expected_lock() {
     let result = finished(checking).await;
     assert!(matches!(result, Ok(CheckResult::Superseded { by }) if by.get() == 52), "{result:?}");
 }
+
+#[tokio::test]
+async fn a_change_that_may_have_taken_effect_is_not_repeated() {
+    for loses_stream in [false, true] {
+        let mut setup = Setup::start().await;
+        let client = setup.client.clone();
+        let setting = tokio::spawn(async move { client.set_capacity(&orders(), 5).await });
+        // This error says that the request had no effect.
+        let first = setup.stream.next_request().await;
+        setup.stream.refuse(&first, "NO_QUORUM").await;
+        let second = setup.stream.next_request().await;
+        if loses_stream {
+            setup.stream = setup.stream.reconnect(&mut setup.node, Vec::new()).await;
+        } else {
+            setup.stream.refuse(&second, "OUTCOME_UNKNOWN").await;
+        }
+        let error = finished(setting).await.expect_err("the outcome is unknown");
+        assert!(
+            matches!(&error, CallError::Unavailable { last } if last.contains("may have taken effect")),
+            "{error}"
+        );
+    }
+}

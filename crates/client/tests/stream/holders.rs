@@ -113,3 +113,19 @@ async fn a_guard_is_lost_when_the_cluster_ends_its_hold() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_call_times_out_while_its_session_is_not_bound() {
+    let mut setup = Setup::with(|mut config| {
+        config.request_timeout = std::time::Duration::from_millis(500);
+        config
+    })
+    .await;
+    let guard = acquire_lock(&mut setup).await;
+    // The new leader never answers the binding.
+    setup.stream.send_leader(crate::fake::leader(2, true, "")).await;
+    assert!(matches!(setup.stream.next_request().await.op, Some(Op::Bind(_))));
+    let writing = tokio::spawn(async move { (guard.set_metadata("10.0.0.3:80").await, guard) });
+    let error = finished(writing).await.0.expect_err("the call fails");
+    assert!(error.to_string().contains("did not respond in time"), "{error}");
+}

@@ -43,7 +43,7 @@ pub use error::{
     BootstrapError, ConfirmError, IdentifyError, OpenError, ProposeError, ReplicaFailure, StartError, Stopped,
 };
 pub use flush_meter::{FlushMeter, FlushTimes};
-pub use network::credentials::Credentials;
+pub use network::credentials::{Credentials, Stranger};
 pub use raft_replica::Replica;
 pub use raft_replica::members::{Follower, Members};
 pub use replay::replay;

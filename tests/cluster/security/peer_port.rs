@@ -34,7 +34,7 @@ pub(super) fn connect_as(live: &Live, key: &ClusterKey, name: &str) -> Channel {
 }
 
 pub(super) async fn identify(channel: &Channel) -> Result<String, Status> {
-    let request = IdentifyRequest { cluster_name: "test".to_owned(), node_id: 0 };
+    let request = IdentifyRequest { cluster_name: "test".to_owned(), node_id: 0, ..Default::default() };
     Ok(PeerClient::new(channel.clone()).identify(request).await?.into_inner().node_name)
 }
 

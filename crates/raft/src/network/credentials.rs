@@ -6,11 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use palisade_core::ids::NodeId;
 use palisade_core::table::LockTable;
 use palisade_host::SharedNet;
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -30,6 +32,18 @@ const TO: &str = "palisade-to";
 /// Maximum number of different errors that are logged. Each is logged once.
 const LOGGED_MAX: usize = 64;
 
+/// A stranger is forgotten after this time without a call. A leader asks for a silent follower twice as often.
+const STRANGER_KEPT: Duration = Duration::from_secs(10);
+
+/// A caller that has the data of a cluster with this node's cluster name, which this node lacks. So this node has probably lost its
+/// data, and the caller still counts it as a member.
+#[derive(Clone, Debug)]
+pub struct Stranger {
+    /// The peer address of the last stranger that has sent one.
+    pub address: Option<String>,
+    called: Instant,
+}
+
 /// The identity that a node sends to others with each call.
 pub struct Credentials {
     identity: RwLock<Identity>,
@@ -38,11 +52,18 @@ pub struct Credentials {
     keys: Option<Arc<dyn PeerKeys>>,
     /// The reasons for rejected calls that were already logged.
     logged: Mutex<BTreeSet<String>>,
+    stranger: Mutex<Option<Stranger>>,
 }
 
 impl Credentials {
     pub(crate) fn new(identity: Identity, engine: Arc<dyn Engine>, keys: Option<Arc<dyn PeerKeys>>) -> Self {
-        Self { identity: RwLock::new(identity), engine, keys, logged: Mutex::default() }
+        Self {
+            identity: RwLock::new(identity),
+            engine,
+            keys,
+            logged: Mutex::default(),
+            stranger: Mutex::default(),
+        }
     }
 
     pub fn identity(&self) -> Identity {
@@ -116,7 +137,29 @@ impl Credentials {
 
     /// Returns the calling node. Fails if the call isn't for this node of this cluster.
     pub(super) fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
-        self.check(metadata).map_err(|why| self.reject(why))
+        self.check(metadata).map_err(|why| {
+            self.note_stranger(metadata, None);
+            self.reject(why)
+        })
+    }
+
+    /// Remembers the caller if it is a [`Stranger`].
+    pub(super) fn note_stranger(&self, metadata: &MetadataMap, address: Option<&str>) {
+        let get = |key| metadata.get(key).and_then(|value| value.to_str().ok());
+        let identity = self.identity();
+        let own_base = identity.token_base.map(|base| base.get().to_string());
+        if get(CLUSTER) == Some(&escape(identity.cluster.as_str()))
+            && get(TOKEN_BASE).is_some_and(|base| Some(base) != own_base.as_deref())
+        {
+            let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
+            let address = address.or_else(|| self.stranger()?.address);
+            *self.stranger.lock() = Some(Stranger { address, called: Instant::now() });
+        }
+    }
+
+    /// Returns the stranger that has called recently, if any.
+    pub fn stranger(&self) -> Option<Stranger> {
+        self.stranger.lock().clone().filter(|stranger| stranger.called.elapsed() < STRANGER_KEPT)
     }
 
     /// Returns the error for a call that this node rejects. Logs each reason only once, so that callers can't flood the log.
@@ -180,8 +223,6 @@ fn escape(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use palisade_core::ids::{ClusterId, ClusterName, NodeName};
     use palisade_core::token::TokenBase;
 

@@ -30,8 +30,11 @@ impl Replica {
             let channel =
                 channel(self.net_to(name), address, wait).map_err(|why| unreachable(why.to_string()))?;
             let own = self.credentials().identity();
-            let mut request =
-                Request::new(IdentifyRequest { cluster_name: own.cluster.to_string(), node_id: own.node.0 });
+            let mut request = Request::new(IdentifyRequest {
+                cluster_name: own.cluster.to_string(),
+                node_id: own.node.0,
+                peer_address: self.introduction().peer_address,
+            });
             // The receiver's ID isn't known yet, so 0 is a placeholder.
             self.credentials().stamp(request.metadata_mut(), NodeId(0));
             match tokio::time::timeout(wait, PeerClient::new(channel).identify(request)).await {
@@ -67,6 +70,13 @@ impl Replica {
             wall_us: self.wall_micros(),
             term: status.term.0,
             leads: self.leadership().borrow().leads,
+            voters: self
+                .members()
+                .into_iter()
+                .filter(|(_, _, votes)| *votes)
+                .map(|(_, node, _)| node.peer_address)
+                .collect(),
+            has_majority: self.quorum_age().is_some_and(|age| age <= Duration::from_secs(1)),
             leader_name: leader.name,
             leader_address: leader.peer_address,
             // The last committed entry that the caller has acknowledged to this node. If the caller's log ends before it,

@@ -144,7 +144,8 @@ impl Peer for PeerService {
     async fn identify(&self, request: Request<IdentifyRequest>) -> RpcResult<IdentifyResponse> {
         self.replica.admit_name(&request)?;
         let identity = self.replica.credentials().identity();
-        let IdentifyRequest { cluster_name: requested, node_id } = request.into_inner();
+        self.replica.credentials().note_stranger(request.metadata(), Some(&request.get_ref().peer_address));
+        let IdentifyRequest { cluster_name: requested, node_id, .. } = request.into_inner();
         if requested != identity.cluster.as_str() {
             return Err(Status::failed_precondition(format!(
                 "this node belongs to cluster {}, not {requested}",

@@ -3,6 +3,9 @@
 //! The cluster is created only if all listed nodes respond, all are without data, and all have the same cluster name and list. So
 //! a node that lost its data can't create a second cluster beside the first. The node whose name sorts first creates the cluster.
 //!
+//! The cluster may have outgrown the list. So that node first listens for an election timeout. If an existing cluster calls it
+//! meanwhile, it joins that one instead (see `join.rs`).
+//!
 //! Each node's response includes its wall clock. These times are stored with the members, and the first leader derives the token
 //! base from the latest one (see `leadership`). If a node's `--tokens-above` is higher than its clock, that value is stored
 //! instead.
@@ -43,6 +46,10 @@ pub(super) async fn attempt(
     let nodes = initial_members(config, responses)?;
     let lowest = config.members.iter().map(|member| &member.name).min();
     if nodes.len() < config.members.len() || lowest != Some(&config.name) {
+        return Ok(());
+    }
+    let is_listening = coordinator.uptime() < config.timing.election_timeout();
+    if is_listening {
         return Ok(());
     }
     check_clocks(&nodes, coordinator.keyring.key().as_ref().map(|key| key.created()))?;

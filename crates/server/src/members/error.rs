@@ -31,15 +31,21 @@ pub enum JoinError {
     ClockBeforeKey { name: String, clock: WallTime, created: String },
     #[error(
         "the data directory is an old copy: its log ends at entry {end}, but this node has confirmed entry {confirmed}. \
-         Delete the directory and start the node with --join; it then joins as a new node"
+         Move the directory away and start the node with --join; it then joins as a new node"
     )]
     OldDisk { end: u64, confirmed: u64 },
     #[error(
         "this node belongs to an earlier incarnation of the cluster: its data is from the bootstrap at {}, but {peer} \
-         belongs to the one at {}. Move the data directory away and start the node with --join; it then joins as a new node",
+         belongs to the one at {}. Keep the data directory, which may be the last copy. If the new cluster is a mistake, \
+         stop its nodes and start this one again. Otherwise start this node with --join and another, empty directory",
         wall_time(*ours), wall_time(*theirs)
     )]
     OldIncarnation { peer: String, ours: WallTime, theirs: WallTime },
+    #[error(
+        "this node has created a second cluster, while the first one still runs with {peer} as its leader. Both may have granted \
+         the same locks. Move this node's data directory away and start it with --join; it then joins as a new node"
+    )]
+    SecondCluster { peer: String },
     /// The leader has refused this node's `Join` with this message.
     #[error("{0}")]
     Refused(String),

@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use palisade_core::ids::{NodeId, WallTime};
+use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{IdentifyResponse, JoinRequest, JoinResponse};
 use palisade_raft::{Introduction, Members, Replica};
@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use super::admit::{IDENTIFY_WAIT, admit};
-use super::bootstrap;
 use super::error::JoinError;
+use super::{bootstrap, incarnations};
 use crate::config::ServerConfig;
 use crate::coordinator::Coordinator;
 
@@ -81,14 +81,23 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
                 break;
             }
             log.note_obstacle(None);
-            // This node leads, and a follower is silent. The follower may be part of a newer incarnation, because the cluster was
-            // bootstrapped again. This leader must then stop, even if it still has a majority. Another survey finds that out.
+            // A stranger or a silent follower may be part of another incarnation, which a survey finds out. The survey also tells a
+            // follower that has lost its data where its cluster is.
+            if replica.credentials().stranger().is_some_and(|stranger| stranger.address.is_some())
+                && is_alone(coordinator)
+            {
+                break;
+            }
             if replica.followers().values().any(|follower| is_silent(follower.silence)) {
                 sleep(SILENCE_MAX).await;
                 break;
             }
         }
     }
+}
+
+fn is_alone(coordinator: &Coordinator) -> bool {
+    coordinator.replica.membership().voters.len() <= 1
 }
 
 fn is_silent(silence: Option<Duration>) -> bool {
@@ -129,6 +138,11 @@ async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Optio
         let name = &node.node_name;
         return Ok(Some(format!(
             "waiting for a leader, because {name} has the data of an existing cluster{errors}"
+        )));
+    }
+    if coordinator.replica.credentials().stranger().is_some() {
+        return Ok(Some(format!(
+            "waiting to join, because an existing cluster calls this node; if this lasts, start it with --join{errors}"
         )));
     }
     bootstrap::attempt(coordinator, &survey.responses).await?;
@@ -181,6 +195,9 @@ impl Survey {
         contacts.extend(
             replica.membership().nodes.into_values().map(|node| (node.peer_address, Some(node.name))),
         );
+        if let Some(address) = replica.credentials().stranger().and_then(|stranger| stranger.address) {
+            contacts.entry(address).or_default();
+        }
         let mut survey = Self::default();
         // A node with data doesn't need to call itself. A new node does: the response shows whether the address that `--members`
         // lists for it really leads to this node.
@@ -247,14 +264,9 @@ fn is_same_cluster(
     // The token base is 0 before the bootstrap. It is the time of the bootstrap, so it also identifies the incarnation.
     let both_have_cluster = own.token_base != 0 && other.token_base != 0;
     if both_have_cluster && (&own.cluster_id, own.token_base) != (&other.cluster_id, other.token_base) {
-        // Stop this node only if one of its own members belongs to a newer incarnation. A machine that was removed from the
-        // cluster may have bootstrapped a new one by mistake, and that must not stop this cluster.
         let is_member =
             coordinator.replica.membership().nodes.values().any(|node| node.peer_address == address);
-        if is_member && own.cluster_id == other.cluster_id && own.token_base < other.token_base {
-            let (ours, theirs) = (WallTime(own.token_base), WallTime(other.token_base));
-            return Err(JoinError::OldIncarnation { peer, ours, theirs });
-        }
+        incarnations::check(&own, is_in_contact(coordinator), is_member, other)?;
         return Ok(false);
     }
     // If `other` leads, `confirmed` is the last committed entry that this node has acknowledged to it. A shorter log means that

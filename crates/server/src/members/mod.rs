@@ -12,6 +12,7 @@
 mod admit;
 mod bootstrap;
 mod error;
+mod incarnations;
 mod join;
 mod policy;
 mod progress;

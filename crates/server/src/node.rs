@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, http};
 use crate::config::{ServerConfig, Storage};
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Coordinator, stall};
 use crate::failure::{Failure, NodeError};
 use crate::forward::RelayService;
 use crate::keyring::Keyring;
@@ -245,6 +245,7 @@ impl Node {
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
         self.tasks.spawn(coordinator.keyring.clone().follow_files());
         self.tasks.spawn(proposer::run(coordinator.clone()));
+        self.tasks.spawn(stall::run(coordinator.clone()));
         self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
         if !coordinator.config.insecure {

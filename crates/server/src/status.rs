@@ -42,6 +42,12 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
     if !router.reaches_leader(coordinator) {
         return Err("reaches no leader with a quorum");
     }
+    if coordinator.stall.is_stalled() {
+        return Err("leads, but can't store its log entries on a majority");
+    }
+    if coordinator.stall.is_behind() {
+        return Err("lacks log entries that were committed seconds ago");
+    }
     let status = coordinator.replica.status();
     let lag = status.leader_committed.0.saturating_sub(status.applied.0);
     if !coordinator.has_caught_up.load(Ordering::Relaxed) || lag > LAG_MAX {
@@ -86,6 +92,7 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         replace_after_s: config.replace_after.as_secs(),
         silences: silences.collect(),
         not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
+        is_stalled: coordinator.stall.is_stalled(),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
     }
 }

@@ -4,6 +4,7 @@ mod backup;
 mod clients;
 mod joining;
 mod lost_quorum;
+mod settings;
 mod status;
 mod voters;
 // These tests need a program that pretends to be the next version of Palisade, which only a debug build can do.

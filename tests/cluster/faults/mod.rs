@@ -4,6 +4,7 @@
 //! Each file covers one topic, and `load.rs` has the background clients that several of them use. A test first checks that its
 //! fault really happened, because it would prove nothing otherwise.
 
+mod changing_leaders;
 mod damaged_snapshot;
 mod dead_waiter;
 mod different_state;
@@ -19,6 +20,7 @@ mod limits;
 pub(crate) mod load;
 mod long_queue;
 mod lost_data;
+mod lost_entries;
 mod next_leader;
 mod one_frame;
 mod overload;
@@ -29,6 +31,7 @@ mod repeats;
 mod replicated_limits;
 mod restarted;
 mod scheduler;
+mod second_cluster;
 mod sequencers;
 mod stopped_cluster;
 mod throttled_leader;

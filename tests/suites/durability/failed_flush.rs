@@ -113,7 +113,9 @@ async fn a_node_with_a_hung_flush_says_so() {
         cluster.root_context().write(&context).unwrap();
         status.arg("--context").arg(context).arg("status");
         let reported = async {
-            while !status.output().await.unwrap().stdout.starts_with(b"Degraded: n1 waits for its disk") {
+            while !String::from_utf8_lossy(&status.output().await.unwrap().stdout)
+                .contains(": n1 waits for its disk")
+            {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
         };

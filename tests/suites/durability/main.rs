@@ -33,6 +33,7 @@ mod follower;
 mod full_disk;
 mod holder;
 mod http2;
+mod hung_disk;
 mod one_voter;
 mod strace;
 mod trace;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use palisade_core::access::Caller;
 use palisade_proto::v1::{self, ClientFrame, request::Op, response};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
 use super::access::Access;
@@ -18,6 +18,10 @@ use crate::stream::EdgeStream;
 
 /// The tag of the stream's only request. A response has the same tag as its request.
 const TAG: u64 = 1;
+/// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
+pub(super) const WAIT_GRACE: Duration = Duration::from_secs(5);
+/// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
+const RESPONSE_WAIT: Duration = Duration::from_secs(30);
 
 pub(crate) struct CallResponse {
     pub(crate) result: response::Result,
@@ -32,7 +36,7 @@ impl Api {
     /// position after that time instead, and the request stays in the queue.
     ///
     /// If the leader changes meanwhile, a repeatable request (see `operations.rs`) is sent again. Any other request fails with
-    /// `OUTCOME_UNKNOWN`.
+    /// `OUTCOME_UNKNOWN`, and so does a request that gets no response in time.
     pub(crate) async fn call(
         &self,
         caller: &Caller,
@@ -107,15 +111,27 @@ struct UnaryCall {
 
 impl UnaryCall {
     async fn run(&mut self) -> Result<response::Result, v1::Error> {
+        let began = Instant::now();
+        // Each new leader starts the timer of a wait again, so this node needs its own.
+        let wait_ends = match &self.op {
+            Op::Acquire(acquire) if acquire.wait_ms > 0 => {
+                began.checked_add(Duration::from_millis(acquire.wait_ms) + WAIT_GRACE)
+            }
+            _ => None,
+        };
         loop {
             let next = poll_fn(|context| self.stream.queue.poll_frame(context));
-            // The deadline applies only once the request is queued, because before that there is no position to return.
-            let frame = match (self.return_queued_at, self.queued) {
-                (Some(deadline), Some(queued)) => match timeout_at(deadline, next).await {
-                    Ok(frame) => frame,
-                    Err(_) => return Ok(response::Result::Queued(queued)),
-                },
-                _ => next.await,
+            let deadline = match self.queued {
+                Some(_) => self.return_queued_at.or(wait_ends),
+                None => wait_ends.into_iter().chain([began + RESPONSE_WAIT]).min(),
+            };
+            let frame = match deadline {
+                Some(deadline) => timeout_at(deadline, next).await,
+                None => Ok(next.await),
+            };
+            let Ok(frame) = frame else {
+                let position = self.return_queued_at.and(self.queued);
+                return position.map(response::Result::Queued).ok_or_else(error::outcome_unknown);
             };
             let Some(Ok(frame)) = frame else { return Err(error::outcome_unknown()) };
             // The first frame names the leader, and so does a frame after each change of the leader.
@@ -147,7 +163,9 @@ impl UnaryCall {
         self.is_sent = true;
         let request = v1::Request { tag: TAG, session: 0, op: Some(self.op.clone()) };
         let frame = ClientFrame { requests: vec![request], ..ClientFrame::default() };
-        self.stream.frame(frame).await.map_err(|_| error::overloaded())
+        // The log takes no frame while too many proposals are pending.
+        let sent = timeout(RESPONSE_WAIT, self.stream.frame(frame)).await;
+        sent.map_err(|_| error::outcome_unknown())?.map_err(|_| error::overloaded())
     }
 
     /// Returns the result of the call, or `None` if the request was queued and the call must keep waiting.

@@ -30,8 +30,6 @@ const NUMBER: u64 = 1;
 /// How many times a call opens its session before it gives up. It must open the session again whenever another copy of the call
 /// was refused the lock and has closed the session.
 const ATTEMPTS_MAX: u32 = 8;
-/// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
-const WAIT_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) async fn lock(
     api: &Api,
@@ -186,8 +184,8 @@ impl<'a> LockAttempt<'a> {
         };
         tokio::pin!(acquiring);
         // The leader ends the wait after `wait_ms`. If it doesn't respond, this node can't know whether the lock was granted.
-        let give_up_at =
-            (!acquire.wait).then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + WAIT_GRACE);
+        let give_up_at = (!acquire.wait)
+            .then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + call::WAIT_GRACE);
         loop {
             let next_renewal = Instant::now() + renew_interval;
             let limit = give_up_at.map_or(next_renewal, |give_up_at| give_up_at.min(next_renewal));

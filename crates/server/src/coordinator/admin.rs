@@ -1,7 +1,6 @@
 //! Reads and changes the replicated settings of the cluster.
 //!
-//! The request handlers in this file return a proposal for the log if the request changes something. For a read or an error,
-//! they send the response themselves and return `None`.
+//! The request handlers in this file return `None`, because they propose their commands and send their responses themselves.
 
 use palisade_core::command::{Command, SetLimits, SetVersion};
 use palisade_core::reply::{Refusal, Reply};
@@ -19,11 +18,27 @@ impl Call<'_> {
         request: &v1::SetSettingsRequest,
         respond: fn(&Reply) -> Option<response::Result>,
     ) -> Option<Proposal> {
+        let Some(serving) = self.coordinator.serving() else { return self.fail(error::not_leader()) };
         let settings = request.settings.unwrap_or_default();
-        match self.coordinator.settings_command(&settings) {
-            Ok(command) => self.command(Ok(command), respond),
-            Err(error) => self.fail(error),
-        }
+        let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
+        let (tag, session, received) = (self.tag, self.session, self.received);
+        tokio::spawn(async move {
+            // The command carries all settings. So it may be made only after the one before it is applied.
+            let turn = coordinator.settings_turn.clone().lock_owned().await;
+            let call = Call { coordinator: &coordinator, stream: &stream, tag, session, received };
+            let proposal = match coordinator.settings_command(&settings) {
+                _ if coordinator.serving() != Some(serving) => call.fail(error::not_leader()),
+                // The turn ends when the proposal has an outcome, which drops this closure.
+                Ok(command) => call.command(Ok(command), move |reply| {
+                    drop(turn);
+                    respond(reply)
+                }),
+                Err(error) => call.fail(error),
+            };
+            // If the replica has stopped, the sink of the proposal sends an error to the client.
+            let _ = coordinator.replica.submit(proposal.into_iter().collect()).await;
+        });
+        None
     }
 
     pub(crate) fn get_settings(&self) -> Option<Proposal> {

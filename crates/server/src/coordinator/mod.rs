@@ -23,6 +23,7 @@ mod reads;
 mod rejections;
 mod renew;
 mod requests;
+pub(crate) mod stall;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -73,7 +74,7 @@ pub(crate) struct Serving {
 /// The state that all requests of a node share.
 ///
 /// Lock order: first the lock table (`replica.read`, and the whole apply loop), then `clock`, then any other mutex of this
-/// struct. Never await anything while one of them is locked, except for the async mutexes `list_turn` and `version_turn`.
+/// struct. Never await anything while one of them is locked, except for the async mutexes whose names end in `_turn`.
 pub(crate) struct Coordinator {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) host: Host,
@@ -107,9 +108,12 @@ pub(crate) struct Coordinator {
     pub(crate) clock: Mutex<LeaseClock>,
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
+    pub(crate) stall: stall::Stall,
     pub(crate) member_progress: Mutex<Progress>,
     /// Locked while the leader reads a page of a list, so that it reads one at a time (see `lists.rs`).
     list_turn: tokio::sync::Mutex<()>,
+    /// Locked while a change of the settings is on its way through the log (see `admin.rs`).
+    settings_turn: Arc<tokio::sync::Mutex<()>>,
     /// Limits how many sequencers are verified and floors are signed at the same time.
     verifying: Arc<Semaphore>,
     serving: watch::Sender<Option<Serving>>,
@@ -159,8 +163,10 @@ impl Coordinator {
             clock: Mutex::new(LeaseClock::default()),
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
+            stall: stall::Stall::default(),
             member_progress: Mutex::new(Progress::new(LogIndex(0))),
             list_turn: tokio::sync::Mutex::default(),
+            settings_turn: Arc::default(),
             verifying,
             serving: watch::Sender::new(None),
             token_base: AtomicU64::new(0),
@@ -293,12 +299,17 @@ impl Coordinator {
             tracing::warn!(node = %self.config.name, "no majority has responded for an election timeout, so this leader refuses requests");
         }
         if is_lost {
-            // `after_now` is in the future, so all open requests were received before it.
-            let after_now = self.host.clock.now() + limit;
-            let streams: Vec<_> = self.streams.lock().iter().filter_map(Weak::upgrade).collect();
-            for stream in streams {
-                stream.answer_all_before(after_now, &error::outcome_unknown());
-            }
+            self.fail_open_requests();
+        }
+    }
+
+    /// Answers all open requests with an unknown outcome.
+    fn fail_open_requests(&self) {
+        // `after_now` is in the future, so all open requests were received before it.
+        let after_now = self.host.clock.now() + Duration::from_secs(1);
+        let streams: Vec<_> = self.streams.lock().iter().filter_map(Weak::upgrade).collect();
+        for stream in streams {
+            stream.answer_all_before(after_now, &error::outcome_unknown());
         }
     }
 }

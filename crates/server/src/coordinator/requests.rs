@@ -112,7 +112,9 @@ impl Call<'_> {
         if coordinator.serving().is_none() {
             return Err(error::not_leader());
         }
-        if !coordinator.has_quorum() {
+        // Holders can keep their sessions at a stalled leader, because that needs no log entry.
+        let is_stalled = coordinator.stall.is_stalled() && !matches!(op, Op::KeepAlive(_) | Op::Bind(_));
+        if !coordinator.has_quorum() || is_stalled {
             return Err(error::no_quorum());
         }
         let operation = Operation::of(op);

@@ -41,6 +41,11 @@ impl Survey {
         let since = seconds
             .map(|seconds| format!(" The last quorum was {} ago.", format_seconds(seconds)))
             .unwrap_or_default();
+        if let Some(leader) = self.stalled_leader() {
+            let text = format!("{} {}. Nothing is committed.", leader.node.name, leader.report.not_ready);
+            let fix = "Start the voters that are down. Check the disks, and that large packets pass between the peer ports (MTU).";
+            return Code::NoLeader.of_member(leader, text, fix);
+        }
         if !self.lacks_majority() {
             let fix = "An election takes about a second. If this lasts, check that the nodes run and reach each other's peer ports.";
             return Code::NoLeader

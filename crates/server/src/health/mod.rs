@@ -112,7 +112,12 @@ impl Member {
 impl Survey {
     /// Returns whether the cluster can serve clients, as far as this node knows.
     pub(crate) fn is_serving(&self) -> bool {
-        self.reaches_leader && !self.lacks_majority()
+        self.reaches_leader && !self.lacks_majority() && self.stalled_leader().is_none()
+    }
+
+    /// Returns the leader if it commits no entries.
+    fn stalled_leader(&self) -> Option<&Member> {
+        self.members.iter().find(|member| member.report.is_stalled)
     }
 
     pub(crate) fn state(&self) -> State {

@@ -52,6 +52,13 @@ fn learners_do_not_count_for_the_state() {
 }
 
 #[test]
+fn leader_that_commits_nothing_is_an_outage() {
+    let mut survey = cluster(3, 0);
+    survey.members[0].report.is_stalled = true;
+    expect(&survey, State::NoQuorum, &["no_leader n1"]);
+}
+
+#[test]
 fn lagging_voter_or_joint_configuration_degrades_the_cluster() {
     let mut survey = cluster(3, 0);
     survey.members[1].report.changing_voters = true;

@@ -1,0 +1,135 @@
+//! Notices that the log makes no progress although heartbeats pass (docs/spec.md, section 3).
+//!
+//! Heartbeats are small and need no disk. So they can pass while entries don't, for example with a wrong MTU or a hung disk. This
+//! module looks at the entries instead. A leader that commits none is *stalled*, and a follower that doesn't get them is *behind*.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use palisade_core::ids::{LogIndex, NodeId};
+use palisade_raft::Role;
+
+use super::Coordinator;
+
+const TICK: Duration = Duration::from_millis(250);
+/// How long a node may wait for an entry, or a leader for its disk.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+/// The transfer of the leadership is tried for this long.
+const TRANSFER_WAIT: Duration = Duration::from_secs(2);
+
+/// The result of the last measurement.
+#[derive(Default)]
+pub(crate) struct Stall {
+    is_stalled: AtomicBool,
+    is_behind: AtomicBool,
+}
+
+impl Stall {
+    /// Returns whether this node leads and a majority responds, but its entries aren't committed.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node follows, and lacks an entry that was committed seconds ago.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+}
+
+/// Measures how long a node has waited for one entry. It counts ticks, so a pause of the process isn't a wait.
+#[derive(Default)]
+struct Wait {
+    entry: LogIndex,
+    time: Duration,
+}
+
+impl Wait {
+    /// Returns whether the wait is too long. Once `reached` includes the entry, the wait for `next` begins.
+    fn tick(&mut self, reached: LogIndex, next: LogIndex) -> bool {
+        if reached >= self.entry || reached >= next {
+            *self = Self { entry: next, time: Duration::ZERO };
+        } else {
+            self.time += TICK;
+        }
+        self.time >= WAIT_MAX
+    }
+}
+
+/// Runs forever.
+pub(crate) async fn run(coordinator: Arc<Coordinator>) {
+    let (replica, stall) = (&coordinator.replica, &coordinator.stall);
+    let (mut commit, mut copy) = (Wait::default(), Wait::default());
+    let (mut term, mut has_transferred) = (replica.status().term, false);
+    loop {
+        tokio::time::sleep(TICK).await;
+        let status = replica.status();
+        if std::mem::replace(&mut term, status.term) != status.term {
+            (commit, has_transferred) = (Wait::default(), false);
+        }
+        let leads = status.role == Role::Leader;
+        let stored = replica.log_end();
+        let is_behind = copy.tick(stored, if leads { stored } else { status.leader_committed });
+        stall.is_behind.store(is_behind, Ordering::Relaxed);
+
+        // Any commit is progress, so a busy leader isn't stalled. A leader without a majority has another problem.
+        let has_majority =
+            replica.quorum_age().is_some_and(|age| age <= coordinator.config.timing.election_timeout());
+        let is_pending = has_majority && status.last_log > status.committed;
+        let is_stalled = commit.tick(status.committed, LogIndex(status.committed.0 + u64::from(is_pending)));
+        if !stall.is_stalled.swap(is_stalled, Ordering::Relaxed) && is_stalled {
+            tracing::warn!(
+                "this leader has committed no entry for {WAIT_MAX:?}, although a majority responds; it refuses requests"
+            );
+            coordinator.fail_open_requests();
+        }
+
+        let waits_for_disk = leads && replica.flush_pending_for() >= WAIT_MAX;
+        if (is_stalled || waits_for_disk)
+            && !has_transferred
+            && let Some(successors) = successors(&coordinator)
+        {
+            tracing::warn!(
+                waits_for_disk,
+                "this leader can't store or send its entries; transferring the leadership"
+            );
+            // If the successor lacks entries, it refuses. But this leader sends no more heartbeats, so an election follows.
+            has_transferred = true;
+            replica.transfer_leadership_to(successors, TRANSFER_WAIT).await;
+        }
+    }
+}
+
+/// Returns the other voters that respond, if they are enough to elect a leader without this node. Otherwise it is better to stay
+/// the leader, which can still confirm keepalives.
+fn successors(coordinator: &Coordinator) -> Option<Vec<NodeId>> {
+    let (voters, limit) =
+        (coordinator.replica.membership().voters, coordinator.config.timing.election_timeout());
+    let followers = coordinator.replica.followers().into_iter();
+    let responding: Vec<NodeId> = followers
+        .filter(|(id, follower)| {
+            voters.contains(id) && follower.silence.is_some_and(|silence| silence <= limit)
+        })
+        .map(|(id, _)| id)
+        .collect();
+    (responding.len() * 2 > voters.len()).then_some(responding)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether any of 100 ticks reports a long wait. `at` returns the reached and the next entry of a tick.
+    fn is_ever_too_long(at: fn(u64) -> (u64, u64)) -> bool {
+        let mut wait = Wait::default();
+        (0..100).map(at).any(|(reached, next)| wait.tick(LogIndex(reached), LogIndex(next)))
+    }
+
+    #[test]
+    fn the_lag_is_measured_in_time() {
+        assert!(!is_ever_too_long(|_| (7, 7)), "an idle cluster");
+        assert!(!is_ever_too_long(|tick| (tick * 9_000, (tick + 2) * 9_000)), "half a second behind");
+        assert!(is_ever_too_long(|_| (7, 8)), "one entry never arrives");
+        assert!(is_ever_too_long(|tick| (tick, tick * 10)), "entries arrive too slowly");
+    }
+}

@@ -7,7 +7,8 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_testkit::live::{
-    Live, Received, TRY, acknowledges, acquire, error_name, eventually, open_session, soon,
+    Caller, Live, Received, TRY, acknowledges, acquire, error_name, eventually, open_session, soon,
+    status_name,
 };
 
 /// How long the test sends keepalives to the isolated leader. This is several election timeouts.
@@ -86,4 +87,24 @@ async fn an_isolated_leader_acknowledges_nothing() {
     let first = raw.granted(session.id, acquire(1, "orders", TRY)).await;
     let again = raw.granted(session.id, acquire(1, "orders", TRY)).await;
     assert_eq!(first, again);
+}
+
+/// Only a log entry ends a wait, and an isolated leader commits none.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limited_wait_ends_at_an_isolated_leader() {
+    let live = Live::start(3).await;
+    let (leader, followers) = (live.leader().await, live.followers().await);
+    let holder = open_session(live.channel(leader), Duration::from_secs(60), "holder").await;
+    Caller::new(live.channel(leader), &holder).acquire(acquire(1, "orders", TRY)).await.unwrap();
+    let waiter = open_session(live.channel(leader), Duration::from_secs(60), "waiter").await;
+    let request = v1::AcquireRequest { wait_ms: 4_000, ..acquire(1, "orders", TRY) };
+    let mut caller = Caller::new(live.channel(leader), &waiter);
+    let waiting = tokio::spawn(async move { caller.acquire(request).await });
+    eventually("the request waits", async || live.status(leader).await.filter(|status| status.waiters == 1))
+        .await;
+    for follower in followers {
+        live.pause(follower).await;
+    }
+    let error = soon("the call ends", waiting).await.unwrap().unwrap_err();
+    assert_eq!(status_name(&error), "OUTCOME_UNKNOWN");
 }

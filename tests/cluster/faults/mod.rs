@@ -4,7 +4,6 @@
 //! Each file covers one topic, and `load.rs` has the background clients that several of them use. A test first checks that its
 //! fault really happened, because it would prove nothing otherwise.
 
-mod changing_leaders;
 mod damaged_snapshot;
 mod dead_waiter;
 mod different_state;

@@ -18,3 +18,23 @@ async fn concurrent_changes_of_different_settings_all_take_effect() {
         assert_eq!((settings.lock_delay_default_ms, settings.waiters_per_lock_max), (delay, waiters));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_in_one_frame_take_effect_in_order() {
+    let live = Live::start(1).await;
+    let (mut raw, client) = (live.raw(0).await, live.client_of(0));
+    for turn in 0..10 {
+        let values = [20_000 + turn, 21_000 + turn];
+        let requests = values.map(|delay| {
+            let settings =
+                Some(v1::Settings { lock_delay_default_ms: Some(delay), ..v1::Settings::default() });
+            raw.request(0, v1::request::Op::SetSettings(v1::SetSettingsRequest { settings }))
+        });
+        let tags = [requests[0].tag, requests[1].tag];
+        raw.send(v1::ClientFrame { requests: requests.into(), ..v1::ClientFrame::default() }).await;
+        for tag in tags {
+            raw.response(tag).await;
+        }
+        assert_eq!(client.settings().await.unwrap().settings.unwrap().lock_delay_default_ms, Some(values[1]));
+    }
+}

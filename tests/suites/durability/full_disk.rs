@@ -33,7 +33,7 @@ async fn take_locks(live: &Live, prefix: &str) {
         guards.push(
             session
                 .lock(name(&format!("{prefix}/{number}")))
-                .metadata(&"x".repeat(4_000))
+                .metadata("x".repeat(4_000))
                 .acquire()
                 .await
                 .unwrap(),

@@ -8,6 +8,7 @@ use palisade_proto::convert::admin::{self, Settings};
 use palisade_proto::convert::refusal::refusal;
 use palisade_proto::v1::{self, response};
 use palisade_raft::{Proposal, newest_version};
+use tokio::sync::oneshot;
 
 use super::{Call, Coordinator};
 use crate::error;
@@ -22,9 +23,13 @@ impl Call<'_> {
         let settings = request.settings.unwrap_or_default();
         let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let (tag, session, received) = (self.tag, self.session, self.received);
+        let (turn, has_ended) = oneshot::channel();
+        let earlier = coordinator.last_settings_change.lock().replace(has_ended);
         tokio::spawn(async move {
             // The command carries all settings. So it may be made only after the one before it is applied.
-            let turn = coordinator.settings_turn.clone().lock_owned().await;
+            if let Some(earlier) = earlier {
+                let _ = earlier.await;
+            }
             let call = Call { coordinator: &coordinator, stream: &stream, tag, session, received };
             let proposal = match coordinator.settings_command(&settings) {
                 _ if coordinator.serving() != Some(serving) => call.fail(error::not_leader()),

@@ -37,7 +37,7 @@ use palisade_host::{Host, Moment};
 use palisade_proto::v1;
 use palisade_raft::Replica;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 pub(crate) use authorize::Authenticated;
 pub use backup::backup_page;
@@ -74,7 +74,7 @@ pub(crate) struct Serving {
 /// The state that all requests of a node share.
 ///
 /// Lock order: first the lock table (`replica.read`, and the whole apply loop), then `clock`, then any other mutex of this
-/// struct. Never await anything while one of them is locked, except for the async mutexes whose names end in `_turn`.
+/// struct. Never await anything while one of them is locked, except for the async mutexes `list_turn` and `version_turn`.
 pub(crate) struct Coordinator {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) host: Host,
@@ -112,8 +112,8 @@ pub(crate) struct Coordinator {
     pub(crate) member_progress: Mutex<Progress>,
     /// Locked while the leader reads a page of a list, so that it reads one at a time (see `lists.rs`).
     list_turn: tokio::sync::Mutex<()>,
-    /// Locked while a change of the settings is on its way through the log (see `admin.rs`).
-    settings_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Closes when the latest change of the settings has an outcome. The next change waits for that (see `admin.rs`).
+    last_settings_change: Mutex<Option<oneshot::Receiver<()>>>,
     /// Limits how many sequencers are verified and floors are signed at the same time.
     verifying: Arc<Semaphore>,
     serving: watch::Sender<Option<Serving>>,
@@ -166,7 +166,7 @@ impl Coordinator {
             stall: stall::Stall::default(),
             member_progress: Mutex::new(Progress::new(LogIndex(0))),
             list_turn: tokio::sync::Mutex::default(),
-            settings_turn: Arc::default(),
+            last_settings_change: Mutex::default(),
             verifying,
             serving: watch::Sender::new(None),
             token_base: AtomicU64::new(0),

@@ -365,6 +365,7 @@ impl Driver {
     }
 
     fn end(mut self) {
+        self.queue.give_up_sent_calls();
         for record in std::mem::take(&mut self.sessions).into_values() {
             record.lose(LostReason::ClientClosed);
         }

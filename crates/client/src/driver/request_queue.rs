@@ -273,6 +273,18 @@ impl RequestQueue {
         }
     }
 
+    /// Call this when the client ends. `ClientClosed` would tell the caller of a sent request that it had no effect.
+    pub(super) fn give_up_sent_calls(&mut self) {
+        let in_flight = self.in_flight.values_mut().map(|copy| &mut copy.op);
+        for op in in_flight.chain(&mut self.unsent).chain(&mut self.paused) {
+            if let Op::Call(call) = op
+                && call.first_sent.is_some()
+            {
+                call.give_up("the client was closed before the response");
+            }
+        }
+    }
+
     /// Returns `Unavailable` to callers whose deadline has passed, and removes requests that are no longer needed.
     /// `is_still_known` returns false if the client no longer has the session or the acquisition of a request.
     pub(super) fn remove_unwanted(

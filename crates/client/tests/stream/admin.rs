@@ -108,3 +108,17 @@ async fn a_change_that_may_have_taken_effect_is_not_repeated() {
         );
     }
 }
+
+#[tokio::test]
+async fn closing_the_client_leaves_the_effect_of_a_sent_request_unknown() {
+    let mut setup = Setup::start().await;
+    let (client, closed) = (setup.client.clone(), setup.client.clone());
+    let setting = tokio::spawn(async move { client.set_capacity(&orders(), 5).await });
+    setup.stream.next_request().await;
+    let closing = tokio::spawn(async move { closed.close().await });
+    let close = setup.stream.next_request().await;
+    setup.stream.respond(&close, ResponseBody::CloseSession(v1::CloseSessionResponse {})).await;
+    finished(closing).await;
+    let error = finished(setting).await.expect_err("there is no response");
+    assert_eq!(error.effect(), palisade_client::Effect::Unknown, "{error}");
+}

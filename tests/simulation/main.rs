@@ -1,6 +1,7 @@
 //! Runs complete nodes and clients on a simulated network, clock and disk, with random faults.
 //!
-//! `PALISADE_SIM_SEEDS` sets the number of seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens.
+//! `PALISADE_SIM_SEEDS` sets the number of fixed seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens.
+//! `PALISADE_SIM_COMMIT` adds seeds that come from the hash of a commit, so that CI tries new ones with each change.
 //!
 //! Seeds run in parallel, each in its own process. The course of a run depends on the IDs of its tasks, and tokio takes them from
 //! one counter per process. So parallel runs in one process would change each other's IDs, and a seed couldn't be replayed.
@@ -15,7 +16,7 @@ compile_error!(
 );
 
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use palisade_testkit::sim::{Report, Scenario, run};
@@ -23,6 +24,8 @@ use tempfile::TempDir;
 
 /// Number of seeds of `cargo test`. `just nightly` sets a higher one.
 const SEEDS: u64 = 4;
+/// Number of seeds that come from `PALISADE_SIM_COMMIT`.
+const COMMIT_SEEDS: u64 = 4;
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 4;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.
@@ -35,15 +38,15 @@ fn number_from_env(name: &str) -> Option<u64> {
 }
 
 /// Runs a seed on its own thread, so that thread-local state of earlier runs has no influence.
-fn simulate(seed: u64) -> Report {
-    thread::spawn(move || run(Scenario::new(seed))).join().unwrap()
+fn simulate(scenario: Scenario) -> Report {
+    thread::spawn(move || run(scenario)).join().unwrap()
 }
 
-fn check(seed: u64) {
-    let report = simulate(seed);
+fn check(scenario: Scenario) {
+    let (seed, report) = (scenario.seed, simulate(scenario));
     assert!(report.violations.is_empty(), "{report:#?}");
     if CAN_FREEZE_CLOCK && seed.is_multiple_of(REPLAY_EVERY) {
-        assert_eq!(report, simulate(seed), "the same seed must give the same history");
+        assert_eq!(report, simulate(scenario), "the same seed must give the same history");
     }
     let Report { trace, entries, grants, rejected, faults, changes, timeline, .. } = report;
     println!("\n{}", timeline.join("\n"));
@@ -68,9 +71,9 @@ fn build_frozen_clock() -> TempDir {
 }
 
 /// Runs [`check`] in a new process, and returns whether it passed.
-fn passes(seed: u64, frozen_clock: Option<&TempDir>) -> bool {
+fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--nocapture", "--test-threads=1"]).env(CHILD_SEED, seed.to_string());
+    command.args(["--exact", test, "--nocapture", "--test-threads=1"]).env(CHILD_SEED, seed.to_string());
     // The name is relative, because LD_PRELOAD can't contain a path with spaces.
     if let Some(folder) = frozen_clock {
         command.current_dir(folder).env("LD_PRELOAD", "./frozen_clock.so");
@@ -81,27 +84,40 @@ fn passes(seed: u64, frozen_clock: Option<&TempDir>) -> bool {
     match summary {
         Some(_) if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stdout}"),
         Some(summary) => println!("{summary}"),
-        None => println!("PALISADE_SIM_SEED={seed} cargo test --test simulation\n{stderr}"),
+        None => println!("PALISADE_SIM_SEED={seed} cargo test --test simulation {test}\n{stderr}"),
     }
     summary.is_some()
 }
 
+fn seeds() -> Vec<u64> {
+    if let Some(seed) = number_from_env("PALISADE_SIM_SEED") {
+        return vec![seed];
+    }
+    let commit = std::env::var("PALISADE_SIM_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let first = commit.map(|commit| u64::from_str_radix(&commit[..8], 16).expect("the hash of a commit"));
+    let of_commit = first.into_iter().flat_map(|first| first..first + COMMIT_SEEDS);
+    (0..number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)).chain(of_commit).collect()
+}
+
 #[test]
 fn faults_cause_no_conflicts_and_lose_nothing() {
+    check_all("faults_cause_no_conflicts_and_lose_nothing", Scenario::new);
+}
+
+#[test]
+fn a_majority_makes_progress_despite_lasting_faults() {
+    check_all("a_majority_makes_progress_despite_lasting_faults", Scenario::lasting);
+}
+
+/// Checks the scenario of each seed. `test` is the name of the calling test, which each child process runs again.
+fn check_all(test: &str, scenario: fn(u64) -> Scenario) {
     if let Some(seed) = number_from_env(CHILD_SEED) {
-        return check(seed);
+        return check(scenario(seed));
     }
-    let (first, end) = match number_from_env("PALISADE_SIM_SEED") {
-        Some(seed) => (seed, seed + 1),
-        None => (0, number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)),
-    };
-    let (next, frozen_clock) = (AtomicU64::new(first), CAN_FREEZE_CLOCK.then(build_frozen_clock));
+    let (seeds, next, frozen_clock) = (seeds(), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
     let work = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        seeds
-            .take_while(|seed| *seed < end)
-            .filter(|seed| !passes(*seed, frozen_clock.as_ref()))
-            .collect::<Vec<_>>()
+        let mine = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));
+        mine.filter(|seed| !passes(test, **seed, frozen_clock.as_ref())).collect::<Vec<_>>()
     };
     let failed: Vec<_> = thread::scope(|scope| {
         let cores = thread::available_parallelism().map_or(1, usize::from);

@@ -18,6 +18,9 @@ use super::{Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote, TAIL
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
 
+/// A running fsync notices a change of the delay after this time.
+const DELAY_CHECK: Duration = Duration::from_millis(100);
+
 /// A log in memory. Clones share it.
 #[derive(Clone)]
 pub struct MemoryEngine {
@@ -95,7 +98,7 @@ impl MemoryEngine {
         reopened
     }
 
-    /// Sets the duration of all later fsyncs.
+    /// Sets the duration of the running fsync and of all later ones.
     pub fn set_delay(&self, delay: Duration) {
         self.shared.state.lock().delay = delay;
     }
@@ -152,12 +155,13 @@ impl MemoryEngine {
     async fn flush(self) {
         loop {
             // Operations that are added during this fsync wait for the next one.
-            let (delay, count) = {
-                let state = self.shared.state.lock();
-                (state.delay, state.queue.len())
-            };
+            let count = self.shared.state.lock().queue.len();
             let began = tokio::time::Instant::now();
-            tokio::time::sleep(delay).await;
+            self.shared.flushes.begin();
+            let rest = || self.shared.state.lock().delay.saturating_sub(began.elapsed());
+            while !rest().is_zero() {
+                tokio::time::sleep(rest().min(DELAY_CHECK)).await;
+            }
             let (dones, more) = {
                 let mut state = self.shared.state.lock();
                 if state.crashed || state.failed.is_some() {

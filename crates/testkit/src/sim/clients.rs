@@ -15,6 +15,9 @@ const LOCKS: u64 = 3;
 /// The shortest possible TTL, so that sessions expire during a run.
 const TTL: Duration = Duration::from_secs(2);
 
+/// With this much metadata, a log entry doesn't fit into one packet.
+pub(crate) const LARGE_METADATA_BYTES: usize = 2_000;
+
 /// Returns the host name of a client.
 pub(crate) fn name(client: usize) -> String {
     format!("c{client}")
@@ -61,6 +64,10 @@ async fn acquire_and_use(world: &World, client: usize, session: &Session, random
     let Ok(lock) = LockName::new(&format!("lock-{}", random_bits % LOCKS)) else { return };
     // The resources check tokens, so the locks need no lock-delay.
     let request = session.lock(lock.clone()).lock_delay(Duration::ZERO);
+    let request = match world.scenario.faults_last && random_bits >> 61 == 0 {
+        true => request.metadata("m".repeat(LARGE_METADATA_BYTES)),
+        false => request,
+    };
     let request = match (random_bits >> 8) % 4 {
         0 => request.try_now(),
         1 => request.timeout(Duration::from_millis(500 + (random_bits >> 16) % 1_500)),

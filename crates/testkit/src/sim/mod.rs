@@ -4,13 +4,20 @@
 //! disks are simulated, with the help of the crate `turmoil`. A random schedule disconnects, crashes and pauses nodes,
 //! and delays the messages of clients. Meanwhile, a simulated admin adds, replaces and removes nodes. At the end, the
 //! [`History`] is checked. Start with [`run`].
+//!
+//! In a [`Scenario::lasting`], faults overlap, and some never end. The run then also checks that the cluster makes
+//! progress.
 
 mod admin;
 mod clients;
+mod devices;
 mod duplicating_client;
 mod faults;
 mod host;
+mod lasting;
+mod lasting_fault;
 mod nodes;
+mod progress;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -25,6 +32,7 @@ use parking_lot::Mutex;
 use crate::history::History;
 
 use self::faults::Schedule;
+use self::lasting::LastingSchedule;
 use self::nodes::Nodes;
 use self::voters::Voters;
 
@@ -38,6 +46,12 @@ pub struct Scenario {
     pub nodes: usize,
     /// Whether an admin adds, replaces and removes nodes. The run then continues until the last change is complete.
     pub changes_members: bool,
+    /// Whether faults overlap, and only a majority is healed after `fault_time`.
+    pub faults_last: bool,
+    /// Whether the first node creates the cluster alone, and the others join it.
+    pub grows: bool,
+    /// The heartbeat interval and the election timeouts, in percent of their defaults.
+    pub timing_percent: u32,
     pub clients: usize,
     /// Faults are injected for this time.
     pub fault_time: Duration,
@@ -53,9 +67,28 @@ impl Scenario {
             seed,
             nodes: 3,
             changes_members: seed % 5 != 4,
+            faults_last: false,
+            grows: false,
+            timing_percent: 100,
             clients: 5,
             fault_time: Duration::from_secs(25),
             recovery_time: Duration::from_secs(10),
+        }
+    }
+
+    /// Returns a scenario with faults that overlap and last. The seed also chooses the number of nodes and their timeouts.
+    pub fn lasting(seed: u64) -> Self {
+        let one_in = |count, purpose| draw(seed, purpose).is_multiple_of(count);
+        Self {
+            seed,
+            nodes: if one_in(5, 600) { 5 } else { 3 },
+            changes_members: false,
+            faults_last: true,
+            grows: one_in(5, 601),
+            timing_percent: [100, 100, 70, 110][(draw(seed, 602) % 4) as usize],
+            clients: 4,
+            fault_time: Duration::from_secs(20),
+            recovery_time: Duration::from_secs(11),
         }
     }
 }
@@ -93,6 +126,12 @@ pub(crate) struct World {
     /// The times at which clients received grants.
     pub(crate) grants: Arc<Mutex<Vec<Duration>>>,
     pub(crate) voters: Arc<Mutex<Voters>>,
+    /// The lasting faults that are active now.
+    pub(crate) faults: devices::Active,
+    /// The nodes that were healed after lasting faults.
+    pub(crate) majority: Arc<Mutex<Vec<usize>>>,
+    /// A node that `progress.rs` wants to be turned off.
+    pub(crate) victim: Arc<Mutex<Option<usize>>>,
     timeline: Arc<Mutex<Vec<String>>>,
     high_water_marks: Arc<Mutex<BTreeMap<LockName, HighWaterMark>>>,
 }
@@ -104,6 +143,9 @@ impl World {
             history: Arc::default(),
             grants: Arc::default(),
             voters: Arc::default(),
+            faults: Arc::default(),
+            majority: Arc::default(),
+            victim: Arc::default(),
             timeline: Arc::default(),
             high_water_marks: Arc::default(),
         }
@@ -146,8 +188,14 @@ pub fn run(scenario: Scenario) -> Report {
         clients::start(&mut sim, &world, client);
     }
     duplicating_client::start(&mut sim, &world, &nodes, last);
-    let mut schedule = Schedule::new(&world);
-    let outcome = run_to_end(&mut sim, &nodes, &mut schedule);
+    let (outcome, faults) = if scenario.faults_last {
+        progress::start(&mut sim, &world, &nodes);
+        let mut schedule = LastingSchedule::new(&world);
+        (run_with_lasting_faults(&mut sim, &nodes, &mut schedule), schedule.injected)
+    } else {
+        let mut schedule = Schedule::new(&world);
+        (run_to_end(&mut sim, &nodes, &mut schedule), schedule.injected)
+    };
     (0..nodes::MACHINES).for_each(|node| nodes.crash(&mut sim, node));
     let voters = world.voters.lock();
     let mut errors = voters.violations.clone();
@@ -166,7 +214,7 @@ pub fn run(scenario: Scenario) -> Report {
         grants: history.grants(),
         grants_after_recovery,
         rejected: history.rejected(),
-        faults: schedule.injected,
+        faults,
         changes: voters.changes,
         timeline: world.timeline.lock().clone(),
         violations: errors,
@@ -183,6 +231,17 @@ fn run_to_end(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut Schedule
         }
         if let Some(leader) = nodes.check_membership(sim.elapsed()) {
             schedule.on_membership_step(sim, nodes, leader);
+        }
+    }
+}
+
+/// Does the same as `run_to_end`, for a [`Scenario::lasting`].
+fn run_with_lasting_faults(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut LastingSchedule) -> turmoil::Result {
+    loop {
+        schedule.tick(sim, nodes);
+        nodes.supervise(sim)?;
+        if sim.step()? {
+            return Ok(());
         }
     }
 }

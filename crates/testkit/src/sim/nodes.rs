@@ -9,12 +9,14 @@ use palisade_core::command::Envelope;
 use palisade_core::ids::{ClusterName, NodeId, NodeName};
 use palisade_core::reply::{Applied, EntryMeta};
 use palisade_core::table::LockTable;
-use palisade_raft::{Engine, MemoryEngine, MemorySnapshots, Observer, Replica};
+use palisade_raft::{Engine, MemoryEngine, MemorySnapshots, Observer, Replica, ReplicaFailure};
 use palisade_server::{Failure, InitialMember, Node, NodeStorage, ServerConfig};
 use parking_lot::Mutex;
 use turmoil::Sim;
 
-use super::{Skew, World, draw, host};
+use super::devices::Plug;
+use super::lasting_fault::Fault;
+use super::{Scenario, Skew, World, draw, host};
 use crate::history::History;
 
 /// Duration of an fsync.
@@ -45,7 +47,7 @@ pub(crate) enum MachineAction {
 struct Machine {
     /// The storage of the log. A power failure replaces it by a copy with only the data that an fsync has saved.
     engine: Arc<MemoryEngine>,
-    snapshots: Arc<MemorySnapshots>,
+    snapshots: MemorySnapshots,
     skew: Arc<Skew>,
     /// The number of starts so far. After each start, the node gets other random numbers.
     starts: u64,
@@ -64,7 +66,7 @@ impl Machine {
     fn new(starts: u64) -> Self {
         Self {
             engine: Arc::new(MemoryEngine::new(FSYNC)),
-            snapshots: Arc::default(),
+            snapshots: MemorySnapshots::default(),
             skew: Arc::default(),
             starts,
             join: Vec::new(),
@@ -101,26 +103,39 @@ impl Nodes {
             sim.host(name(node), move || shared.clone().run(node));
             sim.crash(name(node));
         }
-        (0..world.scenario.nodes)
-            .for_each(|node| nodes.enqueue(node, MachineAction::Start { join: Vec::new() }));
+        (0..world.scenario.nodes).for_each(|node| nodes.start_with_first_command(node));
         nodes
+    }
+
+    /// Starts one of the first nodes as at the beginning of the run.
+    pub(crate) fn start_with_first_command(&self, node: usize) {
+        let Scenario { grows, nodes, .. } = self.world.scenario;
+        let join = (0..nodes).filter(|other| grows && node > 0 && *other != node).collect();
+        self.enqueue(node, MachineAction::Start { join });
     }
 
     /// Runs the node of the machine with the index `number`. If the node shuts down, this stores the reason for
     /// `supervise`, and waits until the machine is turned off.
     async fn run(self, number: usize) -> turmoil::Result {
-        let mut config = config(number, self.world.scenario.nodes)?;
+        let mut config = config(number, self.world.scenario)?;
+        let plug = Plug { node: number, active: self.world.faults.clone() };
+        self.update_disk(number);
         let (host, storage) = {
             let mut machine = self.machines[number].lock();
             machine.starts += 1;
             config.join = machine.join.iter().copied().map(peer_address).collect();
             let seed = draw(draw(self.world.scenario.seed, number as u64 + 1), machine.starts);
             let storage =
-                NodeStorage { engine: machine.engine.clone(), snapshots: machine.snapshots.clone() };
-            (host(seed, machine.skew.clone()), storage)
+                NodeStorage { engine: machine.engine.clone(), snapshots: plug.snapshots(machine.snapshots.clone()) };
+            let host = host(seed, machine.skew.clone());
+            (palisade_host::Host { net: plug.net(host.net), ..host }, storage)
         };
         let recorder = HistoryRecorder { node: name(number), history: self.world.history.clone() };
-        let mut node = Node::start_tapped(config, host, storage, Box::new(recorder)).await?;
+        let disk = storage.engine.failed();
+        let mut node = match Node::start_tapped(config, host, storage, Box::new(recorder)).await {
+            Err(_) if disk.borrow().is_some() => return std::future::pending().await,
+            started => started?,
+        };
         self.machines[number].lock().replica = Some(node.replica().clone());
         let failure = node.failed().await;
         self.machines[number].lock().failure = Some(failure);
@@ -132,11 +147,18 @@ impl Nodes {
     }
 
     /// Executes the queued actions, and turns off nodes that have shut down. A node may only shut down because the
-    /// admin has removed it from the cluster. For any other reason, this returns an error.
+    /// admin has removed it from the cluster, or because its disk has failed. For any other reason, this returns an error.
     pub(crate) fn supervise(&self, sim: &mut Sim<'_>) -> Result<(), String> {
         for (node, machine) in self.machines.iter().enumerate() {
             let failure = machine.lock().failure.take();
-            if let Some(failure) = failure {
+            if machine.lock().engine.failed().borrow().is_some() {
+                // The node needs a few steps to notice the failed write, unless it hasn't started.
+                let has_started = machine.lock().replica.is_some();
+                if !has_started || matches!(failure, Some(Failure::Replica(ReplicaFailure::Storage(_)))) {
+                    self.crash(sim, node);
+                    self.restart(sim, node);
+                }
+            } else if let Some(failure) = failure {
                 if !matches!(failure, Failure::Join(_)) || !self.world.voters.lock().was_removed(&name(node))
                 {
                     return Err(format!("{} has ended: {failure}", name(node)));
@@ -192,18 +214,54 @@ impl Nodes {
     pub(crate) fn crash(&self, sim: &mut Sim<'_>, node: usize) {
         let mut machine = self.machines[node].lock();
         if std::mem::take(&mut machine.has_power) {
-            machine.replica = None;
+            (machine.replica, machine.failure) = (None, None);
             sim.crash(name(node));
             machine.engine = Arc::new(machine.engine.crash());
         }
     }
 
-    /// Starts a node that is in service, unless it runs.
+    /// Starts a node that is in service, unless it runs or a fault keeps its power off.
     pub(crate) fn restart(&self, sim: &mut Sim<'_>, node: usize) {
         let mut machine = self.machines[node].lock();
-        if machine.is_in_service && !std::mem::replace(&mut machine.has_power, true) {
+        let is_off = self.world.faults.lock().contains(&Fault::PowerOff { node });
+        if machine.is_in_service && !is_off && !std::mem::replace(&mut machine.has_power, true) {
             sim.bounce(name(node));
         }
+    }
+
+    /// Sets the duration of a machine's flushes according to the active faults.
+    pub(crate) fn update_disk(&self, node: usize) {
+        let slowest = self.world.faults.lock().iter().filter_map(|fault| fault.flush_time(node)).max();
+        self.machines[node].lock().engine.set_delay(slowest.unwrap_or(FSYNC));
+    }
+
+    /// Makes the writes of a running node fail, until it restarts.
+    pub(crate) fn fail_disk(&self, node: usize) {
+        let machine = self.machines[node].lock();
+        if machine.has_power {
+            machine.engine.fail("a simulated error");
+        }
+    }
+
+    /// Returns a number that changes with each start of a node, or `None` if the node doesn't run.
+    pub(crate) fn process(&self, node: usize) -> Option<u64> {
+        let machine = self.machines[node].lock();
+        machine.replica.is_some().then_some(machine.starts)
+    }
+
+    /// Returns a node that considers itself the leader.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        let leads = |replica: &Replica| replica.leadership().borrow().leads;
+        self.machines.iter().position(|machine| machine.lock().replica.as_ref().is_some_and(leads))
+    }
+
+    /// Returns whether each of the first nodes knows that they all vote.
+    pub(crate) fn has_all_voters(&self) -> bool {
+        let count = self.world.scenario.nodes;
+        self.machines[..count].iter().all(|machine| {
+            let members = machine.lock().replica.as_ref().map(Replica::membership);
+            members.is_some_and(|members| members.voters.len() == count && members.is_committed && !members.is_joint)
+        })
     }
 
     /// Sets the clock of a node forward, as after a pause.
@@ -212,7 +270,8 @@ impl Nodes {
     }
 }
 
-fn config(node: usize, count: usize) -> Result<ServerConfig, Box<dyn std::error::Error>> {
+fn config(node: usize, scenario: Scenario) -> Result<ServerConfig, Box<dyn std::error::Error>> {
+    let count = if scenario.grows { 1 } else { scenario.nodes };
     let members = (0..count).map(|member| {
         Ok(InitialMember { name: NodeName::new(&name(member))?, peer_address: peer_address(member) })
     });
@@ -223,6 +282,10 @@ fn config(node: usize, count: usize) -> Result<ServerConfig, Box<dyn std::error:
     config.peer_listen = format!("0.0.0.0:{PEER_PORT}");
     config.peer_advertise = Some(peer_address(node));
     config.insecure = true;
+    let timing = &mut config.timing;
+    for time in [&mut timing.heartbeat, &mut timing.election_min, &mut timing.election_max] {
+        *time = *time * scenario.timing_percent / 100;
+    }
     // Small values, so that there are snapshots, comparisons of hashes and automatic replacements during a run.
     config.snapshot_every = 150;
     config.keep_log = 50;

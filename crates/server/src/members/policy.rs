@@ -98,12 +98,17 @@ fn replace_silent_voter(view: &View) -> Option<Step> {
     Some(Step::Change { voters: view.exchange(old, new), remove: ids([]) })
 }
 
-/// Removes a learner that has a voter's name, if the learner is gone or the voter has returned. For example, a node starts while
-/// its disk isn't mounted, and joins as a new learner. Later it restarts with its disk, as the old voter.
+/// Removes a learner that has a voter's name, if the voter has returned. For example, a node starts while its disk isn't mounted,
+/// and joins as a new learner. Later it restarts with its disk, as the old voter.
+///
+/// If both are silent, the learner stays unless a spare is due to replace the voter. It may only have a full disk or a broken link,
+/// and a node that was removed exits for good.
 fn drop_duplicate(view: &View) -> Option<Step> {
     view.learners().find_map(|learner| {
         let voter = view.voters().find(|voter| voter.name == learner.name)?;
-        let is_useless = learner.silence >= GONE_AFTER || (learner.is_steady() && voter.is_steady());
+        let has_successor = voter.silence >= view.replace_after && view.spares().any(Member::is_steady);
+        let is_gone = learner.silence >= GONE_AFTER && (voter.has_caught_up() || has_successor);
+        let is_useless = is_gone || (learner.is_steady() && voter.is_steady());
         is_useless.then(|| Step::Change { voters: ids(view.voters()), remove: ids([learner]) })
     })
 }

@@ -81,6 +81,8 @@ fn a_learner_replaces_the_silent_voter_with_its_name() {
     // The learner is removed if the voter with its name responds too, or if the learner has been silent for 10 s.
     assert_eq!(next("a b c | c"), Some(change(&[1, 2, 3], &[4])));
     assert_eq!(next("a b c | c:10"), Some(change(&[1, 2, 3], &[4])));
+    assert_eq!(next("a b c:600 | c:10 d"), Some(change(&[1, 2, 3], &[4])), "the spare takes over");
+    assert_eq!(next("a b c:600 | c:10"), None, "the only successor may just have a full disk");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Runs complete nodes and clients on a simulated network, clock and disk, with random faults.
 //!
 //! `PALISADE_SIM_SEEDS` sets the number of fixed seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens.
+//! With `PALISADE_SIM_LOG=info`, it also prints the logs of the nodes.
 //! `PALISADE_SIM_COMMIT` adds seeds that come from the hash of a commit, so that CI tries new ones with each change.
 //!
 //! Seeds run in parallel, each in its own process. The course of a run depends on the IDs of its tasks, and tokio takes them from
@@ -15,12 +16,14 @@ compile_error!(
      setting: unset it, or add the flag to it, as in RUSTFLAGS=\"--cfg tokio_unstable\""
 );
 
+use std::fmt;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Report, Scenario, run};
+use palisade_testkit::sim::{Report, Scenario, now, run};
 use tempfile::TempDir;
+use tracing_subscriber::fmt::format::Writer;
 
 /// Number of seeds of `cargo test`. `just nightly` sets a higher one.
 const SEEDS: u64 = 4;
@@ -42,7 +45,20 @@ fn simulate(scenario: Scenario) -> Report {
     thread::spawn(move || run(scenario)).join().unwrap()
 }
 
+/// Prints the logs of all hosts with their simulated times, if the variable with the filter is set.
+fn print_logs() {
+    let Ok(filter) = std::env::var("PALISADE_SIM_LOG") else { return };
+    let time: fn(&mut Writer<'_>) -> fmt::Result = |to| write!(to, "{:.3}s", now().as_secs_f64());
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_timer(time)
+        .with_ansi(false)
+        .with_writer(std::io::stderr)
+        .init();
+}
+
 fn check(scenario: Scenario) {
+    print_logs();
     let (seed, report) = (scenario.seed, simulate(scenario));
     assert!(report.violations.is_empty(), "{report:#?}");
     if CAN_FREEZE_CLOCK && seed.is_multiple_of(REPLAY_EVERY) {
@@ -82,7 +98,7 @@ fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>) -> bool {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let summary = stdout.lines().find(|line| line.starts_with("seed ")).filter(|_| output.status.success());
     match summary {
-        Some(_) if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stdout}"),
+        Some(_) if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stderr}{stdout}"),
         Some(summary) => println!("{summary}"),
         None => println!("PALISADE_SIM_SEED={seed} cargo test --test simulation {test}\n{stderr}"),
     }
@@ -114,7 +130,8 @@ fn check_all(test: &str, scenario: fn(u64) -> Scenario) {
     if let Some(seed) = number_from_env(CHILD_SEED) {
         return check(scenario(seed));
     }
-    let (seeds, next, frozen_clock) = (seeds(), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
+    let (seeds, next, frozen_clock) =
+        (seeds(), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
     let work = || {
         let mine = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));
         mine.filter(|seed| !passes(test, **seed, frozen_clock.as_ref())).collect::<Vec<_>>()

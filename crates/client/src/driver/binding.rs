@@ -32,7 +32,7 @@ impl Driver {
     /// Prepares everything for another stream or leader: requests without a response are sent again, and no session is bound.
     pub(super) fn unbind(&mut self) {
         self.leader_generation = None;
-        self.unanswered_since = None;
+        (self.unanswered_since, self.no_quorum_at) = (None, None);
         self.queue.requeue_unanswered();
         for record in self.sessions.values_mut() {
             record.bound = false;

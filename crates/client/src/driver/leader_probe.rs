@@ -7,9 +7,13 @@
 //!
 //! A request in the queue of a lock already has a response, which says that it is queued. So while the client waits for a lock,
 //! `timers` sends pings to the node. A ping without a response counts like any other request.
+//!
+//! The error `NO_QUORUM` counts as a missing response, too. A leader that is cut off from the other nodes, but not from its
+//! clients, sends it at once, and never learns of its successor.
 
 use std::time::Duration;
 
+use palisade_proto::convert::ErrorName;
 use palisade_proto::v1::{self, ClientFrame};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -36,6 +40,8 @@ const TIME_PER_NODE_MAX: Duration = Duration::from_secs(8);
 /// The stream stays open for this time after the last missing response, so that frequent short delays don't open a connection
 /// each.
 const KEEP_OPEN: Duration = Duration::from_secs(10);
+/// The client keeps asking for this time after the error `NO_QUORUM`. It is longer than the pause before a repeated request.
+const NO_QUORUM_COUNTS_FOR: Duration = Duration::from_secs(2);
 
 /// A stream to another node. The client only reads from it who the leader is.
 pub(super) struct LeaderProbe {
@@ -176,6 +182,14 @@ impl LeaderProbe {
 }
 
 impl Driver {
+    /// Remembers an error after which the client repeats its request or keepalive.
+    pub(super) fn note_passing_error(&mut self, error: &v1::Error) {
+        self.last_error = format!("{}: {}", error.name, error.message);
+        if ErrorName::parse(&error.name) == Some(ErrorName::NoQuorum) {
+            self.no_quorum_at = Some(Instant::now());
+        }
+    }
+
     /// Asks another node for the leader if the client's own node doesn't respond.
     pub(super) fn probe_other_node(
         &mut self,
@@ -235,6 +249,7 @@ impl Driver {
         let limit =
             if is_up { RESPONSE_DELAY_MAX } else { OPENING_DELAY_MAX }.mul_f64(1.0 + self.jitter / 2.0);
         self.unanswered_since.is_some_and(|since| now >= since + limit)
+            || self.no_quorum_at.is_some_and(|at| now < at + NO_QUORUM_COUNTS_FOR)
     }
 
     /// Returns whether to move to this leader. `is_up` says whether the client has a stream of its own.

@@ -149,6 +149,8 @@ pub(crate) struct Driver {
     /// Since when the client has been waiting for a response or a new stream. `None` if it waits for neither. With each received
     /// frame, the time starts again.
     unanswered_since: Option<Instant>,
+    /// When the current node last answered that it has no quorum.
+    no_quorum_at: Option<Instant>,
     /// A random number between 0 and 1. It varies timeouts, so that not all clients react to a failure at the same moment.
     jitter: f64,
     /// The last error of the connection or the cluster. Callers get it if their request times out.
@@ -208,6 +210,7 @@ impl Driver {
             token_base: 0,
             last_received: Instant::now(),
             unanswered_since: None,
+            no_quorum_at: None,
             jitter,
             last_error: "the client has not reached a node yet".to_owned(),
             pauses: PauseMeter::default(),

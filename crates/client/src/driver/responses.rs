@@ -52,7 +52,7 @@ impl Driver {
         let result = match response.result {
             Some(ResponseBody::Error(error)) => match wire::classify(&error) {
                 ErrorClass::Repeat { after } => {
-                    self.last_error = format!("{}: {}", error.name, error.message);
+                    self.note_passing_error(&error);
                     match op {
                         Op::Call(mut call) if call.overwrites() && wire::is_outcome_unknown(&error) => {
                             call.give_up(MAYBE_CHANGED);

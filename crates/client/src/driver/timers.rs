@@ -132,7 +132,7 @@ impl Driver {
         let Some(renewal) = self.renewals.remove(&renewed.number) else { return };
         let now = self.host.clock.now();
         if let Some(error) = renewed.error {
-            self.last_error = format!("{}: {}", error.name, error.message);
+            self.note_passing_error(&error);
             self.health.put_back(&renewal.report);
             for session in renewal.sessions {
                 if let Some(record) = self.sessions.get_mut(&session) {

@@ -103,6 +103,25 @@ async fn a_client_moves_as_soon_as_another_node_is_the_new_leader() {
 }
 
 #[tokio::test]
+async fn a_client_leaves_a_leader_that_only_says_no_quorum() {
+    let (mut node, mut other) = (Node::start().await, Node::start().await);
+    let mut setup = Setup::start(&mut node, &[&other]).await;
+    let (acquiring, mut request) = setup.request_lock().await;
+    let refuse = async {
+        loop {
+            setup.stream.refuse(&request, "NO_QUORUM").await;
+            request = setup.stream.next_request().await;
+        }
+    };
+    let stream = tokio::select! {
+        stream = other.accept() => stream,
+        never = refuse => never,
+    };
+    send_hello(&stream, leader(6, true, "")).await;
+    grant_on(stream, acquiring).await;
+}
+
+#[tokio::test]
 async fn a_client_moves_to_the_new_leader_that_another_node_names() {
     let (mut node, mut other) = (Node::start().await, Node::start().await);
     let mut leading = Node::start().await;

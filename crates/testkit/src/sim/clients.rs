@@ -124,6 +124,6 @@ async fn hold(world: &World, client: usize, guard: LockGuard, lock: LockName, ra
 }
 
 /// Returns the simulated time since the start of the run.
-pub(crate) fn now() -> Duration {
+pub fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }

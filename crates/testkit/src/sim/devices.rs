@@ -97,7 +97,11 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.hanging.is_empty() {
             let start = to.filled().len();
             ready!(Pin::new(&mut self.stream).poll_read(context, to))?;
@@ -119,7 +123,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -145,7 +153,11 @@ impl SnapshotStore for Faulty<MemorySnapshots> {
         self.inner.read(index)
     }
 
-    fn save(&self, index: u64, write: &mut dyn FnMut(&mut dyn io::Write) -> io::Result<()>) -> Result<(), OpenError> {
+    fn save(
+        &self,
+        index: u64,
+        write: &mut dyn FnMut(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Result<(), OpenError> {
         match self.plug.active.lock().contains(&Fault::FullDisk { node: self.plug.node }) {
             true => self.inner.save(index, &mut |_| Err(io::ErrorKind::StorageFull.into())),
             false => self.inner.save(index, write),

@@ -95,7 +95,9 @@ impl LastingSchedule {
         }
         let majority: Vec<usize> = (0..count).filter(|node| !minority.contains(node)).collect();
         self.world.note(sim.elapsed(), format!("heals the machines {majority:?}"));
-        self.end_faults(sim, nodes, |fault, _| matches!(fault, Fault::LostDisk { .. }) || !fault.spares(&majority));
+        self.end_faults(sim, nodes, |fault, _| {
+            matches!(fault, Fault::LostDisk { .. }) || !fault.spares(&majority)
+        });
         if let Some(node) = minority.last() {
             let fault = self.choose_fault(*node, sim.elapsed());
             if !matches!(fault, Fault::LostDisk { .. }) {

@@ -69,7 +69,9 @@ impl Fault {
         match self {
             Self::LoseLarge(links) => bytes > SMALL_BYTES_MAX && links.contains(from, to),
             Self::StallConnections { node, at } => {
-                Links::Of(node).contains(from, to) && opened <= at && (opened.as_millis() / 5).is_multiple_of(2)
+                Links::Of(node).contains(from, to)
+                    && opened <= at
+                    && (opened.as_millis() / 5).is_multiple_of(2)
             }
             _ => false,
         }

@@ -36,6 +36,7 @@ use self::lasting::LastingSchedule;
 use self::nodes::Nodes;
 use self::voters::Voters;
 
+pub use self::clients::now;
 pub use self::host::{Skew, host};
 
 /// The settings of a run.
@@ -236,7 +237,11 @@ fn run_to_end(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut Schedule
 }
 
 /// Does the same as `run_to_end`, for a [`Scenario::lasting`].
-fn run_with_lasting_faults(sim: &mut turmoil::Sim<'_>, nodes: &Nodes, schedule: &mut LastingSchedule) -> turmoil::Result {
+fn run_with_lasting_faults(
+    sim: &mut turmoil::Sim<'_>,
+    nodes: &Nodes,
+    schedule: &mut LastingSchedule,
+) -> turmoil::Result {
     loop {
         schedule.tick(sim, nodes);
         nodes.supervise(sim)?;

@@ -125,8 +125,10 @@ impl Nodes {
             machine.starts += 1;
             config.join = machine.join.iter().copied().map(peer_address).collect();
             let seed = draw(draw(self.world.scenario.seed, number as u64 + 1), machine.starts);
-            let storage =
-                NodeStorage { engine: machine.engine.clone(), snapshots: plug.snapshots(machine.snapshots.clone()) };
+            let storage = NodeStorage {
+                engine: machine.engine.clone(),
+                snapshots: plug.snapshots(machine.snapshots.clone()),
+            };
             let host = host(seed, machine.skew.clone());
             (palisade_host::Host { net: plug.net(host.net), ..host }, storage)
         };
@@ -260,7 +262,9 @@ impl Nodes {
         let count = self.world.scenario.nodes;
         self.machines[..count].iter().all(|machine| {
             let members = machine.lock().replica.as_ref().map(Replica::membership);
-            members.is_some_and(|members| members.voters.len() == count && members.is_committed && !members.is_joint)
+            members.is_some_and(|members| {
+                members.voters.len() == count && members.is_committed && !members.is_joint
+            })
         })
     }
 

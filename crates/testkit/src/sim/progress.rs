@@ -65,7 +65,8 @@ impl Prober {
         }
         let any = |purpose| (draw(scenario.seed, purpose) % scenario.nodes as u64) as usize;
         let (asked, victim) = (any(710), self.nodes.leader().filter(|_| any(711) > 0).unwrap_or(any(712)));
-        let status = timeout(GRANT_WAIT, self.connect(asked)?.get_status(GetStatusRequest { local: false })).await;
+        let status =
+            timeout(GRANT_WAIT, self.connect(asked)?.get_status(GetStatusRequest { local: false })).await;
         if !matches!(status, Ok(Ok(status)) if status.get_ref().state() == State::Healthy) {
             return Ok(());
         }
@@ -105,7 +106,8 @@ impl Prober {
             let (mut service, key) = (self.connect(node)?, format!("{node:016x}{:016x}", now().as_millis()));
             let open = OpenSessionRequest { ttl_ms: 8_000, client: "caller".to_owned(), key: key.clone() };
             if self.within(CALL_DEADLINE, node, service.open_session(open)).await? {
-                let part = LockPart { lock: "unary".to_owned(), lock_delay_ms: Some(0), ..LockPart::default() };
+                let part =
+                    LockPart { lock: "unary".to_owned(), lock_delay_ms: Some(0), ..LockPart::default() };
                 let wait_ms = ACQUIRE_WAIT.as_millis() as u64;
                 let acquire = AcquireRequest { key, locks: vec![part], wait_ms, ..AcquireRequest::default() };
                 self.within(ACQUIRE_DEADLINE, node, service.acquire(acquire)).await?;
@@ -125,12 +127,15 @@ impl Prober {
         match timeout(deadline, call).await {
             Ok(result) => Ok(result.is_ok()),
             Err(_) if process.is_none() || self.nodes.process(node) != process => Ok(false),
-            Err(_) => Err(format!("a call to {} at {began:?} had no result after {deadline:?}", nodes::name(node))),
+            Err(_) => {
+                Err(format!("a call to {} at {began:?} had no result after {deadline:?}", nodes::name(node)))
+            }
         }
     }
 
     fn connect(&self, node: usize) -> Result<LockServiceClient<Channel>, tonic::transport::Error> {
-        let channel = palisade_host::channel(self.host.net.clone(), &nodes::client_address(node), 2 * ACQUIRE_WAIT);
+        let channel =
+            palisade_host::channel(self.host.net.clone(), &nodes::client_address(node), 2 * ACQUIRE_WAIT);
         channel.map(LockServiceClient::new)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! `LogStore` implements openraft's `RaftLogStorage`. The entries in memory are called the *window* (`log_window.rs`).
 //!
-//! Appending doesn't wait for the disk: the engine calls back when the entries are durable. Only two operations
-//! wait for the disk: saving a vote, and reading entries that are older than the window.
+//! Appending doesn't wait for the disk, unless too many entries do: the engine calls back when they are durable. Only two
+//! operations always wait for the disk: saving a vote, and reading entries that are older than the window.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,15 +13,23 @@ use std::sync::Arc;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::codec::peer::APPEND_BYTES_MAX;
 use crate::engine::{Engine, LogPoint, Record, Recovered};
 use crate::log_window::LogWindow;
 use crate::types::{Entry, LogId, Types, Vote};
 
+/// Maximum size of the entries that wait for the disk. If a leader's disk hangs, its followers still commit its entries, so
+/// `raft_replica/admission.rs` doesn't limit them.
+const UNFLUSHED_BYTES_MAX: u32 = 64 << 20;
+/// Each append counts as at least this many bytes, so at most 16,384 of them wait.
+const APPEND_BYTES_MIN: u32 = 4 << 10;
+
 #[derive(Clone)]
 pub(crate) struct LogStore {
+    /// One permit for each byte that may still wait for the disk.
+    unflushed: Arc<Semaphore>,
     engine: Arc<dyn Engine>,
     state: Arc<Mutex<State>>,
 }
@@ -48,7 +56,8 @@ impl LogStore {
             vote: recovered.vote.map(Into::into),
             truncations: 0,
         };
-        Self { engine, state: Arc::new(Mutex::new(state)) }
+        let unflushed = Arc::new(Semaphore::new(UNFLUSHED_BYTES_MAX as usize));
+        Self { unflushed, engine, state: Arc::new(Mutex::new(state)) }
     }
 
     /// Returns the first entries of `range` that are in the log, with a total of about `bytes_max` bytes. The first
@@ -77,7 +86,15 @@ impl LogStore {
                 }
             };
             let in_memory = on_disk.is_empty();
-            let records = if in_memory { records } else { self.read_engine(on_disk, bytes_left).await? };
+            let records = if in_memory { Ok(records) } else { self.read_engine(on_disk, bytes_left).await };
+            // A purge can overtake a read from the engine. That is no error of the disk.
+            let start = self.state.lock().window.span().start;
+            if !in_memory && start > next {
+                (next, bytes) = (start, 0);
+                entries.clear();
+                continue;
+            }
+            let records = records?;
             for (index, record) in (next..).zip(&records) {
                 bytes += record.stored_bytes();
                 entries.push(record.to_entry(index).map_err(io::Error::other)?);
@@ -179,6 +196,11 @@ impl RaftLogStorage<Types> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+        let bytes =
+            u32::try_from(records.iter().map(Record::stored_bytes).sum::<usize>()).unwrap_or(u32::MAX);
+        let space =
+            self.unflushed.clone().acquire_many_owned(bytes.clamp(APPEND_BYTES_MIN, UNFLUSHED_BYTES_MAX));
+        let space = space.await.map_err(io::Error::other)?;
         let end = first + records.len() as u64;
         let truncations = {
             let mut state = self.state.lock();
@@ -200,6 +222,7 @@ impl RaftLogStorage<Types> for LogStore {
                     state.window.mark_durable(end);
                 }
             }
+            drop(space);
             callback.io_completed(result);
         };
         self.engine.append(first, records, Box::new(done));

@@ -6,6 +6,9 @@
 //!
 //! A request that contains only a new commit index waits a moment for entries, because the next entries carry the
 //! commit index as well.
+//!
+//! A request with a gap is never sent. It occurs if the log is purged while openraft reads entries for it. Messages contain
+//! no indexes, so the follower would store the entries under wrong ones.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -73,6 +76,8 @@ impl PendingRequests {
 /// The stream of requests to one follower.
 pub(crate) struct PacedAppends<S> {
     input: Fuse<S>,
+    /// Whether a request had a gap. The stream has ended then.
+    had_gap: bool,
     pending: PendingRequests,
     /// A delayed request without entries, and the end of its delay.
     delayed_commit: Option<(AppendRequest, Pin<Box<Sleep>>)>,
@@ -80,7 +85,7 @@ pub(crate) struct PacedAppends<S> {
 
 impl<S: Stream<Item = AppendRequest> + Unpin> PacedAppends<S> {
     pub(crate) fn new(input: S, pending: PendingRequests) -> Self {
-        Self { input: input.fuse(), pending, delayed_commit: None }
+        Self { input: input.fuse(), had_gap: false, pending, delayed_commit: None }
     }
 
     fn send(&mut self, request: AppendRequest) -> Poll<Option<AppendRequest>> {
@@ -95,6 +100,9 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<AppendRequest>> {
         let this = &mut *self;
         loop {
+            if this.had_gap {
+                return Poll::Ready(None);
+            }
             if !this.pending.can_send(context) {
                 return Poll::Pending;
             }
@@ -104,6 +112,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
                     let wait = this.delayed_commit.take().map(|(_, wait)| wait);
                     let wait = wait.unwrap_or_else(|| Box::pin(tokio::time::sleep(COMMIT_WAIT)));
                     this.delayed_commit = Some((request, wait));
+                }
+                // The request counts as pending. So the stream fails without its response, and openraft begins again.
+                Poll::Ready(Some(request)) if has_gap(&request) => {
+                    this.pending.record_sent();
+                    this.had_gap = true;
                 }
                 Poll::Ready(Some(request)) => {
                     this.delayed_commit = None;
@@ -126,6 +139,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
             }
         }
     }
+}
+
+/// Returns true unless the entries are consecutive, and directly follow the entry that the request names as the previous one.
+fn has_gap(request: &AppendRequest) -> bool {
+    let first = request.prev_log_id.map_or(0, |previous| previous.index + 1);
+    request.entries.iter().zip(first..).any(|(entry, index)| entry.log_id.index != index)
 }
 
 #[cfg(test)]
@@ -153,7 +172,7 @@ mod tests {
         let entries = (1..=entries).map(|index| Entry::new_blank(log_id(1, index))).collect();
         AppendRequest {
             vote: Vote::new_committed(1, 1),
-            prev_log_id: None,
+            prev_log_id: Some(log_id(0, 0)),
             entries,
             leader_commit: Some(log_id(1, commit)),
         }
@@ -181,6 +200,21 @@ mod tests {
         pending.completed();
         assert!(woken.0.load(Ordering::Relaxed));
         assert_eq!(committed(outbound.poll_next_unpin(&mut context)), Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_with_a_gap_ends_the_stream_without_a_response() {
+        for missing in [0, 1] {
+            let mut gap = request(3, 2);
+            gap.entries.remove(missing);
+            let pending = PendingRequests::default();
+            let mut outbound =
+                PacedAppends::new(stream::iter([request(1, 1), gap, request(1, 3)]), pending.clone());
+            assert_eq!(committed(Poll::Ready(outbound.next().await)), Some(1));
+            pending.completed();
+            assert!(outbound.next().await.is_none() && outbound.next().await.is_none());
+            assert!(pending.oldest().is_some(), "openraft must get an error");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -33,6 +33,8 @@ const CONNECT_WAIT: Duration = Duration::from_millis(100);
 const CANDIDATE_DELAY: Duration = Duration::from_millis(25);
 /// Interval between two requests for pre-votes. The other nodes may notice the end of the leader a little later.
 const PRE_VOTE_RETRY: Duration = Duration::from_millis(20);
+/// A transfer that hasn't ended after this many election timeouts has failed. Until then, the others can elect a leader.
+const TRANSFER_TIMEOUTS: u32 = 6;
 
 impl Replica {
     /// Call this when the connection to `leader` fails. If the leader's machine refuses connections, this node starts
@@ -116,6 +118,9 @@ impl Replica {
         let mut leadership = self.inner.leadership.clone();
         let successors = self.sort_by_log_length(nodes);
         let transfer = async move {
+            if !successors.is_empty() {
+                self.campaign_if_transfer_fails();
+            }
             for to in successors.into_iter().cycle() {
                 if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
                     return false;
@@ -132,6 +137,23 @@ impl Replica {
             false
         };
         Box::pin(async move { timeout(wait, transfer).await.unwrap_or(false) })
+    }
+
+    /// openraft's leader accepts no commands once a transfer has begun, and never gives the transfer up. If this node has the
+    /// longest log and the others need its vote, nobody would lead. So this starts a task that stands for election again.
+    fn campaign_if_transfer_fails(&self) {
+        let (raft, mut leadership) = (self.inner.raft.clone(), self.inner.leadership.clone());
+        let (before, wait) = (*leadership.borrow(), self.inner.election_max * TRANSFER_TIMEOUTS);
+        let Some(vote) = self.vote_for(before, self.inner.node).filter(|_| before.leads) else { return };
+        let to_itself = TransferLeaderRequest::new(vote, self.inner.node.0, None);
+        tokio::spawn(async move {
+            while timeout(wait, leadership.wait_for(|now| *now != before)).await.is_err() {
+                tracing::warn!(term = before.term.0, "no other node has taken over; starting an election");
+                if raft.handle_transfer_leader(to_itself.clone()).await.is_err() {
+                    return;
+                }
+            }
+        });
     }
 
     fn other_voters(&self) -> Vec<NodeId> {

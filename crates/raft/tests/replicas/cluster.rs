@@ -137,6 +137,23 @@ async fn leadership_can_be_transferred() {
 }
 
 #[tokio::test]
+async fn a_leader_without_a_successor_leads_again() {
+    let mut nodes = start_three_nodes(config).await;
+    let old = leader(&nodes).await;
+    let [dead, behind] = [1, 2].map(|step| (old + step) % 3);
+    propose(&nodes, open_session(1)).await;
+    let successor = nodes[dead].member().0;
+    nodes[dead].kill();
+    // The other follower stands for no election, as if its log were too short.
+    nodes[behind].replica().pause_voting();
+    let term = nodes[old].replica().status().term;
+    assert!(!nodes[old].replica().transfer_leadership_to(vec![successor], Duration::from_millis(50)).await);
+    until("the old leader stands for election", || nodes[old].replica().status().term > term).await;
+    nodes[behind].replica().resume_voting();
+    propose(&nodes, open_session(2)).await;
+}
+
+#[tokio::test]
 async fn each_sink_is_called_once_in_log_order() {
     let nodes = start_three_nodes(config).await;
     let replica = nodes[leader(&nodes).await].replica();

@@ -24,6 +24,10 @@ struct State {
     micros: Vec<u32>,
     /// When the running fsync began. `None` if no fsync runs.
     began: Option<Instant>,
+    /// When the latest fsync ended, and how long it took.
+    latest: Option<(Instant, Duration)>,
+    /// Whether the engine waits because its disk is full.
+    waits_for_room: bool,
 }
 
 /// A summary of the measured fsyncs.
@@ -39,7 +43,10 @@ pub struct FlushTimes {
 
 impl Default for FlushMeter {
     fn default() -> Self {
-        Self { state: Mutex::new(State { count: 0, micros: Vec::with_capacity(WINDOW), began: None }) }
+        let micros = Vec::with_capacity(WINDOW);
+        Self {
+            state: Mutex::new(State { count: 0, micros, began: None, latest: None, waits_for_room: false }),
+        }
     }
 }
 
@@ -64,7 +71,22 @@ impl FlushMeter {
             None => state.micros.push(micros),
         }
         state.count += 1;
-        state.began = None;
+        (state.began, state.latest) = (None, Some((Instant::now(), took)));
+    }
+
+    /// Returns how long the latest fsync took, if it ended within the last `age`.
+    pub(crate) fn latest_within(&self, age: Duration) -> Option<Duration> {
+        self.state.lock().latest.filter(|(ended, _)| ended.elapsed() <= age).map(|(_, took)| took)
+    }
+
+    /// Notes whether the engine waits for room on its disk. Such a wait counts as a running fsync.
+    pub(crate) fn set_waits_for_room(&self, waits: bool) {
+        let mut state = self.state.lock();
+        (state.waits_for_room, state.began) = (waits, waits.then(Instant::now));
+    }
+
+    pub(crate) fn waits_for_room(&self) -> bool {
+        self.state.lock().waits_for_room
     }
 
     /// Returns the count and the percentiles. All are 0 before the first fsync.

@@ -18,7 +18,7 @@ use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::relay_frame::What;
 use palisade_proto::raft::v1::relay_server;
 use palisade_proto::raft::v1::{
-    JoinRequest, JoinResponse, NodeStatusRequest, NodeStatusResponse, RelayFrame,
+    JoinRequest, JoinResponse, NodeStatusRequest, NodeStatusResponse, Padding, RelayFrame,
 };
 use palisade_proto::v1;
 use palisade_raft::PeerNode;
@@ -160,6 +160,11 @@ impl relay_server::Relay for RelayService {
     ) -> Result<Response<NodeStatusResponse>, Status> {
         self.coordinator.replica.admit(&request)?;
         Ok(Response::new(status::own(&self.coordinator, &self.router)))
+    }
+
+    async fn echo(&self, request: Request<Padding>) -> Result<Response<Padding>, Status> {
+        self.coordinator.replica.admit(&request)?;
+        Ok(Response::new(request.into_inner()))
     }
 }
 

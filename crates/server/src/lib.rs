@@ -30,6 +30,7 @@ mod leadership;
 mod leadership_checks;
 mod leadership_transfer;
 mod lease;
+mod links;
 mod lock_view;
 mod members;
 mod metrics;

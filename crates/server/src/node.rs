@@ -27,6 +27,7 @@ use crate::forward::RelayService;
 use crate::keyring::Keyring;
 use crate::leadership;
 use crate::lease::proposer;
+use crate::links;
 use crate::members;
 use crate::observer::ApplyObserver;
 use crate::overlaps;
@@ -246,6 +247,7 @@ impl Node {
         self.tasks.spawn(coordinator.keyring.clone().follow_files());
         self.tasks.spawn(proposer::run(coordinator.clone()));
         self.tasks.spawn(stall::run(coordinator.clone()));
+        self.tasks.spawn(links::run(coordinator.clone()));
         self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
         if !coordinator.config.insecure {

@@ -36,6 +36,9 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
     if coordinator.is_stopping.load(Ordering::Relaxed) {
         return Err("is stopping");
     }
+    if coordinator.replica.is_disk_full() {
+        return Err("waits for room on its full disk");
+    }
     if coordinator.replica.flush_pending_for() > STALL_MAX {
         return Err("waits for its disk");
     }
@@ -93,6 +96,9 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         silences: silences.collect(),
         not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
         is_stalled: coordinator.stall.is_stalled(),
+        is_disk_full: replica.is_disk_full(),
+        is_disk_too_slow: coordinator.stall.is_disk_too_slow(),
+        unreached: coordinator.unreached.lock().iter().map(|id| id.0).collect(),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
     }
 }

@@ -103,6 +103,20 @@ async fn a_follower_that_gets_no_entries_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_cluster_notices_a_narrow_path() {
+    let (live, narrow) = start().await;
+    let (leader, [behind, _]) = (live.leader().await, live.followers().await);
+    let has_state = async |state| live.status(leader).await.filter(|status| status.state() == state);
+    narrow[behind].store(true, Ordering::Relaxed);
+    eventually("the status names the link", async || {
+        has_state(State::Degraded).await?.problems.into_iter().find(|problem| problem.code == "link_broken")
+    })
+    .await;
+    narrow[behind].store(false, Ordering::Relaxed);
+    eventually("the cluster is healthy", async || has_state(State::Healthy).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_leader_without_a_successor_says_so_and_recovers() {
     let (mut live, narrow) = start().await;
     let (leader, [dead, other]) = (live.leader().await, live.followers().await);

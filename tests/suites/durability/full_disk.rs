@@ -1,11 +1,13 @@
-//! Runs a node on a small file system in memory. As long as its log has room, it must keep granting locks.
+//! Runs a node on a small file system in memory. As long as its log has room, it must keep granting locks. Without room, it
+//! must say so and wait.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_testkit::live::{Live, eventually, name};
+use palisade_raft::EngineKind;
+use palisade_testkit::live::{Live, eventually, hold, name};
 
 /// Starts a node whose data directory has this size. Returns the path under which the test reaches that directory.
 async fn start(megabytes: u64, flags: &[&str]) -> (Live, PathBuf) {
@@ -42,6 +44,11 @@ async fn take_locks(live: &Live, prefix: &str) {
     client.close().await;
 }
 
+fn fill(folder: &Path) {
+    let mut junk = File::create(folder.join("junk")).unwrap();
+    while junk.write_all(&[0; 4_096]).is_ok() {}
+}
+
 fn names_in(folder: &Path) -> Vec<String> {
     fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
 }
@@ -54,9 +61,7 @@ async fn snapshot_problem(live: &Live) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_that_does_not_fit_is_saved_later() {
     let (live, data) = start(32, &["--snapshot-count", "50"]).await;
-    let mut junk = File::create(data.join("junk")).unwrap();
-    while junk.write_all(&[0; 4_096]).is_ok() {}
-    drop(junk);
+    fill(&data);
     take_locks(&live, "full").await;
     let problem = eventually("the status shows the problem", async || snapshot_problem(&live).await).await;
     assert!(problem.contains("No space left on device"), "{problem}");
@@ -79,4 +84,40 @@ async fn nearly_full_disk_does_not_fill_with_leftovers() {
     let leftovers = || names_in(&data.join("log")).into_iter().filter(|name| name.ends_with(".tmp")).count();
     eventually("no incomplete file is left", async || (leftovers() == 0).then_some(())).await;
     assert_eq!(live.cluster.log(0).matches("could not create the next file of the log").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
+    for kind in EngineKind::ALL {
+        let (mut live, data) = start(64, &["--storage", kind.as_str()]).await;
+        let client = live.client(Duration::from_secs(600));
+        let session = client.open_session().await.unwrap();
+        let kept = hold(&session, "kept").await;
+        fill(&data);
+        let write = async {
+            for round in 0..u64::MAX {
+                let request =
+                    |number| session.lock(name(&format!("{round}/{number}"))).metadata("x".repeat(4_000));
+                futures_util::future::join_all((0..50).map(|number| request(number).acquire())).await;
+            }
+        };
+        let reported = eventually("the status shows the full disk", async || {
+            live.status(0).await?.problems.into_iter().find(|problem| problem.code == "disk_full")
+        });
+        tokio::select! {
+            () = write => {}
+            _ = reported => {}
+        }
+        assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 503);
+        eventually("a metric shows the full disk", async || {
+            live.http(0).get("/metrics").await.filter(|page| page.body.contains(r#"{code="disk_full"} 1"#))
+        })
+        .await;
+        assert_eq!(live.cluster.log(0).matches("the disk is full").count(), 1);
+
+        fs::remove_file(data.join("junk")).unwrap();
+        live.node_ready(0).await;
+        assert!(hold(&session, "later").await.token() > kept.token() && kept.check().is_ok());
+        assert_eq!(live.cluster.ended(0), None);
+    }
 }

@@ -6,7 +6,7 @@
 //!
 //! After the first write error, an engine fails all further writes (docs/spec.md, section 11). It never retries,
 //! because the operating system may discard the data of a failed fsync. A second fsync would then succeed, although the
-//! data is lost.
+//! data is lost. A full disk is no such error: the engine waits for room (`room`).
 //!
 //! The default engine is in `segments`. `sled` is the older one, and [`memory`] is for tests. The two engines on disk
 //! share three modules: `threaded` implements `Engine` for them, `flusher` runs the thread that writes, and `flushed`
@@ -16,6 +16,7 @@ mod flushed;
 mod flusher;
 mod kind;
 pub mod memory;
+mod room;
 mod segments;
 mod sled;
 mod threaded;

@@ -8,20 +8,17 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::flusher::{Flusher, Op, Store, Write};
+use super::room::Room;
 use super::{Done, Engine, Identity, LogPoint, Record, Recovered, SavedVote};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;
-
-/// Maximum number of operations that wait for the flusher. A write blocks while the queue is full. That is rare,
-/// because `raft_replica/admission.rs` normally stops accepting commands much earlier.
-const QUEUED_OPS_MAX: usize = 16_384;
 
 /// Reads durable entries.
 pub(super) trait Reader: Send + Sync + 'static {
@@ -39,10 +36,13 @@ pub(super) struct Opened<S, R> {
     pub(super) identity: Option<Identity>,
     pub(super) recovered: Recovered,
     pub(super) flushes: Arc<FlushMeter>,
+    pub(super) room: Room,
 }
 
 struct Threaded<R> {
-    ops: SyncSender<Op>,
+    /// A write never blocks its caller. `log_store.rs` limits the entries that wait here, and with them the other operations.
+    ops: Sender<Op>,
+    room: Room,
     /// The flusher thread. `None` after `close`.
     thread: Mutex<Option<JoinHandle<()>>>,
     /// `None` after `close`, so that the files can be closed.
@@ -61,9 +61,9 @@ pub(super) fn start<S: Store, R: Reader>(
     dir: &Path,
     opened: Opened<S, R>,
 ) -> Result<Arc<dyn Engine>, OpenError> {
-    let Opened { store, reader, path, identity, recovered, flushes } = opened;
+    let Opened { store, reader, path, identity, recovered, flushes, room } = opened;
     let (fail, failed) = watch::channel(None);
-    let (ops, queue) = sync_channel(QUEUED_OPS_MAX);
+    let (ops, queue) = channel();
     let flusher = Flusher::new(store, fail);
     let thread = std::thread::Builder::new()
         .name("flusher".into())
@@ -71,6 +71,7 @@ pub(super) fn start<S: Store, R: Reader>(
         .map_err(|source| OpenError::io(dir, source))?;
     Ok(Arc::new(Threaded {
         ops,
+        room,
         thread: Mutex::new(Some(thread)),
         reader: Mutex::new(Some(Arc::new(reader))),
         path,
@@ -91,6 +92,7 @@ impl<R> Threaded<R> {
 
     fn stop(&self) {
         self.reader.lock().take();
+        self.room.close();
         // This fails if the flusher has stopped already.
         let _ = self.ops.send(Op::Close);
         if let Some(thread) = self.thread.lock().take() {

@@ -260,6 +260,16 @@ impl Replica {
         self.inner.engine.flushes().pending_for()
     }
 
+    /// Returns how long the latest flush of the log took, if it ended within the last `age`.
+    pub fn latest_flush_within(&self, age: Duration) -> Option<Duration> {
+        self.inner.engine.flushes().latest_within(age)
+    }
+
+    /// Returns whether the log waits because the disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.inner.engine.flushes().waits_for_room()
+    }
+
     /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …".
     pub fn snapshot_problem(&self) -> Option<String> {
         self.inner.shared.snapshots.problem()

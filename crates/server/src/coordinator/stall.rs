@@ -15,6 +15,8 @@ use super::Coordinator;
 const TICK: Duration = Duration::from_millis(250);
 /// How long a node may wait for an entry, or a leader for its disk.
 const WAIT_MAX: Duration = Duration::from_secs(3);
+/// An older flush says nothing about the disk. It is less than `WAIT_MAX`, so one slow flush isn't reported.
+const FLUSH_AGE_MAX: Duration = Duration::from_secs(2);
 /// The transfer of the leadership is tried for this long.
 const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 
@@ -23,6 +25,7 @@ const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Stall {
     is_stalled: AtomicBool,
     is_behind: AtomicBool,
+    is_disk_too_slow: AtomicBool,
 }
 
 impl Stall {
@@ -34,6 +37,12 @@ impl Stall {
     /// Returns whether this node follows, and lacks an entry that was committed seconds ago.
     pub(crate) fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether, for seconds, each flush has taken longer than a candidate waits for a vote. A node flushes its vote before
+    /// it responds, so no election can count on this one.
+    pub(crate) fn is_disk_too_slow(&self) -> bool {
+        self.is_disk_too_slow.load(Ordering::Relaxed)
     }
 }
 
@@ -61,8 +70,14 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let (replica, stall) = (&coordinator.replica, &coordinator.stall);
     let (mut commit, mut copy) = (Wait::default(), Wait::default());
     let (mut term, mut has_transferred) = (replica.status().term, false);
+    let mut slow_for = Duration::ZERO;
     loop {
         tokio::time::sleep(TICK).await;
+        let is_slow =
+            replica.latest_flush_within(FLUSH_AGE_MAX) > Some(coordinator.config.timing.election_min);
+        slow_for = if is_slow { slow_for + TICK } else { Duration::ZERO };
+        stall.is_disk_too_slow.store(slow_for >= WAIT_MAX, Ordering::Relaxed);
+
         let status = replica.status();
         if std::mem::replace(&mut term, status.term) != status.term {
             (commit, has_transferred) = (Wait::default(), false);

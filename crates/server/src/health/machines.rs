@@ -17,12 +17,14 @@ const OPEN_FILES_MIN: u64 = 8_192;
 /// A larger offset between two clocks is reported. Clocks that are synchronized with NTP differ by far less.
 const CLOCK_OFFSET_MAX_US: i128 = 1_000_000;
 
+const MAKE_ROOM: &str = "Enlarge the disk, or delete files outside the data directory.";
+
 impl Survey {
     pub(super) fn machine_problems(&self) -> Vec<Problem> {
         let checks = |member| {
             [
-                slow_disk(member),
-                disk_space(member),
+                slow_disk(member).filter(|_| self.is_local || !self.is_too_slow_to_vote(member)),
+                disk_full(member).or_else(|| disk_space(member)),
                 snapshot_failed(member),
                 log_restarted(member),
                 open_files(member),
@@ -80,15 +82,21 @@ fn slow_disk(member: &Member) -> Option<Problem> {
 fn disk_space(member: &Member) -> Option<Problem> {
     let free = member.report.disk_free_bytes.filter(|free| *free < DISK_FREE_MIN_BYTES)?;
     let text = format!(
-        "{}: only {} MiB of its disk are free, and the node exits when it is full.",
+        "{}: only {} MiB of its disk are free, and the node stores nothing when it is full.",
         member.node.name,
         free >> 20
     );
-    Some(Code::DiskSpace.of_member(
-        member,
-        text,
-        "Enlarge the disk, or delete files outside the data directory.",
-    ))
+    Some(Code::DiskSpace.of_member(member, text, MAKE_ROOM))
+}
+
+fn disk_full(member: &Member) -> Option<Problem> {
+    member.report.is_disk_full.then(|| {
+        let text = format!(
+            "{}: its disk is full. The node continues by itself when there is room.",
+            member.node.name
+        );
+        Code::DiskFull.of_member(member, text, MAKE_ROOM)
+    })
 }
 
 fn snapshot_failed(member: &Member) -> Option<Problem> {

@@ -4,6 +4,7 @@
 //! is a pure function of it. `palisade status`, `palisade doctor` and the metric `palisade_problems` all use
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 
+mod elections;
 mod machines;
 mod members;
 mod versions;
@@ -38,6 +39,7 @@ codes! {
     NoLeader: "no_leader", Members, Failure;
     VoterUnreachable: "voter_unreachable", Members, Failure;
     VoterBehind: "voter_behind", Members, Failure;
+    LinkBroken: "link_broken", Members, Failure;
     ChangingVoters: "changing_voters", Members, Warning;
     LearnerUnreachable: "learner_unreachable", Members, Warning;
     LearnerBehind: "learner_behind", Members, Warning;
@@ -46,6 +48,7 @@ codes! {
     UpgradePending: "upgrade_pending", Versions, Warning;
     SlowDisk: "slow_disk", Storage, Failure;
     DiskSpace: "disk_space", Storage, Failure;
+    DiskFull: "disk_full", Storage, Failure;
     SnapshotFailed: "snapshot_failed", Storage, Failure;
     LogRestarted: "log_restarted", Storage, Warning;
     OpenFiles: "open_files", OpenFiles, Failure;
@@ -128,7 +131,7 @@ impl Survey {
             State::NoQuorum
         } else if self.is_local {
             if self.members.iter().all(|own| own.node.ready) { State::Healthy } else { State::Starting }
-        } else if self.voting().all(is_stable) {
+        } else if self.voting().all(is_stable) && self.election_problems().is_empty() {
             State::Healthy
         } else {
             State::Degraded
@@ -138,6 +141,7 @@ impl Survey {
     /// Returns all problems. Unless the cluster is healthy, the first one is the reason.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.member_problems();
+        problems.extend(self.election_problems());
         problems.extend(self.version_problem());
         problems.extend(self.machine_problems());
         problems

@@ -135,3 +135,20 @@ fn the_docs_explain_every_problem() {
         assert!(page.contains(&format!("| `{code}` |")), "{code}");
     }
 }
+
+#[test]
+fn a_cluster_that_could_not_elect_a_leader_is_degraded() {
+    let mut survey = cluster(3, 0);
+    survey.members[1].report.unreached = vec![3];
+    expect(&survey, State::Healthy, &[]);
+    survey.members[2].node.uptime_s = 60;
+    expect(&survey, State::Degraded, &["link_broken n2"]);
+    kill(&mut survey, 2);
+    expect(&survey, State::Degraded, &["voter_unreachable n3"]);
+
+    for (voters, state, problems) in [(3, State::Degraded, &["slow_disk n1"][..]), (1, State::Healthy, &[])] {
+        let mut survey = cluster(voters, 0);
+        survey.members[0].report.is_disk_too_slow = true;
+        expect(&survey, state, problems);
+    }
+}

@@ -35,6 +35,7 @@ use self::index::EntryReader;
 use self::supply::Supply;
 use self::writer::Writer;
 use super::flushed::Flushed;
+use super::room::Room;
 use super::threaded::{self, Opened, Reader as _};
 use super::{Engine, Record, Recovered, TAIL_BYTES};
 use crate::error::OpenError;
@@ -94,6 +95,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     let reader = EntryReader(index.clone());
     let recovered = recovered(&recovery.state, &reader).map_err(|why| OpenError::damaged(dir, why))?;
     let flushes = Arc::new(FlushMeter::default());
+    let room = Room::new(flushes.clone());
     let mut writer = Writer {
         aligned: AlignedBuffer::default(),
         durable: buffer.len(),
@@ -111,6 +113,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
         supply,
         flushed,
         flushes: flushes.clone(),
+        room: room.clone(),
         _lock: lock,
     };
     if is_new {
@@ -119,7 +122,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
         writer.write_segment_start(1);
     }
     let identity = writer.state.identity.clone();
-    let opened = Opened { store: writer, reader, path: dir.to_owned(), identity, recovered, flushes };
+    let opened = Opened { store: writer, reader, path: dir.to_owned(), identity, recovered, flushes, room };
     threaded::start(dir, opened)
 }
 

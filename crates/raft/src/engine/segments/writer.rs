@@ -26,6 +26,7 @@ use super::{BLOCK, FRAME_BYTES, GROUP_BYTES};
 use crate::engine::Record;
 use crate::engine::flushed::Flushed;
 use crate::engine::flusher::{Store, Write};
+use crate::engine::room::Room;
 use crate::flush_meter::FlushMeter;
 
 pub(super) struct Writer {
@@ -57,6 +58,7 @@ pub(super) struct Writer {
     pub(super) supply: Supply,
     pub(super) flushed: Flushed,
     pub(super) flushes: Arc<FlushMeter>,
+    pub(super) room: Room,
     /// The lock of the directory.
     pub(super) _lock: File,
 }
@@ -101,12 +103,15 @@ impl Store for Writer {
         if end > self.durable {
             self.buffer.resize(end.next_multiple_of(BLOCK), 0);
             self.flushes.begin();
-            let began = Instant::now();
-            self.file.write_durably(self.aligned.copy(&self.buffer), self.base)?;
-            self.flushes.record(began.elapsed());
+            // The file is preallocated, but a file system that copies on write needs room all the same.
+            let took = self.room.wait(|| {
+                let began = Instant::now();
+                self.file.write_durably(self.aligned.copy(&self.buffer), self.base).map(|()| began.elapsed())
+            })?;
+            self.flushes.record(took);
             // Save the number of the last frame in the file `flushed`. The next start then notices if the log has lost
             // this frame.
-            self.flushed.confirm(self.last.number)?;
+            self.room.wait(|| self.flushed.confirm(self.last.number))?;
             // Full blocks don't change any more. The next write continues the last block.
             let full = end - end % BLOCK;
             self.buffer.truncate(end);
@@ -239,7 +244,7 @@ impl Writer {
 
     /// Continues in a new segment. Everything must be durable, and there must be no current frame.
     fn begin_segment(&mut self) -> io::Result<()> {
-        self.file = self.supply.take()?;
+        self.file = self.room.wait(|| self.supply.take())?;
         self.sequence += 1;
         let oldest = self.index.lock().oldest().unwrap_or(self.sequence);
         self.write_segment_start(oldest);

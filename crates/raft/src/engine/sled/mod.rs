@@ -26,6 +26,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use self::store::SledStore;
+use super::room::Room;
 use super::threaded::{self, Opened, Reader};
 use super::{Engine, Record};
 use crate::codec::log::decode_row;
@@ -59,13 +60,15 @@ type RowSpan = (u64, u64);
 pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     let mut found = open::open(dir)?;
     let flushes = Arc::new(FlushMeter::default());
+    let room = Room::new(flushes.clone());
     let opened = Opened {
         reader: RowReader(found.tree.clone()),
         path: dir.join("db"),
         identity: found.identity.take(),
         recovered: std::mem::take(&mut found.recovered),
         flushes: flushes.clone(),
-        store: SledStore::new(found, flushes),
+        room: room.clone(),
+        store: SledStore::new(found, flushes, room),
     };
     threaded::start(dir, opened)
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::open::OpenedDb;
-use super::{COMMITTED, FLUSHED, IDENTITY, PURGED, RowSpan, VOTE, row_key};
+use super::{COMMITTED, FLUSHED, IDENTITY, PURGED, RowSpan, SEGMENT_BYTES, VOTE, row_key};
 use crate::codec::log::{decode_row, encode_row};
 use crate::codec::seal;
 use crate::engine::flushed::Flushed;
 use crate::engine::flusher::{Store, Write};
+use crate::engine::room::Room;
 use crate::engine::{LogPoint, Record};
 use crate::flush_meter::FlushMeter;
 
@@ -20,6 +21,10 @@ use crate::flush_meter::FlushMeter;
 const GROUP_BYTES: usize = 1 << 20;
 /// Maximum number of entries in one group.
 const GROUP_ENTRIES: usize = 4_096;
+
+/// sled can't continue after a failed write. So a group begins only if this much of the disk is free, which is enough for two
+/// of sled's segments.
+const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES as u64;
 
 pub(super) struct SledStore {
     db: sled::Db,
@@ -30,6 +35,7 @@ pub(super) struct SledStore {
     /// All rows in the tree, oldest first.
     rows: VecDeque<RowSpan>,
     flushes: Arc<FlushMeter>,
+    room: Room,
     group: Group,
 }
 
@@ -45,10 +51,15 @@ struct Group {
     /// The last committed entry, to be saved with this group. `None` keeps the saved value, and `Some(None)` deletes
     /// it.
     committed: Option<Option<LogPoint>>,
+    /// Whether the free space was checked for this group.
+    has_room: bool,
 }
 
 impl Store for SledStore {
     fn add(&mut self, write: Write) -> io::Result<()> {
+        if !std::mem::replace(&mut self.group.has_room, true) {
+            self.room.wait(|| check_free_space(&self.file))?;
+        }
         match write {
             Write::Append { first, mut records } => {
                 // A row can contain only consecutive entries.
@@ -95,7 +106,7 @@ impl Store for SledStore {
                 }
             }
         }
-        self.group.bytes = 0;
+        (self.group.bytes, self.group.has_room) = (0, false);
         self.flushes.begin();
         let number = self.flushed.number() + 1;
         self.put(FLUSHED, seal(&number))?;
@@ -115,9 +126,9 @@ impl Store for SledStore {
 }
 
 impl SledStore {
-    pub(super) fn new(found: OpenedDb, flushes: Arc<FlushMeter>) -> Self {
+    pub(super) fn new(found: OpenedDb, flushes: Arc<FlushMeter>, room: Room) -> Self {
         let OpenedDb { db, tree, file, flushed, rows, .. } = found;
-        Self { db, tree, file, flushed, rows, flushes, group: Group::default() }
+        Self { db, tree, file, flushed, rows, flushes, room, group: Group::default() }
     }
 
     fn put(&mut self, key: &[u8], value: Vec<u8>) -> io::Result<()> {
@@ -178,5 +189,15 @@ impl SledStore {
             self.tree.remove(row_key(first))?;
         }
         Ok(())
+    }
+}
+
+/// Fails like a write to a full disk if less than [`FREE_BYTES_MIN`] are free. File systems that report no size pass.
+fn check_free_space(file: &File) -> io::Result<()> {
+    match rustix::fs::fstatvfs(file) {
+        Ok(disk) if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN => Err(
+            io::Error::new(io::ErrorKind::StorageFull, format!("sled needs {} MiB", FREE_BYTES_MIN >> 20)),
+        ),
+        Ok(_) | Err(_) => Ok(()),
     }
 }

@@ -1,0 +1,48 @@
+//! Finds what could keep the voters from electing a new leader, although each of them is ready now.
+
+use palisade_proto::v1::Problem;
+
+use super::{Code, Member, Survey, join_names};
+
+/// The others may not have tested their links to a node yet that has run for fewer seconds.
+const UPTIME_MIN_S: u64 = 3;
+
+impl Survey {
+    pub(super) fn election_problems(&self) -> Vec<Problem> {
+        if self.is_local || !self.is_serving() {
+            return Vec::new();
+        }
+        let checks = |voter| [self.broken_links(voter), self.disk_too_slow(voter)];
+        self.voting().filter(|voter| voter.node.ready).flat_map(checks).flatten().collect()
+    }
+
+    /// A voter that isn't ready has its own problem, so the links to it aren't reported.
+    fn broken_links(&self, from: &Member) -> Option<Problem> {
+        let is_broken = |to: &&Member| {
+            to.node.ready && to.node.uptime_s >= UPTIME_MIN_S && from.report.unreached.contains(&to.node.id)
+        };
+        let names = join_names(self.voting().filter(is_broken));
+        (!names.is_empty()).then(|| {
+            let text = format!(
+                "{} can't send large messages to {names}. If a voter fails, the cluster may stop.",
+                from.node.name
+            );
+            Code::LinkBroken.of_member(from, text, "Check the firewall and the MTU between their peer ports.")
+        })
+    }
+
+    fn disk_too_slow(&self, voter: &Member) -> Option<Problem> {
+        self.is_too_slow_to_vote(voter).then(|| {
+            let text = format!(
+                "{}: its disk is too slow for elections. If a voter fails, the cluster may stop.",
+                voter.node.name
+            );
+            Code::SlowDisk.of_member(voter, text, "Move its data to a faster disk.")
+        })
+    }
+
+    /// A single voter waits for no vote.
+    pub(super) fn is_too_slow_to_vote(&self, member: &Member) -> bool {
+        member.report.is_disk_too_slow && member.node.votes && member.node.ready && self.voters > 1
+    }
+}

@@ -39,6 +39,8 @@ x-node: &node
 
 x-environment: &environment
   PALISADE_MEMBERS: n1=n1-peer:7171,n2=n2-peer:7171,n3=n3-peer:7171
+  # Set this variable once the cluster runs. From then on, nodes with empty volumes never create a new cluster.
+  PALISADE_JOIN:
   PALISADE_DATA_DIR: /var/lib/palisade
   PALISADE_LISTEN: 0.0.0.0:7170
   # This port needs no access token, so it isn't published. It has only metrics and health checks.

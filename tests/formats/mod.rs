@@ -4,6 +4,8 @@
 //! again and compare the bytes. If they differ, an upgraded node would misread the existing log or snapshots. In that case, add
 //! a new format version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes missing files, and replaces none.
 //!
+//! Version 3 has the same layouts. `v3` has the only kinds of data that begin with its number.
+//!
 //! The folders that are named after a commit have what that release stored. `tests/suites/compatibility` opens them.
 
 mod access;
@@ -14,14 +16,15 @@ mod table;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use palisade_core::command::{ClusterVersion, Command, SetVersion};
+use palisade_core::command::{Bootstrap, ClusterVersion, Command, SetVersion};
 use palisade_core::ids::LogIndex;
 use palisade_raft::codec::log::{decode_command, encode_command};
 use palisade_raft::codec::{VERSION, decode_table, encode_table};
 
 /// Returns the bytes of a sample that are stored in the repository.
 fn fixture(name: &str, written_now: &[u8]) -> Vec<u8> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{VERSION}/{name}.bin"));
+    let version = written_now[0];
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{version}/{name}.bin"));
     if std::env::var_os("PALISADE_WRITE_FIXTURES").is_some() {
         write_if_missing(&path, written_now);
     }
@@ -47,7 +50,10 @@ fn writing_fixtures_keeps_existing_files() {
 
 #[test]
 fn the_format_of_commands_is_unchanged() {
-    for (name, envelope) in samples::commands() {
+    let bootstrap = Command::Bootstrap(Bootstrap { version: ClusterVersion(3), ..samples::bootstrap() });
+    let of_version_3 = [("bootstrap", bootstrap), ("set_version", raise_to(3))];
+    let of_version_3 = of_version_3.map(|(name, command)| (name.into(), samples::envelope(command)));
+    for (name, envelope) in samples::commands().into_iter().chain(of_version_3) {
         let written = encode_command(&envelope);
         let known = fixture(&name, &written);
         assert_eq!(decode_command(&known), Ok(envelope), "reading {name} gives a different command");
@@ -65,25 +71,39 @@ fn every_kind_of_command_has_a_sample() {
 
 #[test]
 fn the_format_of_the_table_is_unchanged() {
-    let table = table::table();
-    let written = encode_table(&table);
-    let known = fixture("table", &written);
-    let read = decode_table(&known).expect("the table can be read");
-    assert!(read == table, "reading the table gives a different one");
-    assert_eq!(read.check_invariants(), Ok(()));
-    assert!(written.as_ref() == known, "writing the table gives different bytes");
+    let mut raised = table::table();
+    raised.apply(LogIndex(raised.header().applied.0 + 1), &samples::envelope(raise_to(3)));
+    for table in [table::table(), raised] {
+        let written = encode_table(&table);
+        let known = fixture("table", &written);
+        let read = decode_table(&known).expect("the table can be read");
+        assert!(read == table, "reading the table gives a different one");
+        assert_eq!(read.check_invariants(), Ok(()));
+        assert!(written.as_ref() == known, "writing the table gives different bytes");
+    }
+}
+
+fn raise_to(version: u8) -> Command {
+    Command::SetVersion(SetVersion { version: ClusterVersion(version) })
+}
+
+#[test]
+fn version_2_is_never_read() {
+    let why =
+        decode_command(&encode_command(&samples::envelope(raise_to(2)))).expect_err("there is no version 2");
+    assert!(why.to_string().contains("6f68d71"), "{why}");
 }
 
 #[test]
 fn entries_after_a_newer_cluster_version_are_not_read() {
     let later = VERSION + 1;
-    let raise = samples::envelope(Command::SetVersion(SetVersion { version: ClusterVersion(later) }));
+    let raise = samples::envelope(raise_to(later));
     let why = decode_command(&encode_command(&raise))
         .expect_err("the entry that raises the version must be refused");
     assert!(why.to_string().contains(&format!("format version {later}")), "{why}");
 
     let mut table = table::table();
-    assert_eq!(encode_table(&table)[0], VERSION);
+    assert_eq!(encode_table(&table)[0], 1);
     let index = LogIndex(table.header().applied.0 + 1);
     table.apply(index, &raise);
     let why = decode_table(&encode_table(&table)).expect_err("a table with a newer version must be refused");

@@ -99,7 +99,7 @@ pub(super) fn bootstrap() -> Bootstrap {
             lock_delay_default: Millis(112),
         },
         token_base: TokenBase::new(1 << 40).expect("a base"),
-        version: ClusterVersion::CURRENT,
+        version: ClusterVersion(1),
         members: vec![member(1, "one"), member(2, "zwei")],
     }
 }
@@ -289,6 +289,6 @@ fn more_commands() -> Vec<(&'static str, Command)> {
                 by: admin(),
             }),
         ),
-        ("set_version", Command::SetVersion(SetVersion { version: ClusterVersion::CURRENT })),
+        ("set_version", Command::SetVersion(SetVersion { version: ClusterVersion(1) })),
     ]
 }

@@ -180,11 +180,14 @@ impl Reference {
         Ok(Reply::Done)
     }
 
-    pub(super) fn set_version(&self, set: &SetVersion) -> Result<Reply, Refusal> {
+    pub(super) fn set_version(&mut self, set: &SetVersion) -> Result<Reply, Refusal> {
         if set.version < self.version {
             return Err(Refusal::Version { present: self.version, newest: ClusterVersion::CURRENT });
         }
-        // The tests never generate a command with a version above the current one, so there is nothing to change.
+        if set.version > self.version {
+            self.version = set.version;
+            self.events.push(ModelEvent::Version(set.version));
+        }
         Ok(Reply::Done)
     }
 

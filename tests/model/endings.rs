@@ -143,7 +143,10 @@ impl Reference {
     }
 
     pub(super) fn trim_slot_memories(&mut self) {
-        self.slots.trim(self.limits.slot_memories_max, self.limits.checkpoint_bytes_max);
+        match self.version.0 {
+            1 => self.slots.trim(self.limits.slot_memories_max, self.limits.checkpoint_bytes_max),
+            _ => self.slots.trim_without_checkpoints(self.limits.slot_memories_max),
+        }
     }
 
     /// Starts the lock-delay after a tenure has ended. Its length is the longest that any hold of the tenure requires.

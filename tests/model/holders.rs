@@ -3,7 +3,7 @@
 use palisade_core::command::{ReportProgress, SetCheckpoint, SetMetadata};
 use palisade_core::ids::{AcquisitionId, LockName, Slot};
 use palisade_core::payload::Checkpoint;
-use palisade_core::reply::{EndReason, Refusal, Reply};
+use palisade_core::reply::{EndReason, LimitName, Refusal, Reply};
 use palisade_core::token::Token;
 
 use super::reference::{Hold, ModelEvent, Reference, State};
@@ -72,11 +72,12 @@ impl Reference {
 
     pub(super) fn set_checkpoint(&mut self, set: &SetCheckpoint) -> Result<Reply, Refusal> {
         let (at, hold) = self.named_hold(set.acquisition, Some((&set.lock, set.slot)), set.token)?;
-        let hold = &mut self.requests[at].holds[hold];
-        let revision = if set.revision == 0 { hold.checkpoint_revision + 1 } else { set.revision };
-        let newest_revision = hold.checkpoint_revision.max(revision);
-        if revision > hold.checkpoint_revision {
-            hold.checkpoint_revision = revision;
+        let stored = self.requests[at].holds[hold].checkpoint_revision;
+        let revision = if set.revision == 0 { stored + 1 } else { set.revision };
+        let newest_revision = stored.max(revision);
+        if revision > stored {
+            self.check_checkpoint_limits(set)?;
+            self.requests[at].holds[hold].checkpoint_revision = revision;
             let owner = self.session(set.acquisition.session).expect("the holder is live").principal.clone();
             let checkpoint = Checkpoint { token: set.token, data: set.checkpoint.clone(), owner };
             self.slots.record_checkpoint(
@@ -88,6 +89,24 @@ impl Reference {
             self.trim_slot_memories();
         }
         Ok(Reply::Written { revision: newest_revision })
+    }
+
+    /// After version 1, a checkpoint may not take the bytes or the number of checkpoints further above their limits.
+    fn check_checkpoint_limits(&self, set: &SetCheckpoint) -> Result<(), Refusal> {
+        let old = self.slots.get(&set.lock, set.slot).and_then(|memory| memory.checkpoint.as_ref());
+        let (old, new) =
+            (old.map_or(0, |old| old.data.as_bytes().len() as u64), set.checkpoint.as_bytes().len() as u64);
+        let (bytes_max, slots_max) =
+            (self.limits.checkpoint_bytes_max, u64::from(self.limits.slot_memories_max));
+        if self.version.0 == 1 || new <= old {
+            Ok(())
+        } else if self.slots.bytes() - old + new > bytes_max {
+            Err(Refusal::LimitReached { limit: LimitName::CheckpointBytes, max: bytes_max })
+        } else if old == 0 && self.slots.checkpoints() as u64 >= slots_max {
+            Err(Refusal::LimitReached { limit: LimitName::SlotMemories, max: slots_max })
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn report(&mut self, report: &ReportProgress) -> Result<Reply, Refusal> {

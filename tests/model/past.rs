@@ -102,7 +102,21 @@ impl PastSlots {
         }
     }
 
-    fn bytes(&self) -> u64 {
+    /// Does the same as `trim`, but neither counts nor forgets slots that have a checkpoint.
+    pub(super) fn trim_without_checkpoints(&mut self, slots_max: u32) {
+        let mut surplus = (self.slots.len() - self.checkpoints()).saturating_sub(slots_max as usize);
+        self.slots.retain(|(_, _, memory)| {
+            let goes = surplus > 0 && memory.checkpoint.is_none();
+            surplus -= usize::from(goes);
+            !goes
+        });
+    }
+
+    pub(super) fn checkpoints(&self) -> usize {
+        self.slots.iter().filter(|(_, _, memory)| memory.checkpoint.is_some()).count()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
         let checkpoints = self.slots.iter().filter_map(|(_, _, memory)| memory.checkpoint.as_ref());
         checkpoints.map(|checkpoint| checkpoint.data.as_bytes().len() as u64).sum()
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use palisade_core::command::{Bootstrap, ClusterVersion, Command, Envelope, LeaderReady};
+use palisade_core::command::{Bootstrap, Command, Envelope, LeaderReady};
 use palisade_core::ids::{
     ClusterId, ClusterName, Incarnation, LockName, LogIndex, NodeId, Slot, Term, WallTime,
 };
@@ -51,7 +51,7 @@ impl Run {
             incarnation: Incarnation([2; 16]),
             limits,
             token_base: base,
-            version: ClusterVersion::CURRENT,
+            version: run.model.version,
             members: Vec::new(),
         }))?;
         run.apply(Command::LeaderReady(LeaderReady { term: Term(1), node: NodeId(1), nonce: 0 }))?;

@@ -184,7 +184,8 @@ impl Reference {
         Self {
             limits,
             base,
-            version: ClusterVersion::CURRENT,
+            // Half of the cases begin with the first version. A step can raise it.
+            version: if base == TokenBase::default() { ClusterVersion::CURRENT } else { ClusterVersion(1) },
             leader: None,
             ticks: Ticks::default(),
             sessions: Vec::new(),

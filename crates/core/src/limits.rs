@@ -114,10 +114,9 @@ pub struct Limits {
     pub outcomes_per_session_max: u32,
     /// Maximum number of remembered ended sessions (docs/spec.md, section 10).
     pub ended_sessions_max: u32,
-    /// Maximum number of slots whose last holder and checkpoint are remembered (docs/spec.md, section 4).
+    /// Maximum number of checkpoints, and of further slots whose last holder is remembered (docs/spec.md, section 4).
     pub slot_memories_max: u32,
-    /// Maximum total size of all checkpoints in bytes. The oldest ones are dropped first (docs/spec.md,
-    /// section 4).
+    /// Maximum total size of all checkpoints in bytes (docs/spec.md, section 4).
     pub checkpoint_bytes_max: u64,
     /// Maximum number of principals, without the built-in ones.
     pub principals_max: u32,

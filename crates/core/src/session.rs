@@ -4,14 +4,14 @@
 //! (docs/spec.md, section 6).
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 
 use crate::acquisitions::Acquisitions;
 use crate::command::{Acquire, AcquirePart, HoldOptions, LockDelay, Wait};
 use crate::ids::{
-    ClientName, KeyHash, LockName, LogIndex, Millis, Principal, RequestNumber, Slot, TaskName, WallTime,
+    ClientName, KeyHash, LockName, LogIndex, Millis, Principal, RequestNumber, SessionId, Slot, TaskName,
+    WallTime,
 };
 use crate::mode::Mode;
 use crate::reply::{EndReason, Refusal};
@@ -192,7 +192,7 @@ impl RequestHash {
 }
 
 /// The FNV-1a hash function.
-struct Fnv(u64);
+pub(crate) struct Fnv(u64);
 
 /// The initial value of a hash.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
@@ -227,43 +227,44 @@ impl Fnv {
         }
         self.0 = self.0.wrapping_mul(ZEROS[zeros]);
     }
-}
 
-impl Hasher for Fnv {
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
         }
     }
+}
 
-    // The default implementations use the byte order of the machine, which can differ between replicas.
-    fn write_u8(&mut self, number: u8) {
-        self.write(&[number]);
-    }
+/// A key of a `Sharded` map. The shards determine the map's order, so a key's hash must be the same on every replica and in
+/// every version. The trait `Hash` of the standard library doesn't promise that.
+pub(crate) trait ShardKey {
+    fn add_to(&self, hash: &mut Fnv);
+}
 
-    fn write_u32(&mut self, number: u32) {
-        self.write(&number.to_le_bytes());
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.number(number);
-    }
-
-    fn write_usize(&mut self, number: usize) {
-        self.number(number as u64);
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
+impl ShardKey for SessionId {
+    fn add_to(&self, hash: &mut Fnv) {
+        hash.number(self.0);
     }
 }
 
-/// Returns the number of the shard in which a `Sharded` map stores a key. The shards determine the map's order, so the
-/// result must be the same on every replica and in every version.
-pub(crate) fn shard_of(key: &impl Hash, shards: usize) -> usize {
-    let mut hasher = Fnv(FNV_OFFSET_BASIS);
-    key.hash(&mut hasher);
-    (hasher.finish() % shards as u64) as usize
+impl ShardKey for KeyHash {
+    fn add_to(&self, hash: &mut Fnv) {
+        hash.bytes(&self.0);
+    }
+}
+
+impl ShardKey for LockName {
+    fn add_to(&self, hash: &mut Fnv) {
+        hash.write(self.as_str().as_bytes());
+        hash.write(&[0xff]);
+    }
+}
+
+/// Returns the number of the shard in which a `Sharded` map stores a key.
+pub(crate) fn shard_of(key: &impl ShardKey, shards: usize) -> usize {
+    let mut hash = Fnv(FNV_OFFSET_BASIS);
+    key.add_to(&mut hash);
+    (hash.0 % shards as u64) as usize
 }
 
 #[cfg(test)]
@@ -271,12 +272,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn shards_never_change() {
+        let name = LockName::new("jobs/ü").unwrap();
+        let shards =
+            (shard_of(&SessionId(300), 4_096), shard_of(&KeyHash([7; 32]), 4_096), shard_of(&name, 4_096));
+        assert_eq!(shards, (2894, 3397, 354));
+    }
+
+    #[test]
     fn number_hashes_like_its_eight_bytes() {
         for number in (0..64).map(|bit| 1_u64 << bit).chain([0, 0xff, 0x1234_0000_5600, u64::MAX]) {
             let (mut whole, mut bytes) = (Fnv(7), Fnv(7));
             whole.number(number);
             bytes.write(&number.to_le_bytes());
-            assert_eq!(whole.finish(), bytes.finish(), "{number:#x}");
+            assert_eq!(whole.0, bytes.0, "{number:#x}");
         }
     }
 }

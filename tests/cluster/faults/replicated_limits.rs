@@ -127,17 +127,23 @@ async fn limits_checkpoints_and_deadlock_searches() {
     let first = Script::open(live.http(0)).await;
     set_limit(&live, "checkpoint_bytes_max", 4_096).await;
     let long = "b".repeat(4_000);
-    for (number, lock) in [(2, "old"), (3, "new")] {
+    for (number, lock, is_saved) in [(2, "old", true), (3, "new", false)] {
         let token = acquire(&first, number, lock).await.json()["token"].take();
         let checkpoint =
             json!({ "number": number, "lock": lock, "token": token, "revision": 1, "checkpoint": long });
-        assert_eq!(first.call("set_checkpoint", checkpoint).await.status, 200);
+        let response = first.call("set_checkpoint", checkpoint).await;
+        assert_eq!(response.status == 200, is_saved);
+        assert!(is_saved || response.body.contains("raise checkpoint_bytes_max"), "{}", response.body);
     }
-    // Both checkpoints together exceed the limit, so the cluster has dropped the older one.
-    assert_eq!(lock_of(&live, "old").await["slots"][0]["checkpoint"], "");
-    assert_eq!(lock_of(&live, "new").await["slots"][0]["checkpoint"], long);
+    // Both checkpoints together exceed the limit, so the cluster has refused the second one.
+    assert_eq!(lock_of(&live, "old").await["slots"][0]["checkpoint"], long);
+    assert_eq!(lock_of(&live, "new").await["slots"][0]["checkpoint"], "");
     let metrics = live.http(0).get("/metrics").await.unwrap().body;
-    assert!(metrics.contains("\npalisade_checkpoint_bytes 4000\n"), "{metrics}");
+    assert!(
+        metrics.contains("\npalisade_checkpoint_bytes 4000\n")
+            && metrics.contains("\npalisade_checkpoints 1\n"),
+        "{metrics}"
+    );
 
     // Three tasks each hold one lock and wait for the next one, which is a deadlock. The search for it gives up at its limit.
     // So all requests keep waiting, and a metric counts the aborted search.

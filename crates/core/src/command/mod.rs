@@ -144,7 +144,12 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(1);
+    pub const CURRENT: Self = Self(3);
+    /// No cluster may have this version. The release 6f68d71 used its number for another format.
+    pub const UNUSED: Self = Self(2);
+    /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
+    /// principal's limit of bytes.
+    pub const KEEPS_CHECKPOINTS: Self = Self(3);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

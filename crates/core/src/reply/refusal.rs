@@ -247,7 +247,7 @@ pub enum LimitName {
     PrincipalCheckpointBytes,
     /// `Limits::checkpoint_bytes_max`
     CheckpointBytes,
-    /// `Limits::slot_memories_max`
+    /// `Limits::slot_memories_max`, or half of it for one principal
     SlotMemories,
     /// `REMOVALS_MAX`
     Removals,

@@ -2,7 +2,7 @@
 
 use super::principal_limits::acquisition_usage;
 use super::{ApplyContext, LockTable};
-use crate::command::{Acquire, AcquirePart, HoldOptions, Wait};
+use crate::command::{Acquire, AcquirePart, ClusterVersion, HoldOptions, Wait};
 use crate::ids::{AcquisitionId, Millis, RequestNumber};
 use crate::limits::{
     CAPACITY_MAX, DEADLINE_MAX, DEADLINE_MIN, LOCK_DELAY_MAX, PARTS_MAX, RESOURCES_MAX, WAIT_MAX,
@@ -46,7 +46,12 @@ impl LockTable {
         if session.acquisitions.len() >= max as usize {
             return Err(Refusal::LimitReached { limit: LimitName::AcquisitionsPerSession, max: max.into() });
         }
-        self.check_usage(&session.principal, acquisition_usage(&request.parts, &request.options.metadata))?;
+        // A rule can add resources to the request.
+        let has_rules =
+            !self.delay_rules.is_empty() && self.header.version >= ClusterVersion::KEEPS_CHECKPOINTS;
+        let completed = has_rules.then(|| self.with_defaults(&request.parts));
+        let parts = completed.as_deref().unwrap_or(&request.parts);
+        self.check_usage(&session.principal, acquisition_usage(parts, &request.options.metadata))?;
         self.check_lock_delays(&request.parts)?;
         // `new_locks` counts the locks that the request would create, and `full` says whether any of its queues is
         // full. `unavailable` is the first lock that it can't get now.

@@ -46,6 +46,7 @@ mod set_metadata;
 mod set_version;
 mod sharded;
 mod slot_memories;
+mod slot_order;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;

@@ -80,7 +80,7 @@ impl LockTable {
     }
 
     /// Refuses a checkpoint if its owner would exceed its byte limit, or would use more than half of the cluster's
-    /// space for checkpoints.
+    /// space for checkpoints, in bytes or in slots.
     pub(super) fn check_checkpoint_usage(
         &self,
         owner: &Principal,
@@ -97,6 +97,15 @@ impl LockTable {
             && self.slot_memories.usage_of(owner).bytes + more > max
         {
             return Err(Refusal::LimitReached { limit: LimitName::PrincipalCheckpointBytes, max });
+        }
+        let (limits, is_new) = (self.slot_memory_limits(), freed == 0 && !data.is_empty());
+        let max = u64::from(limits.slots_max.div_ceil(2));
+        if limits.keeps_checkpoints
+            && is_new
+            && self.accounts.contains_key(owner)
+            && self.slot_memories.checkpoints_of(owner) >= max
+        {
+            return Err(Refusal::LimitReached { limit: LimitName::SlotMemories, max });
         }
         self.check_usage(owner, Usage::bytes(more))
     }

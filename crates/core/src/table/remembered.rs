@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Change;
 use super::slot_memories::SlotMemoryLimits;
+use crate::command::ClusterVersion;
 use crate::ids::{ClientName, KeyHash, LogIndex, Principal, RequestNumber, SessionId, WallTime};
 use crate::lock::Predecessor;
 use crate::payload::Checkpoint;
@@ -132,6 +133,7 @@ pub struct SlotMemory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CheckpointSizes {
     pub(super) total: u64,
+    /// `locks` is the number of checkpoints.
     pub(super) by_owner: Usages,
 }
 
@@ -139,14 +141,14 @@ impl CheckpointSizes {
     pub(super) fn add(&mut self, memory: &SlotMemory) {
         if let Some(Checkpoint { data, owner, .. }) = &memory.checkpoint {
             self.total += data.size();
-            self.by_owner.add(owner, Usage::bytes(data.size()));
+            self.by_owner.add(owner, Usage { locks: 1, ..Usage::bytes(data.size()) });
         }
     }
 
     pub(super) fn subtract(&mut self, memory: &SlotMemory) {
         if let Some(Checkpoint { data, owner, .. }) = &memory.checkpoint {
             self.total -= data.size();
-            self.by_owner.subtract(owner, Usage::bytes(data.size()));
+            self.by_owner.subtract(owner, Usage { locks: 1, ..Usage::bytes(data.size()) });
         }
     }
 }
@@ -156,7 +158,13 @@ impl super::LockTable {
         SlotMemoryLimits {
             slots_max: self.header.limits.slot_memories_max,
             checkpoint_bytes_max: self.header.limits.checkpoint_bytes_max,
+            keeps_checkpoints: self.header.version >= ClusterVersion::KEEPS_CHECKPOINTS,
         }
+    }
+
+    /// Returns the number of checkpoints.
+    pub fn checkpoints(&self) -> usize {
+        self.slot_memories.checkpoints()
     }
 
     /// Returns the total size of all checkpoints in bytes.

@@ -86,6 +86,7 @@ impl LockTable {
         remaining.shrink(SlotMemoryLimits {
             slots_max: limits.slot_memories_max,
             checkpoint_bytes_max: limits.checkpoint_bytes_max,
+            ..self.slot_memory_limits()
         });
         remaining.len() < self.slot_memories.len() && count(&remaining) < count(&self.slot_memories)
     }
@@ -110,6 +111,7 @@ impl LockTable {
         }
         let limits = self.slot_memory_limits();
         self.slot_memories.check_room(lock, slot, checkpoint.as_ref(), limits)?;
+        self.slot_memories.check_nothing_is_forgotten(lock, slot, checkpoint.as_ref(), limits)?;
         self.slot_memories.save_checkpoint(lock, slot, checkpoint, changed, limits);
         Ok(())
     }

@@ -31,13 +31,21 @@ impl LockTable {
         let Some(revision) = next_revision(part.checkpoint_revision, set.revision) else {
             return Reply::Written { revision: part.checkpoint_revision };
         };
-        part.checkpoint_revision = revision;
         let checkpoint = (!set.checkpoint.is_empty()).then(|| Checkpoint {
             token: set.token,
             data: set.checkpoint.clone(),
             owner,
         });
         let limits = self.slot_memory_limits();
+        if limits.keeps_checkpoints
+            && let Err(refusal) =
+                self.slot_memories.check_room(&set.lock, set.slot, checkpoint.as_ref(), limits)
+        {
+            return Reply::Refused(refusal);
+        }
+        if let Some(part) = self.held_part_mut(set) {
+            part.checkpoint_revision = revision;
+        }
         self.slot_memories.save_checkpoint(&set.lock, set.slot, checkpoint, self.this_change(), limits);
         Reply::Written { revision }
     }

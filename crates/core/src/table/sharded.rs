@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
-use std::hash::Hash;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::session::shard_of;
+use crate::session::{ShardKey, shard_of};
 
 const SHARDS: usize = 4_096;
 
@@ -26,7 +25,7 @@ pub(crate) struct Sharded<K, V> {
     len: usize,
 }
 
-impl<K: Ord + Hash + Clone, V: Clone> Sharded<K, V> {
+impl<K: Ord + ShardKey + Clone, V: Clone> Sharded<K, V> {
     pub(crate) fn new() -> Self {
         let empty = Arc::new(BTreeMap::new());
         Self { shards: vec![empty; SHARDS], len: 0 }
@@ -92,7 +91,7 @@ fn might_change<K: Ord, V>(shard: &Arc<BTreeMap<K, V>>, key: &K) -> bool {
     Arc::strong_count(shard) == 1 || shard.contains_key(key)
 }
 
-impl<K: Ord + Hash + Clone, V: Clone> Sharded<K, V> {
+impl<K: Ord + ShardKey + Clone, V: Clone> Sharded<K, V> {
     /// Moves `entries` into their shard during deserialization. Fails if a key occurs twice.
     ///
     /// A `BTreeMap` that is built in one step has full nodes, so it needs less memory than after single inserts.
@@ -135,7 +134,7 @@ impl<K: Serialize, V: Serialize> Serialize for Sharded<K, V> {
 
 impl<'de, K, V> Deserialize<'de> for Sharded<K, V>
 where
-    K: Ord + Hash + Clone + Deserialize<'de>,
+    K: Ord + ShardKey + Clone + Deserialize<'de>,
     V: Clone + Deserialize<'de>,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -143,7 +142,7 @@ where
 
         impl<'de, K, V> Visitor<'de> for Entries<K, V>
         where
-            K: Ord + Hash + Clone + Deserialize<'de>,
+            K: Ord + ShardKey + Clone + Deserialize<'de>,
             V: Clone + Deserialize<'de>,
         {
             type Value = Sharded<K, V>;
@@ -176,18 +175,19 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::SessionId;
 
     #[test]
     fn clone_shares_shards_until_they_change() {
         let mut map = Sharded::new();
         for key in 0_u64..10_000 {
-            map.insert(key, key);
+            map.insert(SessionId(key), key);
         }
-        let snapshot = map.clone();
-        map.insert(1, 100);
-        map.remove(&2);
-        assert_eq!((snapshot.get(&1), snapshot.get(&2), snapshot.len()), (Some(&1), Some(&2), 10_000));
-        assert_eq!((map.get(&1), map.get(&2), map.len()), (Some(&100), None, 9_999));
+        let (snapshot, one, two) = (map.clone(), SessionId(1), SessionId(2));
+        map.insert(one, 100);
+        map.remove(&two);
+        assert_eq!((snapshot.get(&one), snapshot.get(&two), snapshot.len()), (Some(&1), Some(&2), 10_000));
+        assert_eq!((map.get(&one), map.get(&two), map.len()), (Some(&100), None, 9_999));
         let shared = map.shards.iter().zip(&snapshot.shards).filter(|(a, b)| Arc::ptr_eq(a, b)).count();
         // Only the shards of the keys 1 and 2 were copied.
         assert_eq!(shared, SHARDS - 2);

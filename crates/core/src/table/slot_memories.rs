@@ -1,10 +1,12 @@
 //! Remembers the last holder and the checkpoint of each slot, even while nobody uses the lock.
 //!
 //! This information about one slot is its *slot memory* (`SlotMemory`). The next holder gets it with its grant.
-//! `SlotMemories` limits the number of slots and the total size of the checkpoints. Beyond a limit, it forgets the
-//! least recently changed slots, which `Order` keeps track of.
+//! Beyond its limit, `SlotMemories` forgets the least recently changed slots without a checkpoint. Checkpoints have their own
+//! limits, at which new ones are refused.
+//!
+//! In cluster version 1, all slots share one limit, and the oldest one is forgotten even if it has a checkpoint.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,15 +14,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::Change;
 use super::remembered::{CheckpointSizes, SlotMemory};
 use super::sharded::Sharded;
+use super::slot_order::Order;
 use crate::ids::{LockName, Principal, Slot};
 use crate::lock::Predecessor;
 use crate::payload::Checkpoint;
 use crate::reply::{LimitName, Refusal};
 use crate::small_map::SmallMap;
 use crate::usage::Usage;
-
-/// [`Order`] removes its empty entries when they outnumber the filled ones by more than this.
-const EMPTY_MAX: usize = 1_024;
 
 /// The last holder and the checkpoint of each slot, by lock and slot.
 ///
@@ -30,7 +30,10 @@ const EMPTY_MAX: usize = 1_024;
 pub(super) struct SlotMemories {
     /// The sequence number and the memory of each slot.
     by_lock: Sharded<LockName, SmallMap<Slot, (u64, SlotMemory)>>,
-    in_order: Arc<Order>,
+    /// The slots without a checkpoint.
+    plain: Arc<Order>,
+    /// The slots with a checkpoint.
+    saved: Arc<Order>,
     /// The sequence number of the next change.
     next: u64,
     sizes: CheckpointSizes,
@@ -40,11 +43,20 @@ pub(super) struct SlotMemories {
 pub(super) struct SlotMemoryLimits {
     pub(super) slots_max: u32,
     pub(super) checkpoint_bytes_max: u64,
+    /// False in cluster version 1.
+    pub(super) keeps_checkpoints: bool,
+}
+
+impl SlotMemoryLimits {
+    fn slots_reached(self) -> Refusal {
+        Refusal::LimitReached { limit: LimitName::SlotMemories, max: self.slots_max.into() }
+    }
 }
 
 impl SlotMemories {
     pub(super) fn new() -> Self {
-        Self { by_lock: Sharded::new(), in_order: Arc::default(), next: 0, sizes: CheckpointSizes::default() }
+        let (plain, saved) = Default::default();
+        Self { by_lock: Sharded::new(), plain, saved, next: 0, sizes: CheckpointSizes::default() }
     }
 
     pub(super) fn get(&self, lock: &LockName, slot: Slot) -> Option<&SlotMemory> {
@@ -82,9 +94,8 @@ impl SlotMemories {
         });
     }
 
-    /// Fails if saving this checkpoint would exceed the size limit, or evict a slot whose checkpoint was saved or deleted.
-    ///
-    /// Only a restore checks this. If a holder saves a checkpoint, the oldest slots are forgotten to make room.
+    /// Fails if saving this checkpoint would exceed a limit of the checkpoints. One that needs no more room than the stored one
+    /// always fits, even after an admin has lowered the limits.
     pub(super) fn check_room(
         &self,
         lock: &LockName,
@@ -92,30 +103,72 @@ impl SlotMemories {
         checkpoint: Option<&Checkpoint>,
         limits: SlotMemoryLimits,
     ) -> Result<(), Refusal> {
-        let size =
-            |checkpoint: Option<&Checkpoint>| checkpoint.map_or(0, |checkpoint| checkpoint.data.size());
+        let Some(size) = checkpoint.map(|checkpoint| checkpoint.data.size()) else { return Ok(()) };
         let stored = self.get(lock, slot).and_then(|memory| memory.checkpoint.as_ref());
+        let more = size.saturating_sub(stored.map_or(0, |stored| stored.data.size()));
         let max = limits.checkpoint_bytes_max;
-        if self.sizes.total - size(stored) + size(checkpoint) > max {
+        if more > 0 && self.sizes.total + more > max {
             return Err(Refusal::LimitReached { limit: LimitName::CheckpointBytes, max });
         }
-        let drops_oldest = self.get(lock, slot).is_none() && self.len() >= limits.slots_max as usize;
-        let oldest = self.in_order.iter().next().and_then(|(_, (lock, slot))| self.get(lock, slot));
-        if drops_oldest && oldest.is_some_and(|memory| memory.checkpoint_changed.number > 0) {
-            return Err(Refusal::LimitReached {
-                limit: LimitName::SlotMemories,
-                max: limits.slots_max.into(),
-            });
+        match limits.keeps_checkpoints && stored.is_none() && self.saved.len >= limits.slots_max as usize {
+            true => Err(limits.slots_reached()),
+            false => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Fails if restoring this checkpoint would make the table forget a slot whose checkpoint was saved or deleted.
+    pub(super) fn check_nothing_is_forgotten(
+        &self,
+        lock: &LockName,
+        slot: Slot,
+        checkpoint: Option<&Checkpoint>,
+        limits: SlotMemoryLimits,
+    ) -> Result<(), Refusal> {
+        let stored = self.get(lock, slot);
+        let (grows, count, saved) = match limits.keeps_checkpoints {
+            true => {
+                let was_plain = stored.is_some_and(|memory| memory.checkpoint.is_none());
+                (checkpoint.is_none() && !was_plain, self.plain.len, None)
+            }
+            false => (stored.is_none(), self.len(), self.saved.iter().next()),
+        };
+        let oldest = self.plain.iter().next().into_iter().chain(saved).min();
+        let oldest = oldest.and_then(|(_, (lock, slot))| self.get(lock, slot));
+        match grows
+            && count >= limits.slots_max as usize
+            && oldest.is_some_and(|memory| memory.checkpoint_changed.number > 0)
+        {
+            true => Err(limits.slots_reached()),
+            false => Ok(()),
+        }
     }
 
     /// Forgets the least recently changed slots until the rest is within the limits.
     pub(super) fn shrink(&mut self, limits: SlotMemoryLimits) {
-        while self.len() > limits.slots_max as usize || self.sizes.total > limits.checkpoint_bytes_max {
-            let Some((lock, slot)) = Arc::make_mut(&mut self.in_order).pop_oldest() else { return };
+        while self.exceeds(limits) {
+            let plain = Arc::make_mut(&mut self.plain).oldest();
+            let saved =
+                (!limits.keeps_checkpoints).then(|| Arc::make_mut(&mut self.saved).oldest()).flatten();
+            let has_checkpoint = saved.is_some_and(|saved| plain.is_none_or(|plain| saved < plain));
+            let Some((lock, slot)) = self.order(has_checkpoint).pop_oldest() else { return };
             self.forget(&lock, slot);
         }
+    }
+
+    fn exceeds(&self, limits: SlotMemoryLimits) -> bool {
+        match limits.keeps_checkpoints {
+            true => self.plain.len > limits.slots_max as usize,
+            false => self.len() > limits.slots_max as usize || self.sizes.total > limits.checkpoint_bytes_max,
+        }
+    }
+
+    fn order(&mut self, has_checkpoint: bool) -> &mut Order {
+        Arc::make_mut(if has_checkpoint { &mut self.saved } else { &mut self.plain })
+    }
+
+    /// Returns all slots by their sequence numbers.
+    fn in_order(&self) -> BTreeMap<u64, (&LockName, Slot)> {
+        self.plain.iter().chain(self.saved.iter()).collect()
     }
 
     /// Changes what is remembered about a slot, and makes it the most recently changed one.
@@ -128,29 +181,31 @@ impl SlotMemories {
     ) {
         let number = self.next;
         self.next += 1;
-        let order = Arc::make_mut(&mut self.in_order);
         let slots = self.by_lock.get_or_insert_with(lock, SmallMap::default);
-        match slots.get_mut(&slot) {
+        let (old, has_checkpoint) = match slots.get_mut(&slot) {
             Some((at, memory)) => {
+                let old = (std::mem::replace(at, number), memory.checkpoint.is_some());
                 self.sizes.subtract(memory);
                 change(memory);
                 self.sizes.add(memory);
-                // Move the slot from its old number to the new one.
-                let key = order.take(std::mem::replace(at, number));
-                order.push(number, key.unwrap_or_else(|| (lock.clone(), slot)));
+                (Some(old), memory.checkpoint.is_some())
             }
             None => {
                 let mut memory = SlotMemory::default();
                 change(&mut memory);
                 self.sizes.add(&memory);
+                let has_checkpoint = memory.checkpoint.is_some();
                 slots.insert(slot, (number, memory));
-                order.push(number, (lock.clone(), slot));
+                (None, has_checkpoint)
             }
-        }
+        };
+        // Move the slot from its old number to the new one.
+        let key = old.and_then(|(number, had_checkpoint)| self.order(had_checkpoint).take(number));
+        self.order(has_checkpoint).push(number, key.unwrap_or_else(|| (lock.clone(), slot)));
         self.shrink(limits);
     }
 
-    /// Removes a slot from `by_lock`. The caller has already removed it from `in_order`.
+    /// Removes a slot from `by_lock`. The caller has already removed it from its order.
     fn forget(&mut self, lock: &LockName, slot: Slot) {
         let Some(slots) = self.by_lock.get_mut(lock) else { return };
         if let Some((_, memory)) = slots.remove(&slot) {
@@ -164,12 +219,22 @@ impl SlotMemories {
     /// Adds a deserialized slot. Its sequence number must be higher than all others.
     fn put(&mut self, lock: LockName, slot: Slot, (number, memory): (u64, SlotMemory)) {
         self.sizes.add(&memory);
+        self.order(memory.checkpoint.is_some()).push(number, (lock.clone(), slot));
         self.by_lock.get_or_insert_with(&lock, SmallMap::default).insert(slot, (number, memory));
-        Arc::make_mut(&mut self.in_order).push(number, (lock, slot));
     }
 
     pub(super) fn len(&self) -> usize {
-        self.in_order.len
+        self.plain.len + self.saved.len
+    }
+
+    /// Returns the number of checkpoints.
+    pub(super) fn checkpoints(&self) -> usize {
+        self.saved.len
+    }
+
+    /// Returns the number of a principal's checkpoints.
+    pub(super) fn checkpoints_of(&self, principal: &Principal) -> u64 {
+        self.sizes.by_owner.of(principal).locks
     }
 
     /// Returns the total size of all checkpoints.
@@ -179,7 +244,7 @@ impl SlotMemories {
 
     /// Returns the size of a principal's checkpoints.
     pub(super) fn usage_of(&self, principal: &Principal) -> Usage {
-        self.sizes.by_owner.of(principal)
+        Usage::bytes(self.sizes.by_owner.of(principal).bytes)
     }
 
     /// Returns all remembered slots in no particular order.
@@ -190,73 +255,28 @@ impl SlotMemories {
 
     /// Checks the invariants of this type, and returns a description of the first violation.
     pub(super) fn check(&self, limits: SlotMemoryLimits) -> Result<(), String> {
-        if self.len() > limits.slots_max as usize {
-            return Err(format!("remembers {} slots, which exceeds the limit", self.len()));
+        if self.exceeds(limits) {
+            return Err(format!(
+                "remembers {} slots and {:?}, which exceeds a limit",
+                self.len(),
+                self.sizes
+            ));
         }
         let mut sizes = CheckpointSizes::default();
         self.iter().for_each(|(_, _, (_, memory))| sizes.add(memory));
-        if self.sizes != sizes || sizes.total > limits.checkpoint_bytes_max {
-            return Err(format!(
-                "the checkpoints have {sizes:?}, but the counters say {:?} and the limit is {}",
-                self.sizes, limits.checkpoint_bytes_max
-            ));
+        if self.sizes != sizes {
+            return Err(format!("the checkpoints have {sizes:?}, but the counters say {:?}", self.sizes));
         }
-        let by_number: BTreeMap<_, _> =
-            self.iter().map(|(lock, slot, (number, _))| (*number, (lock, slot))).collect();
-        match self.in_order.iter().eq(by_number) && self.iter().count() == self.len() {
+        let by_number = |has_checkpoint| {
+            let slots =
+                self.iter().filter(|(_, _, (_, memory))| memory.checkpoint.is_some() == has_checkpoint);
+            slots.map(|(lock, slot, (number, _))| (*number, (lock, slot))).collect::<BTreeMap<_, _>>()
+        };
+        let is_ordered = self.plain.iter().eq(by_number(false)) && self.saved.iter().eq(by_number(true));
+        match is_ordered && self.iter().count() == self.len() {
             true => Ok(()),
             false => Err("the order of the slot memories doesn't match their numbers".into()),
         }
-    }
-}
-
-/// The slots in the order of their sequence numbers, the least recently changed one first.
-///
-/// A changed slot moves to the end. Removing its old entry from the middle would be slow, so that entry is only emptied
-/// (`None`). `push` removes all empty entries at once when there are too many.
-#[derive(Clone, Debug, Default)]
-struct Order {
-    entries: VecDeque<(u64, Option<(LockName, Slot)>)>,
-    /// The number of entries that aren't empty.
-    len: usize,
-}
-
-impl Order {
-    /// Adds a slot. Its number must be higher than all others.
-    fn push(&mut self, number: u64, key: (LockName, Slot)) {
-        self.entries.push_back((number, Some(key)));
-        self.len += 1;
-        if self.entries.len() > 2 * self.len + EMPTY_MAX {
-            self.entries.retain(|(_, key)| key.is_some());
-        }
-    }
-
-    /// Removes the slot with this number, and leaves an empty entry.
-    fn take(&mut self, number: u64) -> Option<(LockName, Slot)> {
-        // The numbers are consecutive unless empty entries have been removed. So try the position that follows from the
-        // number first, and search only if another entry is there.
-        let first = self.entries.front()?.0;
-        let likely = usize::try_from(number.checked_sub(first)?).ok()?;
-        let at = match self.entries.get(likely) {
-            Some((found, _)) if *found == number => likely,
-            _ => self.entries.binary_search_by_key(&number, |(number, _)| *number).ok()?,
-        };
-        let key = self.entries[at].1.take();
-        self.len -= usize::from(key.is_some());
-        key
-    }
-
-    fn pop_oldest(&mut self) -> Option<(LockName, Slot)> {
-        let oldest = std::iter::from_fn(|| self.entries.pop_front()).find_map(|(_, key)| key)?;
-        self.len -= 1;
-        Some(oldest)
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (u64, (&LockName, Slot))> {
-        self.entries.iter().filter_map(|(number, key)| {
-            let (lock, slot) = key.as_ref()?;
-            Some((*number, (lock, *slot)))
-        })
     }
 }
 
@@ -291,7 +311,7 @@ impl Serialize for SlotMemories {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let written = Written {
             by_slot: self.iter().map(|(lock, slot, memory)| ((lock, slot), memory)).collect(),
-            in_order: self.in_order.iter().collect(),
+            in_order: self.in_order(),
             next: self.next,
             checkpoint_bytes: self.sizes.total,
         };
@@ -325,6 +345,7 @@ mod tests {
     use super::*;
     use crate::ids::{AcquisitionId, ClientName, LogIndex, RequestNumber, SessionId, WallTime};
     use crate::reply::EndReason;
+    use crate::table::slot_order::EMPTY_MAX;
     use crate::token::TokenBase;
 
     fn last(slot: u32, end: u64) -> Predecessor {
@@ -341,14 +362,14 @@ mod tests {
 
     #[test]
     fn least_recently_changed_slot_is_dropped_first() {
-        let limits = SlotMemoryLimits { slots_max: 3, checkpoint_bytes_max: 100 };
+        let limits = SlotMemoryLimits { slots_max: 3, checkpoint_bytes_max: 100, keeps_checkpoints: true };
         let names: Vec<_> = ["a", "b", "c", "d"].map(|name| LockName::new(name).unwrap()).into();
         let mut memories = SlotMemories::new();
         memories.remember(&names[0], last(1, 1), limits);
         // Change the slots of `b` and `c` so often that `Order` has to remove its empty entries.
         for end in 2..3 * EMPTY_MAX as u64 {
             memories.remember(&names[1 + end as usize % 2], last(0, end), limits);
-            assert!(memories.in_order.entries.len() <= 2 * memories.len() + EMPTY_MAX);
+            assert!(memories.plain.entries.len() <= 2 * memories.len() + EMPTY_MAX);
         }
         assert_eq!(memories.check(limits), Ok(()));
         assert_eq!(

@@ -113,7 +113,7 @@ pub(super) fn name_of(limit: LimitName) -> &'static str {
         LimitName::PrincipalCheckpointBytes => "bytes of checkpoints of this principal",
         LimitName::DelayRules => "lock-delay rules",
         LimitName::CheckpointBytes => "bytes of checkpoints",
-        LimitName::SlotMemories => "remembered slots",
+        LimitName::SlotMemories => "checkpoints",
         LimitName::Removals => "remembered removals",
     }
 }
@@ -137,7 +137,7 @@ pub(super) fn advice(limit: LimitName) -> &'static str {
             "delete checkpoints, or raise checkpoint_bytes_max"
         }
         LimitName::DelayRules => "remove unused rules",
-        LimitName::SlotMemories => "raise slot_memories_max",
+        LimitName::SlotMemories => "delete checkpoints, or raise slot_memories_max",
         LimitName::Removals => "an admin may have removed this item, so add it by hand if you need it",
     }
 }

@@ -94,7 +94,7 @@ pub fn refusal(refusal: &Refusal) -> v1::Error {
             limit: newest.0.into(),
             ..ErrorName::InvalidClusterVersion.error(format!(
                 "the cluster version must be between {} and {}, because it can't be lowered and this node \
-                 must support it",
+                 must support it; there is no version 2",
                 present.0, newest.0
             ))
         },

@@ -25,8 +25,6 @@ use crate::version::{TooOld, newest_version};
 
 /// The newest version that this program can read. It can read all earlier ones as well.
 pub const VERSION: u8 = ClusterVersion::CURRENT.0;
-const _: () =
-    assert!(VERSION != 2, "the release 6f68d71 wrote a format with the number 2, so the next version is 3");
 /// The version byte of all data whose format doesn't depend on the cluster version.
 ///
 /// Only two kinds of data can have another version byte. A lock table has the cluster version, and a command that sets
@@ -113,6 +111,11 @@ pub(crate) fn strip_version<'a>(bytes: &'a [u8], item: &'static str) -> Result<&
     match bytes.split_first() {
         None => damaged("it is empty"),
         Some((0, _)) => damaged("version 0 does not exist"),
+        Some((&version, _)) if version == ClusterVersion::UNUSED.0 => Err(DecodeError::Damaged {
+            item,
+            version,
+            why: "only the release 6f68d71 wrote this version".into(),
+        }),
         Some((&found, _)) if found > newest_version().0 => Err(DecodeError::Newer { item, found }),
         Some((_, body)) => Ok(body),
     }
@@ -189,7 +192,7 @@ mod tests {
         assert_eq!(error, DecodeError::Newer { item: "a vote", found: VERSION + 1 });
         assert_eq!(
             error.to_string(),
-            "a vote has format version 2, but this program supports only versions up to 1; start a newer one"
+            "a vote has format version 4, but this program supports only versions up to 3; start a newer one"
         );
     }
 

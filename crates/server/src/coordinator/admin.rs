@@ -2,7 +2,7 @@
 //!
 //! The request handlers in this file return `None`, because they propose their commands and send their responses themselves.
 
-use palisade_core::command::{Command, SetLimits, SetVersion};
+use palisade_core::command::{ClusterVersion, Command, SetLimits, SetVersion};
 use palisade_core::reply::{Refusal, Reply};
 use palisade_proto::convert::admin::{self, Settings};
 use palisade_proto::convert::refusal::refusal;
@@ -70,7 +70,7 @@ impl Coordinator {
                 ));
             }
             // This node doesn't support the version, so it would be the first one to stop at the entry.
-            if version > newest_version() {
+            if version > newest_version() || version == ClusterVersion::UNUSED {
                 let refused = Refusal::Version { present: current.version, newest: newest_version() };
                 return Err(refusal(&refused));
             }

@@ -110,6 +110,8 @@ metrics! {
         => slots_in_lock_delay: Gauge;
     "palisade_checkpoint_bytes", "Size of all checkpoints saved for next holders"
         => checkpoint_bytes: Gauge;
+    "palisade_checkpoints", "Number of checkpoints saved for next holders"
+        => checkpoints: Gauge;
     "palisade_leadership_check_seconds", "Time in which a majority confirmed to the leader that it still leads"
         // 0.5 ms to 8 s
         => leadership_check: Histogram = Histogram::new(exponential_buckets(0.000_5, 2.0, 15));
@@ -218,6 +220,7 @@ impl Metrics {
             self.waiters.set(counts.waiting);
             self.slots_in_lock_delay.set(counts.delayed);
             self.checkpoint_bytes.set(table.checkpoint_bytes());
+            self.checkpoints.set(table.checkpoints() as u64);
         });
         self.streams.set(streams as u64);
         self.watch_streams.set(watch_streams as u64);

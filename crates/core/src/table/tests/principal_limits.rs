@@ -3,8 +3,9 @@
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
 //! a lock.
 
-use crate::command::{AccessChange, Command, NewLimits, SetCheckpoint, SetMetadata};
-use crate::ids::{SessionId, Slot};
+use crate::command::{AccessChange, Command, NewLimits, SetCheckpoint, SetDelayRule, SetMetadata};
+use crate::ids::{LockPrefix, Millis, SessionId, Slot};
+use crate::lock::DelayRule;
 use crate::reply::{BadArgument, LimitName, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, payload, refusal, request, resource};
 
@@ -106,4 +107,27 @@ fn lost_shared_holders_leave_a_counted_and_limited_delay() {
         test.table.usage_of(&worker.principal).bytes
     });
     assert!(used[0] < used[3] && used[4] < used[0], "{used:?}");
+}
+
+#[test]
+fn a_principal_gets_at_most_half_of_the_slots_for_checkpoints() {
+    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2);
+    let worker = test.add_principal("w", &["acquire *"]);
+    let (w, root) = (test.open_as(&worker).unwrap(), test.open("root"));
+    assert_eq!(save(&mut test, w, 1, "l"), Reply::Written { revision: 1 });
+    assert_eq!(refusal(save(&mut test, w, 2, "m")), reached(LimitName::SlotMemories, 1));
+    assert_eq!(save(&mut test, root, 1, "n"), Reply::Written { revision: 1 });
+}
+
+#[test]
+fn the_resources_of_a_rule_count_as_bytes_after_version_1() {
+    for (mut test, is_granted) in [(TestTable::new(), false), (TestTable::new().in_version_1(), true)] {
+        let fenced_by = (0..16).map(|number| resource(&format!("{number:0100}"))).collect();
+        let rule = Some(DelayRule { least: Millis(0), most: Millis(60_000), fenced_by });
+        test.apply(Command::SetDelayRule(SetDelayRule { prefix: LockPrefix::new("l").unwrap(), rule }));
+        let worker = test.add_principal("w", &["acquire *"]);
+        set_limits(&mut test, NewLimits { bytes: Some(2_000), ..NewLimits::default() });
+        let w = test.open_as(&worker).unwrap();
+        assert_eq!(matches!(test.acquire(request(w, 1, "l")), Reply::Granted(_)), is_granted);
+    }
 }

@@ -280,8 +280,8 @@ fn backups_of_a_cluster_with_higher_tokens_keep_their_order() {
 /// table forget `l`, with a lower limit and then with a third slot. If that worked, the last item would bring back the
 /// deleted checkpoint.
 #[test]
-fn restore_drops_no_slot_that_a_holder_has_changed() {
-    let mut test = incarnation(2);
+fn in_version_1_restore_drops_no_slot_that_a_holder_has_changed() {
+    let mut test = incarnation(2).in_version_1();
     test.change_limits(|limits| limits.slot_memories_max = 2);
     test.save("l", "");
     test.save("m", "new");
@@ -291,4 +291,21 @@ fn restore_drops_no_slot_that_a_holder_has_changed() {
         [BackupItem { changed: 1, value }, checkpoint_item("a", "root", 1), checkpoint_item("l", "root", 1)];
     let refused = Refused(Refusal::BadArgument(BadArgument::DropsCheckpoints));
     assert_eq!(test.restore(&items), [refused, limit_reached(LimitName::SlotMemories, 2), NewerKept]);
+}
+
+/// Holders have deleted the checkpoints of `l` and `m`. Neither a lower limit nor a third deleted checkpoint may make the table
+/// forget that.
+#[test]
+fn restore_drops_no_slot_whose_checkpoint_a_holder_has_deleted() {
+    let mut test = incarnation(2);
+    test.change_limits(|limits| limits.slot_memories_max = 2);
+    test.save("l", "");
+    test.save("m", "");
+    let limits = Limits { slot_memories_max: 1, ..Limits::default() };
+    let value = ItemValue::Settings(SetLimits { limits, history: test.table.history().sizes() });
+    let [deleted, new, old] =
+        [("a", 0), ("b", 1), ("l", 1)].map(|(name, size)| checkpoint_item(name, "root", size));
+    let results = test.restore(&[BackupItem { changed: 1, value }, deleted, new, old]);
+    let refused = Refused(Refusal::BadArgument(BadArgument::DropsCheckpoints));
+    assert_eq!(results, [refused, limit_reached(LimitName::SlotMemories, 2), Restored, NewerKept]);
 }

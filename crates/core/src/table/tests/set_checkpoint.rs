@@ -6,7 +6,7 @@
 use crate::command::{Command, SetCheckpoint};
 use crate::ids::{Principal, SessionId, Slot};
 use crate::payload::{Checkpoint, Payload};
-use crate::reply::{EndReason, PreviousHolder, Refusal, Reply};
+use crate::reply::{EndReason, LimitName, PreviousHolder, Refusal, Reply};
 use crate::table::tests::test_table::{TestTable, id, lock, payload, refusal, request};
 use crate::token::Token;
 
@@ -138,8 +138,8 @@ fn stale_holder_cannot_save_a_checkpoint() {
 }
 
 #[test]
-fn oldest_checkpoint_is_dropped_at_the_limit() {
-    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2);
+fn in_version_1_the_oldest_checkpoint_is_dropped_at_the_limit() {
+    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2).in_version_1();
     let sessions: Vec<_> = ["l", "m", "n"]
         .map(|name| {
             let session = test.open("a");
@@ -161,4 +161,45 @@ fn oldest_checkpoint_is_dropped_at_the_limit() {
     save_revision(&mut test, sessions[2].0, "n", sessions[2].1, 0, full.clone());
     assert!(checkpoint(&test, "m").is_none(), "there is space for one checkpoint only");
     assert_eq!(checkpoint(&test, "n").map(|checkpoint| checkpoint.data), Some(full));
+}
+
+#[test]
+fn locks_without_a_checkpoint_push_out_none() {
+    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2);
+    let a = test.open("a");
+    let held = test.hold(a, 1, "l");
+    save_checkpoint(&mut test, a, "l", held, "row 7");
+    test.close(a);
+    for name in ["m", "n", "o"] {
+        inherited(&mut test, name);
+    }
+    assert_eq!(checkpoint(&test, "l").map(|checkpoint| checkpoint.data), Some(payload("row 7")));
+    let is_remembered = |name| test.table.slot_memory(&lock(name), Slot(0)).is_some();
+    assert_eq!(["m", "n", "o"].map(is_remembered), [false, true, true]);
+}
+
+#[test]
+fn at_a_limit_the_new_checkpoint_is_refused() {
+    let mut test =
+        TestTable::with_limits(|limits| (limits.slot_memories_max, limits.checkpoint_bytes_max) = (2, 10));
+    let holds = ["l", "m", "n"].map(|name| {
+        let session = test.open("a");
+        (name, session, test.hold(session, 1, name))
+    });
+    let save = |test: &mut TestTable, at: usize, text: &str| {
+        let (name, session, token) = holds[at];
+        save_checkpoint(test, session, name, token, text)
+    };
+    let reached = |limit, max| Reply::Refused(Refusal::LimitReached { limit, max });
+    assert_eq!(save(&mut test, 0, "123456"), Reply::Written { revision: 1 });
+    assert_eq!(save(&mut test, 1, "12345"), reached(LimitName::CheckpointBytes, 10));
+    assert_eq!(save(&mut test, 1, "123"), Reply::Written { revision: 1 }, "a refusal uses no revision");
+    assert_eq!(save(&mut test, 2, "1"), reached(LimitName::SlotMemories, 2));
+    // Lower limits drop nothing, and holders can still replace their checkpoints with ones of the same size.
+    test.change_limits(|limits| (limits.slot_memories_max, limits.checkpoint_bytes_max) = (1, 5));
+    assert_eq!(save(&mut test, 0, "abcdef"), Reply::Written { revision: 2 });
+    assert_eq!((test.table.checkpoints(), test.table.checkpoint_bytes()), (2, 9));
+    save(&mut test, 0, "");
+    save(&mut test, 1, "");
+    assert_eq!(save(&mut test, 2, "1"), Reply::Written { revision: 1 });
 }

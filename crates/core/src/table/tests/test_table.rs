@@ -289,6 +289,12 @@ impl TestTable {
         change(&mut self.replica.header.limits);
     }
 
+    /// Changes a new table so that it has the rules of cluster version 1.
+    pub(crate) fn in_version_1(mut self) -> Self {
+        (self.table.header.version, self.replica.header.version) = (ClusterVersion(1), ClusterVersion(1));
+        self
+    }
+
     /// Requests a held lock, so that the request is queued.
     pub(crate) fn wait(&mut self, session: SessionId, number: u64, name: &str) {
         let reply = self.acquire(request(session, number, name));

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use palisade_proto::v1::get_status_response::State;
+use palisade_proto::v1::lock_service_client::LockServiceClient;
+use palisade_proto::v1::{GetStatusRequest, GetStatusResponse};
 use palisade_testkit::live::{Caller, Live, TRY, acquire, eventually, hold, open_session, soon, status_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -61,6 +63,13 @@ async fn start() -> (Live, Vec<Arc<AtomicBool>>) {
     (live, flags)
 }
 
+/// Returns the status that a node derives from those of all members.
+async fn cluster_status(live: &Live, node: usize) -> Option<GetStatusResponse> {
+    let status =
+        LockServiceClient::new(live.channel(node)).get_status(GetStatusRequest { local: false }).await;
+    Some(status.ok()?.into_inner())
+}
+
 /// Asks the leader for a lock whose entry is large. Returns the name of the error, if any.
 async fn send_large_entry(live: &Live, leader: usize, narrow: &[&AtomicBool]) -> Option<String> {
     let session = open_session(live.channel(leader), Duration::from_secs(60), "large").await;
@@ -90,7 +99,8 @@ async fn a_follower_that_gets_no_entries_is_not_ready() {
     let (live, narrow) = start().await;
     let (leader, [behind, _]) = (live.leader().await, live.followers().await);
     assert_eq!(send_large_entry(&live, leader, &[&narrow[behind]]).await, None);
-    let has_state = async |state| live.status(leader).await.filter(|status| status.state() == state);
+    let has_state =
+        async |state| cluster_status(&live, leader).await.filter(|status| status.state() == state);
     eventually("the node is not ready", async || {
         live.http(behind).get("/readyz").await.filter(|response| response.status == 503)
     })
@@ -106,7 +116,8 @@ async fn a_follower_that_gets_no_entries_is_not_ready() {
 async fn an_idle_cluster_notices_a_narrow_path() {
     let (live, narrow) = start().await;
     let (leader, [behind, _]) = (live.leader().await, live.followers().await);
-    let has_state = async |state| live.status(leader).await.filter(|status| status.state() == state);
+    let has_state =
+        async |state| cluster_status(&live, leader).await.filter(|status| status.state() == state);
     narrow[behind].store(true, Ordering::Relaxed);
     eventually("the status names the link", async || {
         has_state(State::Degraded).await?.problems.into_iter().find(|problem| problem.code == "link_broken")

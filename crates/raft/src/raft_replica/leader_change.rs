@@ -16,15 +16,16 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use openraft::Instant as _;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use palisade_core::ids::NodeId;
+use palisade_core::limits::TOKEN_MAX;
 use palisade_host::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replica;
 use crate::replica::Leadership;
-use crate::types::Vote;
+use crate::types::{Vote, log_id};
 
 /// Timeout of the connection that tests whether a node's process runs. It can be short, because a machine refuses
 /// connections to a closed port immediately.
@@ -35,6 +36,8 @@ const CANDIDATE_DELAY: Duration = Duration::from_millis(25);
 const PRE_VOTE_RETRY: Duration = Duration::from_millis(20);
 /// A transfer that hasn't ended after this many election timeouts has failed. Until then, the others can elect a leader.
 const TRANSFER_TIMEOUTS: u32 = 6;
+/// No node has this ID.
+const NOBODY: u64 = 0;
 
 impl Replica {
     /// Call this when the connection to `leader` fails. If the leader's machine refuses connections, this node starts
@@ -119,7 +122,7 @@ impl Replica {
         let successors = self.sort_by_log_length(nodes);
         let transfer = async move {
             if !successors.is_empty() {
-                self.campaign_if_transfer_fails();
+                self.step_down_if_transfer_fails();
             }
             for to in successors.into_iter().cycle() {
                 if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
@@ -140,18 +143,19 @@ impl Replica {
     }
 
     /// openraft's leader accepts no commands once a transfer has begun, and never gives the transfer up. If this node has the
-    /// longest log and the others need its vote, nobody would lead. So this starts a task that stands for election again.
-    fn campaign_if_transfer_fails(&self) {
+    /// longest log and the others need its vote, nobody would lead. So this starts a task that makes it a follower, which can
+    /// stand for election again.
+    fn step_down_if_transfer_fails(&self) {
         let (raft, mut leadership) = (self.inner.raft.clone(), self.inner.leadership.clone());
         let (before, wait) = (*leadership.borrow(), self.inner.election_max * TRANSFER_TIMEOUTS);
-        let Some(vote) = self.vote_for(before, self.inner.node).filter(|_| before.leads) else { return };
-        let to_itself = TransferLeaderRequest::new(vote, self.inner.node.0, None);
         tokio::spawn(async move {
-            while timeout(wait, leadership.wait_for(|now| *now != before)).await.is_err() {
-                tracing::warn!(term = before.term.0, "no other node has taken over; starting an election");
-                if raft.handle_transfer_leader(to_itself.clone()).await.is_err() {
-                    return;
-                }
+            if before.leads && timeout(wait, leadership.wait_for(|now| *now != before)).await.is_err() {
+                tracing::warn!(term = before.term.0, "no other node has taken over; stepping down");
+                // openraft has no direct way to step down. But a node may always give its vote of the next term to nobody.
+                let (vote, last_log_id) =
+                    (Vote::new(before.term.0 + 1, NOBODY), Some(log_id(before.term.0, TOKEN_MAX)));
+                // This fails only if openraft has stopped.
+                let _ = raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
             }
         });
     }

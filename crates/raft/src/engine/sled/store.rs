@@ -22,7 +22,7 @@ const GROUP_BYTES: usize = 1 << 20;
 /// Maximum number of entries in one group.
 const GROUP_ENTRIES: usize = 4_096;
 
-/// sled can't continue after a failed write. So a group begins only if this much of the disk is free, which is enough for two
+/// sled can't continue after a failed write. So it gets data only if this much of the disk is free, which is enough for two
 /// of sled's segments.
 const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES as u64;
 
@@ -51,13 +51,12 @@ struct Group {
     /// The last committed entry, to be saved with this group. `None` keeps the saved value, and `Some(None)` deletes
     /// it.
     committed: Option<Option<LogPoint>>,
-    /// Whether the free space was checked for this group.
-    has_room: bool,
 }
 
 impl Store for SledStore {
     fn add(&mut self, write: Write) -> io::Result<()> {
-        if !std::mem::replace(&mut self.group.has_room, true) {
+        // These two kinds stay in `group` until the commit.
+        if !matches!(write, Write::Append { .. } | Write::Committed(_)) {
             self.room.wait(|| check_free_space(&self.file))?;
         }
         match write {
@@ -97,6 +96,7 @@ impl Store for SledStore {
     }
 
     fn commit(&mut self) -> io::Result<()> {
+        self.room.wait(|| check_free_space(&self.file))?;
         self.write_entries()?;
         if let Some(committed) = self.group.committed.take() {
             match committed {
@@ -106,7 +106,7 @@ impl Store for SledStore {
                 }
             }
         }
-        (self.group.bytes, self.group.has_room) = (0, false);
+        self.group.bytes = 0;
         self.flushes.begin();
         let number = self.flushed.number() + 1;
         self.put(FLUSHED, seal(&number))?;

@@ -29,6 +29,15 @@ const FAILURES_MAX: u32 = 3;
 /// The connection needs no pings, because a failed test replaces it.
 const KEEPALIVE: Duration = Duration::from_secs(3_600);
 
+/// The result of the latest tests.
+#[derive(Clone, Default)]
+pub(crate) struct Links {
+    /// The IDs of the voters that have passed their latest test.
+    pub(crate) reached: Vec<u64>,
+    /// The IDs of the voters whose link is broken.
+    pub(crate) unreached: Vec<u64>,
+}
+
 struct Link {
     peer: PeerNode,
     /// `None` until a test has passed.
@@ -36,7 +45,7 @@ struct Link {
     failures: u32,
 }
 
-/// Runs forever, and keeps `Coordinator::unreached` up to date.
+/// Runs forever, and keeps `Coordinator::links` up to date.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
     loop {
@@ -53,8 +62,11 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
             link.failures = if link.channel.is_some() { 0 } else { link.failures.saturating_add(1) };
         }))
         .await;
-        let broken = links.iter().filter(|(_, link)| link.failures >= FAILURES_MAX);
-        *coordinator.unreached.lock() = broken.map(|(id, _)| *id).collect();
+        let ids = |has_failed: fn(u32) -> bool| {
+            links.iter().filter(|(_, link)| has_failed(link.failures)).map(|(id, _)| id.0).collect()
+        };
+        *coordinator.links.lock() =
+            Links { reached: ids(|times| times == 0), unreached: ids(|times| times >= FAILURES_MAX) };
     }
 }
 

@@ -17,6 +17,7 @@ use crate::config::Storage;
 use crate::coordinator::Coordinator;
 use crate::health::{Member, Survey};
 use crate::leadership;
+use crate::links::Links;
 use crate::stream::Router;
 
 /// A peer that doesn't respond within this time counts as unreachable. Clients wait twice as long for the whole status.
@@ -81,6 +82,7 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         node: id.0,
         seconds: coordinator.member_progress.lock().silence(Some(&follower)).as_secs(),
     });
+    let Links { reached, unreached } = coordinator.links.lock().clone();
     NodeStatusResponse {
         node: Some(own_node(coordinator, router)),
         wall_us: coordinator.host.clock.wall_micros(),
@@ -98,7 +100,8 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         is_stalled: coordinator.stall.is_stalled(),
         is_disk_full: replica.is_disk_full(),
         is_disk_too_slow: coordinator.stall.is_disk_too_slow(),
-        unreached: coordinator.unreached.lock().iter().map(|id| id.0).collect(),
+        reached,
+        unreached,
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
     }
 }
@@ -226,6 +229,13 @@ async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, b
         clock_error_us: i128::from(sent.abs_diff(received) / 2),
         report,
     }
+}
+
+/// Returns the IDs of the voters that another voter reaches. The list is empty if that one doesn't respond.
+pub(crate) async fn reached_by(coordinator: &Coordinator, node: NodeId) -> Vec<u64> {
+    let address = leadership::member(&coordinator.replica, node).peer_address;
+    let report = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, node, &address)).await;
+    report.ok().and_then(Result::ok).unwrap_or_default().reached
 }
 
 /// Requests the status of another node.

@@ -152,7 +152,7 @@ impl Credentials {
             && get(TOKEN_BASE).is_some_and(|base| Some(base) != own_base.as_deref())
         {
             let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
-            let address = address.or_else(|| self.stranger()?.address);
+            let address = address.or_else(|| self.stranger.lock().as_ref()?.address.clone());
             *self.stranger.lock() = Some(Stranger { address, called: Instant::now() });
         }
     }
@@ -160,6 +160,11 @@ impl Credentials {
     /// Returns the stranger that has called recently, if any.
     pub fn stranger(&self) -> Option<Stranger> {
         self.stranger.lock().clone().filter(|stranger| stranger.called.elapsed() < STRANGER_KEPT)
+    }
+
+    /// Returns whether a stranger has called since this node started.
+    pub fn has_met_stranger(&self) -> bool {
+        self.stranger.lock().is_some()
     }
 
     /// Returns the error for a call that this node rejects. Logs each reason only once, so that callers can't flood the log.

@@ -51,6 +51,7 @@ use crate::event_routes::EventRoutes;
 use crate::keyring::Keyring;
 use crate::leadership_checks::LeadershipChecks;
 use crate::lease::LeaseClock;
+use crate::links::Links;
 use crate::members::Progress;
 use crate::metrics::Metrics;
 use crate::process_health::ProcessHealth;
@@ -109,8 +110,7 @@ pub(crate) struct Coordinator {
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
     pub(crate) stall: stall::Stall,
-    /// The voters to which this node's link is broken (`links.rs`).
-    pub(crate) unreached: Mutex<Vec<NodeId>>,
+    pub(crate) links: Mutex<Links>,
     pub(crate) member_progress: Mutex<Progress>,
     /// Locked while the leader reads a page of a list, so that it reads one at a time (see `lists.rs`).
     list_turn: tokio::sync::Mutex<()>,
@@ -166,7 +166,7 @@ impl Coordinator {
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
             stall: stall::Stall::default(),
-            unreached: Mutex::default(),
+            links: Mutex::default(),
             member_progress: Mutex::new(Progress::new(LogIndex(0))),
             list_turn: tokio::sync::Mutex::default(),
             last_settings_change: Mutex::default(),

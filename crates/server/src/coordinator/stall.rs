@@ -11,6 +11,7 @@ use palisade_core::ids::{LogIndex, NodeId};
 use palisade_raft::Role;
 
 use super::Coordinator;
+use crate::status;
 
 const TICK: Duration = Duration::from_millis(250);
 /// How long a node may wait for an entry, or a leader for its disk.
@@ -102,7 +103,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
         let waits_for_disk = leads && replica.flush_pending_for() >= WAIT_MAX;
         if (is_stalled || waits_for_disk)
             && !has_transferred
-            && let Some(successors) = successors(&coordinator)
+            && let Some(successors) = successors(&coordinator).await
         {
             tracing::warn!(
                 waits_for_disk,
@@ -115,9 +116,9 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     }
 }
 
-/// Returns the other voters that respond, if they are enough to elect a leader without this node. Otherwise it is better to stay
-/// the leader, which can still confirm keepalives.
-fn successors(coordinator: &Coordinator) -> Option<Vec<NodeId>> {
+/// Returns other voters that could be elected without this node. If there are none, it is better to stay the leader, which can
+/// still confirm keepalives.
+async fn successors(coordinator: &Coordinator) -> Option<Vec<NodeId>> {
     let (voters, limit) =
         (coordinator.replica.membership().voters, coordinator.config.timing.election_timeout());
     let followers = coordinator.replica.followers().into_iter();
@@ -127,7 +128,18 @@ fn successors(coordinator: &Coordinator) -> Option<Vec<NodeId>> {
         })
         .map(|(id, _)| id)
         .collect();
-    (responding.len() * 2 > voters.len()).then_some(responding)
+    let is_majority = |count: usize| count * 2 > voters.len();
+    if is_majority(responding.len()) {
+        return Some(responding);
+    }
+    // A voter may only have lost its link to this node. Its votes count for those that still reach it.
+    for follower in responding {
+        let reached = status::reached_by(coordinator, follower).await;
+        if is_majority(1 + reached.iter().filter(|id| **id != coordinator.node.0).count()) {
+            return Some(vec![follower]);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -69,6 +69,7 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
     let (replica, mut log) = (&coordinator.replica, StateLog::default());
     loop {
         let survey = Survey::take(coordinator).await?;
+        let surveyed = Instant::now();
         replica.resume_voting();
         let obstacle =
             if is_in_contact(coordinator) { None } else { try_to_join(coordinator, &survey).await? };
@@ -88,8 +89,9 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
             {
                 break;
             }
-            if replica.followers().values().any(|follower| is_silent(follower.silence)) {
-                sleep(SILENCE_MAX).await;
+            if surveyed.elapsed() > SILENCE_MAX
+                && replica.followers().values().any(|follower| is_silent(follower.silence))
+            {
                 break;
             }
         }
@@ -140,9 +142,15 @@ async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Optio
             "waiting for a leader, because {name} has the data of an existing cluster{errors}"
         )));
     }
-    if coordinator.replica.credentials().stranger().is_some() {
+    // A stranger may be a listed node whose data an admin has deleted since. But if this node lists only itself, the stranger's
+    // cluster may still run, however long it has been silent.
+    let credentials = coordinator.replica.credentials();
+    if credentials.stranger().is_some()
+        || (coordinator.config.members.len() == 1 && credentials.has_met_stranger())
+    {
         return Ok(Some(format!(
-            "waiting to join, because an existing cluster calls this node; if this lasts, start it with --join{errors}"
+            "waiting to join, because an existing cluster calls this node; if this lasts, start it with --join, or restart it \
+             if that cluster is gone for good{errors}"
         )));
     }
     bootstrap::attempt(coordinator, &survey.responses).await?;

@@ -12,9 +12,6 @@ use super::{World, draw};
 
 /// The number of kinds of faults in `LastingSchedule::choose_fault`.
 const KINDS: u64 = 9;
-/// After the founder of the cluster has restarted empty, no other fault begins for this time. A founder that hears from
-/// nobody can't know that its cluster exists (docs/spec.md, section 11).
-const FOUNDER_CALM: Duration = Duration::from_secs(3);
 
 pub(crate) struct LastingSchedule {
     world: World,
@@ -73,8 +70,10 @@ impl LastingSchedule {
             None if scenario.grows => {
                 let down = self.random_time(3_000);
                 self.begin(sim, nodes, Fault::LostDisk { node: 0 }, down);
-                self.next = Some(now + down + FOUNDER_CALM);
+                self.next = Some(now + down);
             }
+            // An empty founder that hears from nobody can't know that its cluster exists (docs/spec.md, section 11).
+            Some(_) if scenario.grows && !nodes.has_been_called(0) && self.injected == 1 => {}
             None => self.next = Some(now + Duration::from_secs(1)),
             Some(next) if now >= next => {
                 let node = self.choose_node(nodes);
@@ -109,6 +108,11 @@ impl LastingSchedule {
     }
 
     fn begin(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, fault: Fault, time: Duration) {
+        // An empty founder remembers its cluster only while it runs.
+        let restarts_founder = matches!(fault, Fault::PowerOff { node: 0 } | Fault::FailedWrite { node: 0 });
+        if restarts_founder && self.world.scenario.grows && !nodes.has_data(0) {
+            return;
+        }
         self.injected += 1;
         self.world.note(sim.elapsed(), format!("begins {fault:?}"));
         match fault {

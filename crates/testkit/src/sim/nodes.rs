@@ -251,6 +251,24 @@ impl Nodes {
         machine.replica.is_some().then_some(machine.starts)
     }
 
+    /// Returns whether a node runs, and a cluster that it isn't a member of has called it.
+    pub(crate) fn has_been_called(&self, node: usize) -> bool {
+        self.machines[node]
+            .lock()
+            .replica
+            .as_ref()
+            .is_some_and(|replica| replica.credentials().has_met_stranger())
+    }
+
+    /// Returns whether the disk of a node has a vote or an entry.
+    pub(crate) fn has_data(&self, node: usize) -> bool {
+        self.machines[node]
+            .lock()
+            .engine
+            .load()
+            .is_ok_and(|stored| stored.vote.is_some() || stored.log.is_some())
+    }
+
     /// Returns a node that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |replica: &Replica| replica.leadership().borrow().leads;

@@ -18,3 +18,15 @@ jobs:
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
       - run: .ci/run
+
+  # docs/install.md calls macOS untested until this job has passed. Then remove `continue-on-error`.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    continue-on-error: true
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - run: cargo run --locked -- demo
+      # Tests with processes need tools of Linux.
+      - run: cargo test --locked --lib --bins

@@ -1,5 +1,6 @@
-# A tag such as v0.1.0 builds archives and an image for x86_64 and aarch64, and the packages of the clients. If all builds
-# succeed, the workflow pushes the image and drafts a release with the files. It uploads nothing to PyPI, npm and the like.
+# A tag such as v0.1.0 builds the archive, the Debian package, the wheel and an image for x86_64 and aarch64, and the packages of
+# the clients. If all builds succeed, the workflow pushes the image and drafts a release with the files. It uploads nothing to
+# PyPI, npm and the like.
 name: Release
 
 on:
@@ -37,8 +38,8 @@ jobs:
               apt-get update -qq
               apt-get install -y -qq --no-install-recommends build-essential ca-certificates
               PATH=/rust/bin:$PATH cargo build --release --locked --bin palisade'
-      - name: Build the archive
-        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/archive.sh dist target/release/palisade
+      - name: Build the archive, the Debian package and the wheel
+        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/release/palisade
       - name: Build the image with the program of the archive
         run: |
           mkdir -p image/prebuilt

@@ -16,6 +16,7 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support"))
 import locking  # noqa: F401
 import failures  # noqa: F401
 import security  # noqa: F401
+import inputs  # noqa: F401
 from cluster import Cluster
 from scenario import SCENARIOS, Test
 

@@ -5,7 +5,6 @@ package palisade
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -15,10 +14,7 @@ import (
 
 const localEndpoint = "127.0.0.1:7170"
 
-var (
-	endpointPattern = regexp.MustCompile(`^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$`)
-	tokenPattern    = regexp.MustCompile(`^[!-~]+$`)
-)
+var tokenPattern = regexp.MustCompile(`^[!-~]+$`)
 
 // settings are the content of a context, and of the files that it names. tls is nil if the client uses plain HTTP.
 // Invariant: token, the access token, is only set if tls is.
@@ -37,7 +33,7 @@ func findSettings(config Config) (*settings, error) {
 		named = os.Getenv("PALISADE_CONTEXT")
 	}
 	if named == "" && len(endpoints) == 0 {
-		endpoints = strings.Fields(strings.ReplaceAll(os.Getenv("PALISADE_ENDPOINTS"), ",", " "))
+		endpoints = listItems(os.Getenv("PALISADE_ENDPOINTS"))
 	}
 	if named == "" && len(endpoints) == 0 {
 		named = selectedContext()
@@ -52,16 +48,13 @@ func findSettings(config Config) (*settings, error) {
 			return nil, badContext("could not use the context: %v", err)
 		}
 	}
+	var err error
 	if len(endpoints) > 0 {
-		found.endpoints = endpoints
-	}
-	if len(found.endpoints) == 0 {
-		return nil, badContext("the context %s has no endpoints", found.path)
-	}
-	for _, endpoint := range found.endpoints {
-		if !endpointPattern.MatchString(endpoint) {
-			return nil, badArgument("an endpoint must have the form host:port, but is %q", endpoint)
+		if found.endpoints, err = parseEndpoints(endpoints, found.tls != nil); err != nil {
+			return nil, badArgument("%v", err)
 		}
+	} else if found.endpoints, err = parseEndpoints(found.endpoints, found.tls != nil); err != nil {
+		return nil, badContext("could not use the context %s: %v", found.path, err)
 	}
 	return found, nil
 }
@@ -123,15 +116,12 @@ type contextFile struct {
 }
 
 func readSettings(path string) (*settings, error) {
-	reader, err := os.Open(path)
+	text, err := readText(path)
 	if err != nil {
 		return nil, err
 	}
-	defer reader.Close()
-	decoder := json.NewDecoder(reader)
-	decoder.DisallowUnknownFields()
 	var file contextFile
-	err = decoder.Decode(&file)
+	err = parseContext(text, &file)
 	found := &settings{path: path, endpoints: file.Endpoints}
 	if err == nil {
 		found.tls, err = file.tlsConfig(path)
@@ -154,11 +144,19 @@ func (f *contextFile) tlsConfig(path string) (*tls.Config, error) {
 		return nil, nil
 	}
 	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: f.ServerName, MinVersion: tls.VersionTLS13}
-	if !config.RootCAs.AppendCertsFromPEM([]byte(*f.Authority)) {
+	if !config.RootCAs.AppendCertsFromPEM([]byte(strings.ReplaceAll(*f.Authority, "\ufeff", ""))) {
 		return nil, errors.New("`authority` must have a certificate in PEM format")
 	}
 	if hasCertificate {
-		certificate, err := tls.LoadX509KeyPair(resolveSibling(path, f.CertificateFile), resolveSibling(path, f.KeyFile))
+		chain, err := readText(resolveSibling(path, f.CertificateFile))
+		if err != nil {
+			return nil, err
+		}
+		key, err := readText(resolveSibling(path, f.KeyFile))
+		if err != nil {
+			return nil, err
+		}
+		certificate, err := tls.X509KeyPair(chain, key)
 		if err != nil {
 			return nil, err
 		}
@@ -177,7 +175,7 @@ func (f *contextFile) accessToken(path string) (string, error) {
 	case f.Authority == nil:
 		return "", errors.New("an access token is only sent over TLS; add the `authority` of the cluster")
 	case token == "":
-		content, err := os.ReadFile(resolveSibling(path, f.TokenFile))
+		content, err := readText(resolveSibling(path, f.TokenFile))
 		if err != nil {
 			return "", err
 		}

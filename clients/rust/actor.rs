@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use palisade_client::{
-    AcquireError, CallError, Client, ClientConfig, EndReason, LockGuard, LockName, LostReason, ReleaseError,
+    AcquireError, CallError, Client, ClientConfig, ConfigError, EndReason, LockGuard, LockName, LostReason,
+    ReleaseError,
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -66,7 +67,12 @@ impl Actor {
         let ttl = Duration::from_millis(call.ttl_ms);
         let client = ClientConfig::from_context_file(&call.context)
             .and_then(|config| Client::new(ClientConfig { ttl, ..config }))
-            .map_err(|error| failure("BAD_ARGUMENT", error))?;
+            .map_err(|error| match error {
+                ConfigError::Context(_) | ConfigError::Endpoint(_) | ConfigError::NoEndpoints => {
+                    failure("BAD_CONTEXT", error)
+                }
+                _ => failure("BAD_ARGUMENT", error),
+            })?;
         self.client.set(client).expect("only one call is `connect`");
         Ok(json!({ "ok": true }))
     }

@@ -1,11 +1,16 @@
-//! Options that every command accepts, and the parser for durations.
+//! Options that every command accepts.
 
 use std::ffi::OsString;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
-use palisade_client::{ContextError, ContextInUse};
+use palisade_client::{Context, ContextError, ContextInUse};
+use palisade_host::input;
+
+use crate::files;
+pub(crate) use crate::values::duration;
 
 /// Options that every command accepts.
 #[derive(Debug, Args)]
@@ -56,12 +61,25 @@ impl Globals {
     /// Reads the context that this command uses. With both `--context` and `--endpoints`, it returns that context, but with
     /// the endpoints of the flag. With only `--endpoints`, it returns a context without TLS and without an access token.
     pub(crate) fn context(&self) -> Result<ContextInUse, ContextError> {
-        let mut found = ContextInUse::find(self.named_context(), &self.endpoints)?;
+        let mut found = match self.named_context() {
+            Some(path) if files::is_standard_stream(path) => {
+                ContextInUse { context: context_from_stdin(path)?, path: None }
+            }
+            named => ContextInUse::find(named, &self.endpoints)?,
+        };
         if !self.endpoints.is_empty() {
-            found.context.endpoints.clone_from(&self.endpoints);
+            found.context.endpoints = input::addresses(&self.endpoints, found.context.authority.is_some());
         }
         Ok(found)
     }
+}
+
+/// A command asks for its context several times, but can read stdin only once.
+fn context_from_stdin(path: &Path) -> Result<Context, ContextError> {
+    static CONTEXT: OnceLock<Result<Context, ContextError>> = OnceLock::new();
+    let unreadable =
+        |error: std::io::Error| ContextError::Read { path: path.to_owned(), message: error.to_string() };
+    CONTEXT.get_or_init(|| Context::parse(&files::read_text(path).map_err(unreadable)?, path)).clone()
 }
 
 /// Values of `--output`.
@@ -82,55 +100,4 @@ pub(crate) enum Color {
     Always,
     /// Never
     Never,
-}
-
-/// Parses a duration such as 500ms, 1.5m, 1m30s or 1d. Only 0 needs no unit.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let is_digit = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut total, mut rest) = (Duration::ZERO, text);
-    loop {
-        let (number, tail) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
-        let (unit, tail) = tail.split_at(tail.find(is_digit).unwrap_or(tail.len()));
-        let seconds = match unit {
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" | "min" => 60.0,
-            "h" => 3_600.0,
-            "d" => 86_400.0,
-            "" => return Err("a duration needs a unit, for example 500ms, 10s or 1m30s".to_owned()),
-            other => return Err(format!("unknown unit {other:?}; use ms, s, m, h or d")),
-        };
-        let number: f64 = number.parse().map_err(|_| format!("{number:?} is not a number"))?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|error| error.to_string())?;
-        total = total.checked_add(part).ok_or("the duration is too long")?;
-        if tail.is_empty() {
-            return Ok(total);
-        }
-        rest = tail;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn duration_can_have_several_units() {
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
-        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert_eq!(duration("1h2m3s"), Ok(Duration::from_secs(3_723)));
-        assert_eq!(duration("0s"), Ok(Duration::ZERO));
-        assert_eq!(duration("0"), Ok(Duration::ZERO));
-    }
-
-    #[test]
-    fn duration_without_number_or_unit_is_an_error() {
-        for bad in ["", "10", "s", "1.2.3s", "10y", "-1s", "1m30", "1m s"] {
-            assert!(duration(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -14,12 +14,15 @@ mod args;
 mod child;
 mod commands;
 mod exit;
+mod files;
 mod help;
 mod log_limit;
 mod logging;
 mod stderr;
 mod svg;
 mod topics;
+mod values;
+mod variables;
 mod watchdog;
 
 use std::ffi::OsString;
@@ -193,7 +196,10 @@ fn main() -> ExitCode {
     let _flush = FlushStderr;
     let cli = match parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
-        Err(error) => return usage(&error).into(),
+        Err(error) => {
+            variables::warn_of_misspellings();
+            return usage(&error).into();
+        }
     };
     if let Command::ExecChild(arguments) = &cli.command {
         return child::exec(arguments).into();
@@ -202,6 +208,7 @@ fn main() -> ExitCode {
         stderr::start_queue();
     }
     logging::start(&cli);
+    variables::warn_of_misspellings();
     if matches!(cli.command, Command::Serve(_) | Command::Dev(_)) {
         commands::serve::prepare_process();
     }
@@ -237,7 +244,8 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
     // context can be replaced only by the flag `--endpoints`.
-    let ignore_variable = cli.globals.named_context().is_some() || cli.globals.endpoints == [""];
+    let ignore_variable = cli.globals.named_context().is_some()
+        || cli.globals.endpoints.iter().all(|item| item.trim().is_empty());
     if ignore_variable && matches.value_source("endpoints") == Some(ValueSource::EnvVariable) {
         cli.globals.endpoints.clear();
     }

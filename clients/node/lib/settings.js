@@ -3,31 +3,28 @@
 // keepalive while the program keeps that pool busy.
 
 import { X509Certificate } from "node:crypto";
-import { existsSync, readFileSync, readlinkSync } from "node:fs";
+import { existsSync, readlinkSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, isAbsolute, resolve } from "node:path";
 import process from "node:process";
 import { createSecureContext } from "node:tls";
 import { badArgument, badContext } from "./errors.js";
+import { listItems, parseContext, parseEndpoints, readText } from "./input.js";
 
 const LOCAL_ENDPOINT = "127.0.0.1:7170";
-const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
 const TEXT_FIELDS = ["authority", "server_name", "token", "token_file", "certificate_file", "key_file"];
 
 /** Returns `{ endpoints, path, secureContext, serverName, token }`. Invariant: `token` is only set if TLS is used. */
 export function findSettings({ context, endpoints }, environment = process.env) {
   context ||= environment.PALISADE_CONTEXT;
-  if (!context) endpoints ??= environment.PALISADE_ENDPOINTS?.match(/[^,\s]+/g);
+  if (!context) endpoints ??= listItems(environment.PALISADE_ENDPOINTS ?? "");
   if (!context && !endpoints) context = selectedContext(environment);
   const settings = context ? readSettings(contextPath(context, environment)) : { endpoints: [LOCAL_ENDPOINT] };
-  endpoints ??= settings.endpoints;
-  if (!Array.isArray(endpoints) || endpoints.length === 0) {
-    throw badArgument("`endpoints` must be an array with at least one host:port");
+  try {
+    return { ...settings, endpoints: parseEndpoints(endpoints ?? settings.endpoints, Boolean(settings.secureContext)) };
+  } catch (error) {
+    throw endpoints ? badArgument(error.message) : badContext(`could not use the context ${settings.path}: ${error.message}`);
   }
-  for (const endpoint of endpoints) {
-    if (!ENDPOINT.test(endpoint)) throw badArgument(`an endpoint must have the form host:port, but is "${endpoint}"`);
-  }
-  return { ...settings, endpoints: [...endpoints] };
 }
 
 /**
@@ -58,7 +55,7 @@ function selectedContext(environment) {
 }
 
 export function readSettings(path) {
-  const read = (file) => readFileSync(resolve(dirname(path), file), "utf8");
+  const read = (file) => readText(resolve(dirname(path), file));
   try {
     const file = parse(read(path));
     return {
@@ -74,13 +71,7 @@ export function readSettings(path) {
 }
 
 function parse(text) {
-  let file;
-  try {
-    file = { ...JSON.parse(text) };
-  } catch {
-    // The message of the parser quotes the file, which has the access token.
-    throw new Error("it isn't valid JSON");
-  }
+  const file = { ...parseContext(text) };
   for (const [field, value] of Object.entries(file)) {
     if (field === "endpoints") continue;
     if (!TEXT_FIELDS.includes(field)) throw new Error(`it has the unknown field "${field}"`);

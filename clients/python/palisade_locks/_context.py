@@ -1,6 +1,5 @@
 """Finds and reads the context: the endpoints of a cluster, the authority of its certificates, and a credential."""
 
-import json
 import os
 import re
 import ssl
@@ -10,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ._errors import PalisadeError
+from ._input import certificates_of, check_for_openssl, parse_context, parse_endpoints, read_text
 
 TEXT_FIELDS = ("authority", "server_name", "token", "token_file", "certificate_file", "key_file")
 
@@ -28,8 +28,10 @@ class Context:
         """Returns settings that trust only the context's authority, or `None` for a context without TLS."""
         if self.authority is None:
             return None
-        tls = ssl.create_default_context(cadata=self.authority)
-        if self.certificate_file:
+        tls = ssl.create_default_context(cadata=certificates_of(self.authority))
+        if self.certificate_file and self.key_file:
+            check_for_openssl(self.certificate_file)
+            check_for_openssl(self.key_file)
             # Without a password, OpenSSL would ask at the terminal if the key is encrypted.
             tls.load_cert_chain(self.certificate_file, self.key_file, password="")
         return tls
@@ -61,9 +63,9 @@ def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) 
             raise PalisadeError("BAD_CONTEXT", "the context was given as JSON", "Give its name or path instead of its content.")
         is_name = isinstance(named, str) and not re.search(r"[/.\\]", named)
         context = read(folder / f"{named}.json" if is_name else Path(named))
-        return replace(context, endpoints=_parse_endpoints(endpoints)) if endpoints else context
+        return replace(context, endpoints=parse_endpoints(endpoints, bool(context.authority))) if endpoints else context
     if endpoints := endpoints or os.environ.get("PALISADE_ENDPOINTS"):
-        return Context(_parse_endpoints(endpoints))
+        return Context(parse_endpoints(endpoints, False))
     if os.path.exists(selected := folder / "current.json"):
         # Remember the target of the link. Otherwise `read_again` would switch clusters when the user selects another context.
         return read(folder / selected.readlink() if selected.is_symlink() else selected)
@@ -74,7 +76,7 @@ def read(path: Path) -> Context:
     # Don't resolve symbolic links. Kubernetes updates a mounted secret by changing a link, and `read_again` must see that.
     path = path.absolute()
     try:
-        context = _parse(path, json.loads(path.read_bytes()))
+        context = _parse(path, parse_context(read_text(path)))
         context.tls()
         return context
     except (OSError, ValueError, TypeError) as error:
@@ -96,8 +98,8 @@ def _parse(path: Path, fields: Any) -> Context:
     if token_file := fields.pop("token_file", None):
         if fields.get("token"):
             raise ValueError("it has both `token` and `token_file`")
-        fields["token"] = token_file.read_text("utf-8").strip()
-    context = Context(_parse_endpoints(endpoints), path, **fields)
+        fields["token"] = read_text(token_file).strip()
+    context = Context(parse_endpoints(endpoints, bool(fields.get("authority"))), path, **fields)
     if context.token is not None and not re.fullmatch("[!-~]+", context.token):
         raise ValueError("the access token must be one word of printable ASCII characters")
     if (context.token or context.certificate_file) and not context.authority:
@@ -105,13 +107,3 @@ def _parse(path: Path, fields: Any) -> Context:
     if bool(context.certificate_file) != bool(context.key_file):
         raise ValueError("a client certificate needs both `certificate_file` and `key_file`")
     return context
-
-
-def _parse_endpoints(endpoints: Sequence[str]) -> tuple[str, ...]:
-    if isinstance(endpoints, str):
-        endpoints = [endpoint.strip() for endpoint in endpoints.split(",")]
-    for endpoint in endpoints:
-        match = re.fullmatch(r"(?:[\w.-]+|\[[\w:.%]+\]):(\d{1,5})", endpoint, re.ASCII)
-        if not match or int(match[1]) > 65535:
-            raise ValueError(f"an endpoint must have the form host:port, but is {endpoint!r}")
-    return tuple(dict.fromkeys(endpoints))

@@ -7,13 +7,16 @@ use anyhow::anyhow;
 use clap::Args;
 use palisade_core::table::LockTable;
 use palisade_proto::v1;
-use palisade_server::{OpenError, backup_page, read_stopped_node};
+use palisade_server::{BackupSource, OpenError, read_stopped_node};
 use serde_json::json;
 
+use super::Failure;
+use super::backup_file::Writer;
 use super::endpoints::connect;
-use super::{Failure, backup_file};
+use super::status_line::Progress;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::files::is_standard_stream;
 use crate::output::Output;
 
 /// `palisade backup`
@@ -24,11 +27,12 @@ access tokens, so keep a copy of cluster.key, too.
 
 Examples:
   palisade backup palisade-$(date +%F).jsonl
+  palisade backup - | gzip > saved.jsonl.gz
   palisade backup --data-dir /var/lib/palisade saved.jsonl
 
 Exit codes: 0 saved, 1 node still running or disk error, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]
 pub(crate) struct BackupArgs {
-    /// File to write
+    /// File to write, or - for stdout
     file: PathBuf,
     /// Read the data directory of a stopped node, as its user; needs write access [default: ask the running cluster]
     #[arg(long, value_name = "DIR")]
@@ -36,18 +40,25 @@ pub(crate) struct BackupArgs {
 }
 
 pub(crate) async fn run(globals: &Globals, arguments: &BackupArgs) -> Result<Exit, Failure> {
-    let (header, lines) = if let Some(directory) = &arguments.data_dir {
-        let table = read_directory(directory)?;
-        read_pages(async |cursor| Ok(backup_page(&table, cursor).map_err(anyhow::Error::from)?)).await?
+    let (header, writer) = if let Some(directory) = &arguments.data_dir {
+        let source = BackupSource::new(read_directory(directory)?);
+        read_pages(&arguments.file, async |cursor| Ok(source.page(cursor).map_err(anyhow::Error::from)?))
+            .await?
     } else {
         let client = connect(globals).await?;
-        read_pages(async |cursor| Ok(client.backup(cursor).await?)).await?
+        read_pages(&arguments.file, async |cursor| Ok(client.backup(cursor).await?)).await?
     };
-    backup_file::write(&arguments.file, &header, &lines)?;
-    let (file, items, token) = (arguments.file.display(), lines.len(), header.last_token);
-    let to_text = |_| {
-        format!("{file}: {items} items, last token {token}. The file has no sessions, keys or access tokens.")
-    };
+    let (file, items, token) = (arguments.file.display(), writer.items, header.last_token);
+    writer.finish(&header)?;
+    let summary =
+        format!("{items} items, last token {token}. The file has no sessions, keys or access tokens.");
+    if is_standard_stream(&arguments.file) {
+        if !globals.quiet {
+            say!("palisade: {summary}");
+        }
+        return Ok(Exit::OK);
+    }
+    let to_text = |_| format!("{file}: {summary}");
     Output::new(globals).report(
         "palisade.backup/1",
         to_text,
@@ -78,12 +89,14 @@ fn read_directory(directory: &Path) -> Result<LockTable, Failure> {
 
 /// Reads a backup page by page. `read` returns the page at a cursor, which is empty for the first page.
 ///
-/// Returns the header of the last page, and the lines of all pages. The cluster can change between two pages, so only the
+/// Returns the header of the last page, and a writer with the lines of all pages. The cluster can change between two pages, so only the
 /// last header is sure to have a `last_token` that is at least as high as every token in the lines.
 async fn read_pages(
+    file: &Path,
     read: impl AsyncFn(&str) -> Result<v1::BackupResponse, Failure>,
-) -> Result<(v1::BackupHeader, Vec<String>), Failure> {
-    let (mut cursor, mut lines, mut incarnation) = (String::new(), Vec::new(), None);
+) -> Result<(v1::BackupHeader, Writer<'_>), Failure> {
+    let (mut cursor, mut writer, mut incarnation) = (String::new(), Writer::new(file)?, None);
+    let mut progress = Progress::new("saved");
     loop {
         let page = read(&cursor).await?;
         let header = page.header.unwrap_or_default();
@@ -93,9 +106,10 @@ async fn read_pages(
                 anyhow!("the cluster was bootstrapped again during the backup"),
             ));
         }
-        lines.extend(page.lines);
+        page.lines.iter().try_for_each(|line| writer.add(line))?;
+        progress.show(writer.items);
         if page.next.is_empty() {
-            return Ok((header, lines));
+            return Ok((header, writer));
         }
         cursor = page.next;
     }

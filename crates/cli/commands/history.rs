@@ -9,10 +9,9 @@ use palisade_proto::convert::common::wall_time;
 use palisade_proto::convert::watch;
 use palisade_proto::v1;
 
-use super::backup_file::BackupFile;
 use super::columns::Columns;
 use super::endpoints::connect;
-use super::{Failure, view};
+use super::{Failure, backup_queries, view};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, span};
@@ -44,7 +43,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &HistoryArgs) -> Result<Ex
     let (limit, before) = (arguments.limit, arguments.before);
     let page = if let Some(path) = &arguments.backup {
         let query = watch::get_history(&v1::GetHistoryRequest { lock: name.to_string(), limit, before });
-        BackupFile::read(path)?.history(&query.map_err(|error| Failure::new(Exit::USAGE, error))?)
+        backup_queries::history(path, &query.map_err(|error| Failure::new(Exit::USAGE, error))?)?
     } else {
         connect(globals).await?.history(&name, limit, before).await?
     };

@@ -11,11 +11,10 @@ use palisade_proto::convert::watch;
 use palisade_proto::v1;
 use serde::Serialize;
 
-use super::backup_file::BackupFile;
 use super::columns::Columns;
 use super::endpoints::connect;
 use super::history::{deleted_note, next_page};
-use super::{Failure, view};
+use super::{Failure, backup_queries, view};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, span};
@@ -33,7 +32,7 @@ pub(crate) struct IncidentsArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Show only incidents after this time: 2h (ago) or 2026-11-29T22:00:00Z
+    /// Show only incidents after this time: 2h (ago), 2026-11-29 (UTC) or 2026-11-29T22:00:00Z
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Since>,
     /// Maximum number of incidents to show, the latest first
@@ -74,7 +73,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
     let request = v1::ListIncidentsRequest { prefix: prefix.clone(), since_us, limit, before };
     let document = if let Some(path) = &arguments.backup {
         let query = watch::list_incidents(&request).map_err(|error| Failure::new(Exit::USAGE, error))?;
-        Document { page: BackupFile::read(path)?.incidents(&query), rejections: None }
+        Document { page: backup_queries::incidents(path, &query)?, rejections: None }
     } else {
         let client = connect(globals).await?;
         let page = client.list_incidents(request).await?;
@@ -171,13 +170,32 @@ impl std::str::FromStr for Since {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text.contains('T') {
-            return wall_time_from(text)
-                .map(Self::At)
-                .ok_or_else(|| format!("{text:?} is not a time like 2026-11-29T22:00:00Z"));
+        let text = text.trim();
+        if !text.contains(['-', ':']) {
+            return crate::args::duration(text.strip_suffix(" ago").unwrap_or(text)).map(Self::Ago);
         }
-        crate::args::duration(text).map(Self::Ago)
+        let time = point_in_time(&text.to_uppercase()).map(Self::At);
+        time.ok_or_else(|| {
+            format!(
+                "{text:?} is not a date like 2026-11-29, or a time with its zone like 2026-11-29T22:00:00Z"
+            )
+        })
     }
+}
+
+/// Parses a date, which begins at midnight UTC, or a time with `Z` or an offset. The seconds are optional.
+fn point_in_time(text: &str) -> Option<WallTime> {
+    let (date, rest) = text.split_once(['T', ' ']).unwrap_or((text, "00:00Z"));
+    let (time, zone) = rest.split_at(rest.find(['Z', 'U', '+', '-'])?);
+    let (time, fraction) = time.trim().split_once('.').unwrap_or((time.trim(), "0"));
+    let utc = wall_time_from(&format!("{date}T{time}{}Z", if time.len() == 5 { ":00" } else { "" }))?;
+    let micros = format!("{fraction:0<6.6}").parse::<u64>().ok()?;
+    let offset = match (zone, zone.replace(':', "")) {
+        ("Z" | "UTC", _) => 0,
+        (_, digits) if digits.len() == 5 => digits.parse::<i64>().ok().filter(|hhmm| hhmm.abs() <= 1_400)?,
+        _ => return None,
+    };
+    (utc.0 + micros).checked_add_signed(-(offset / 100 * 60 + offset % 100) * 60_000_000).map(WallTime)
 }
 
 /// Parses a time such as `2026-11-29T22:00:00Z`. This is the inverse of `wall_time`, which formats a time.
@@ -211,6 +229,11 @@ mod tests {
         assert_eq!(of("1970-01-01T00:00:00Z"), at(0));
         assert_eq!(of("2000-02-29T00:00:00Z"), at(951_782_400));
         assert_eq!(of("2025-01-01T00:00:00Z"), at(1_735_689_600));
+        for same in
+            ["2025-01-01", " 2025-01-01 00:00 UTC", "2025-01-01t01:30:00.000+01:30", "2024-12-31T19:00-0500"]
+        {
+            assert_eq!(of(same), at(1_735_689_600), "{same}");
+        }
         for bad in ["", "2h3", "2025-02-30T00:00:00Z", "2025-01-01T00:00:00", "2025-01-01T00:00:00+1"] {
             assert!(of(bad).is_err(), "{bad}");
         }

@@ -33,7 +33,7 @@ struct KeyUsers {
 }
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
-    let key = ClusterKey::read(file)?;
+    let key = crate::files::read_key(file)?;
     let obstacles = KeyUsers::fetch(globals, &key).await?.obstacles(&key);
     print(globals, file, &key, &obstacles)?;
     Ok(if obstacles.is_empty() { Exit::OK } else { Exit::NO })

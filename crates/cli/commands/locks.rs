@@ -46,7 +46,7 @@ fn lines(list: &v1::ListLocksResponse) -> String {
     if list.more
         && let Some(last) = list.locks.last()
     {
-        text.push_str(&format!("\nnext page: --after {}", last.name));
+        text.push_str(&format!("\nnext page: --after {}", super::names::shown(&last.name)));
     }
     text
 }

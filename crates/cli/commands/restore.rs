@@ -15,10 +15,10 @@ use palisade_proto::v1::{self, restore_result::Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use super::backup_file::BackupFile;
 use super::confirm::confirm;
 use super::endpoints::connect;
-use super::{Failure, view};
+use super::status_line::Progress;
+use super::{Failure, backup_file, view};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, table};
@@ -34,7 +34,7 @@ Access tokens that were valid at the time of the backup work again, even if the 
 
 Exit codes: 0 restored, 1 a file or an item was refused, 2 not confirmed, 3 no response in time, 4 not an admin.")]
 pub(crate) struct RestoreArgs {
-    /// Files that `palisade backup` wrote, in any order
+    /// Files that `palisade backup` wrote, in any order, or - for stdin
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Don't ask before restoring the backup of another cluster
@@ -53,21 +53,36 @@ struct Counts {
 }
 
 pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Exit, Failure> {
-    let files: Vec<_> =
-        arguments.files.iter().map(|path| BackupFile::read(path)).collect::<Result<_, _>>()?;
+    // Merge the files. If they were sent one after another instead, an older file could briefly restore an access token that a
+    // newer file revokes. Ended holds aren't restored, so they don't stay in memory.
+    let mut newest = BTreeMap::<ItemName, (BackupItem, String)>::new();
+    let mut keep_if_newer = |line: Line| {
+        if let Ok(Some(item)) = line.to_item(WallTime(0))
+            && newest.get(&item.name()).is_none_or(|(other, _)| other.changed < item.changed)
+        {
+            newest.insert(item.name(), (item, line.to_json()));
+        }
+    };
+    let headers = arguments.files.iter().map(|path| backup_file::read(path, &mut keep_if_newer));
+    let headers = headers.collect::<Result<Vec<_>, _>>()?;
     let client = connect(globals).await?;
     // Request a backup only to read its header, which has the ID, the incarnation and the token base of the running cluster.
     let cluster = client.backup("").await?.header.unwrap_or_default();
-    for (path, file) in arguments.files.iter().zip(&files) {
-        arguments.check_origin(path, &file.header, &cluster)?;
+    for (path, header) in arguments.files.iter().zip(&headers) {
+        arguments.check_origin(path, header, &cluster)?;
     }
-    let (items, lines) = newest_items(&files);
+    // In this order, principals come last.
+    let (items, lines): (Vec<BackupItem>, Vec<String>) = newest.into_values().unzip();
     // An old backup revives access that was revoked since, so the admin must see who gets it.
-    let age = view::ago(files.iter().map(|file| file.header.last_command_at_us).max().unwrap_or_default());
+    let age = view::ago(headers.iter().map(|header| header.last_command_at_us).max().unwrap_or_default());
     let (mut counts, mut sent) = (BTreeMap::<_, Counts>::new(), 0);
+    let mut progress = Progress::new("restored");
     while sent < lines.len() {
         let batch = first_batch(&lines[sent..]);
-        let results = client.restore(batch).await.inspect_err(|_| {
+        progress.show(sent as u64);
+        let results = client.restore(batch).await;
+        progress.hide();
+        let results = results.inspect_err(|_| {
             say!("palisade: the restore stopped after {sent} of {} items; you can repeat it", lines.len());
         })?;
         for (item, result) in items[sent..].iter().zip(results) {
@@ -117,23 +132,6 @@ impl RestoreArgs {
         }
         Ok(())
     }
-}
-
-/// Merges the files. Returns the newest version of each item and, at the same index, its line of JSON for the cluster. The items
-/// are in the order in which they are sent, principals last.
-///
-/// If the files were sent one after another instead, an older file could briefly restore an access token that a newer
-/// file revokes.
-fn newest_items(files: &[BackupFile]) -> (Vec<BackupItem>, Vec<String>) {
-    let mut newest = BTreeMap::<_, (BackupItem, &Line)>::new();
-    for line in files.iter().flat_map(|file| &file.lines) {
-        if let Ok(Some(item)) = line.to_item(WallTime(0))
-            && newest.get(&item.name()).is_none_or(|(other, _)| other.changed < item.changed)
-        {
-            newest.insert(item.name(), (item, line));
-        }
-    }
-    newest.into_values().map(|(item, line)| (item, line.to_json())).unzip()
 }
 
 fn kind_of(item: &BackupItem) -> &'static str {

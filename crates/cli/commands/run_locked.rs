@@ -19,6 +19,7 @@ use palisade_host::{Clock, SystemClock};
 use tokio::time::{sleep, timeout};
 
 use self::work::Work;
+use super::endpoints::check_reachable;
 use super::{Failure, client_config};
 use crate::args::Globals;
 use crate::child::{Ended, Signals};
@@ -36,6 +37,8 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// Opening the session may take this long even if `--wait` is shorter. Users choose `--wait` with the lock's holder in mind. A
 /// short value shouldn't make the command fail on a busy cluster although the lock is free.
 const OPEN_MIN: Duration = Duration::from_secs(2);
+/// If the session isn't open after this time, the command checks whether any node accepts connections.
+const CHECK_NODES_AFTER: Duration = Duration::from_millis(200);
 /// Time between two campaigns of `palisade elect --restart` while no node responds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -118,9 +121,17 @@ async fn run_once(
     let (session, guards) = match acquired? {
         Ok(acquired) => acquired,
         Err(error) => {
+            let has_waited = matches!(error, AcquireError::TimedOut { .. });
+            // A wait in vain is worth a mail from cron, unless the user has said that it is normal.
+            let is_reported =
+                !plan.is_silent || (has_waited && options.conflict_exit_code != 0 && !globals.quiet);
+            let obstacle = match has_waited && is_reported {
+                true => timeout(CLOSE_MAX, waiting::obstacle(&client, plan)).await.ok().flatten(),
+                false => None,
+            };
             // If no node responds in this time, the cluster ends the session when its lease expires.
             let _ = timeout(CLOSE_MAX, client.close()).await;
-            return not_acquired(plan, options, error);
+            return not_acquired(options, error, is_reported, obstacle);
         }
     };
     if !globals.quiet && !plan.is_silent {
@@ -164,18 +175,10 @@ async fn acquire(
 ) -> Result<Acquired, Failure> {
     let waits = !options.nonblock && options.wait != Some(Duration::ZERO);
     let started = SystemClock.now();
-    if waits && !plan.semaphore {
-        nested::check(client, plan).await?;
-    }
-    let session = match options.wait.filter(|_| waits) {
-        None => client.open_session().await?,
-        Some(wait) => timeout(wait.max(OPEN_MIN), client.open_session()).await.map_err(|_| {
-            let error = anyhow!(
-                "could not open a session within {}: no node responded, or the cluster has no leader",
-                span(wait.max(OPEN_MIN))
-            );
-            Failure::new(Exit::UNAVAILABLE, error)
-        })??,
+    let session = tokio::select! {
+        session = open_session(client, plan, options, waits) => session?,
+        // The client library would repeat refused connections for the whole timeout.
+        Err(failure) = async { sleep(CHECK_NODES_AFTER).await; check_reachable(globals).await } => return Err(failure),
     };
     // The cluster needs the name of a task to detect deadlocks. This process is a single task.
     let task =
@@ -206,6 +209,26 @@ async fn acquire(
     Ok(acquired.map(|guards| (session, guards)))
 }
 
+async fn open_session(
+    client: &Client,
+    plan: &LockPlan<'_>,
+    options: &RunLockedArgs,
+    waits: bool,
+) -> Result<Session, Failure> {
+    if waits && !plan.semaphore {
+        nested::check(client, plan).await?;
+    }
+    let Some(wait) = options.wait.filter(|_| waits) else { return Ok(client.open_session().await?) };
+    let opened = timeout(wait.max(OPEN_MIN), client.open_session()).await.map_err(|_| {
+        let error = anyhow!(
+            "could not open a session within {}: no node responded, or the cluster has no leader",
+            span(wait.max(OPEN_MIN))
+        );
+        Failure::new(Exit::UNAVAILABLE, error)
+    })?;
+    Ok(opened?)
+}
+
 fn resources(options: &RunLockedArgs) -> Result<Vec<ResourceName>, Failure> {
     let names = options.fenced_by.iter().map(|name| ResourceName::new(name));
     names.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::USAGE, error))
@@ -231,14 +254,22 @@ fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &Gua
 }
 
 /// Returns the exit code of `--conflict-exit-code` if the lock wasn't free in time, and a `Failure` for all other errors.
-fn not_acquired(plan: &LockPlan<'_>, options: &RunLockedArgs, error: AcquireError) -> Result<Exit, Failure> {
+fn not_acquired(
+    options: &RunLockedArgs,
+    error: AcquireError,
+    is_reported: bool,
+    obstacle: Option<String>,
+) -> Result<Exit, Failure> {
     match error {
         AcquireError::Held { .. }
         | AcquireError::HasWaiters { .. }
         | AcquireError::InLockDelay { .. }
         | AcquireError::TimedOut { .. } => {
-            if !plan.is_silent {
-                say!("palisade: {error}");
+            if is_reported {
+                say!(
+                    "palisade: {error}{}",
+                    obstacle.map(|obstacle| format!("; {obstacle}")).unwrap_or_default()
+                );
             }
             Ok(Exit::from_code(options.conflict_exit_code))
         }

@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use palisade_core::ids::{ClusterName, NodeName};
 use palisade_core::limits::TOKEN_BASE_MAX;
 use palisade_host::Host;
+use palisade_host::input::list_items;
 use palisade_server::{
     ApiLimits, EngineKind, InitialMember, KeySource, Node, RejectionLimits, ServerConfig, Storage, Timing,
     WatchLimits, keep_running,
@@ -14,8 +16,9 @@ use palisade_server::{
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
-use crate::args::duration;
 use crate::exit::Exit;
+use crate::files;
+use crate::values::{boolean, bytes, count, duration, trimmed};
 
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
@@ -36,22 +39,22 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PALISADE_CLUSTER", default_value = "palisade", value_parser = ClusterName::new)]
     pub(crate) cluster: ClusterName,
     /// Initial members of the cluster as name=host:port of the peer port; must be the same on all nodes
-    #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_delimiter = ',', value_parser = member)]
-    pub(crate) members: Vec<InitialMember>,
+    #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_parser = members)]
+    pub(crate) members: Vec<Members>,
     /// Join a running cluster through the peer addresses of one or more of its nodes; this node then never creates a cluster
     #[arg(long, env = "PALISADE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// Address for clients (gRPC and HTTP)
-    #[arg(long, env = "PALISADE_LISTEN", default_value = "127.0.0.1:7170")]
+    #[arg(long, env = "PALISADE_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7170")]
     pub(crate) listen: String,
     /// Address that the cluster gives to clients [default: the value of --listen]
-    #[arg(long, env = "PALISADE_ADVERTISE")]
+    #[arg(long, env = "PALISADE_ADVERTISE", value_parser = trimmed)]
     pub(crate) advertise: Option<String>,
     /// Address for other nodes
-    #[arg(long, env = "PALISADE_PEER_LISTEN", default_value = "127.0.0.1:7171")]
+    #[arg(long, env = "PALISADE_PEER_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7171")]
     pub(crate) peer_listen: String,
     /// Address at which other nodes reach this one [default: its address in --members, or else --peer-listen]
-    #[arg(long, env = "PALISADE_PEER_ADVERTISE")]
+    #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed)]
     pub(crate) peer_advertise: Option<String>,
     /// Promote a learner in place of a voter that has been unreachable for this time (at least 3s)
     #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
@@ -61,16 +64,16 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "TOKEN", value_parser = clap::value_parser!(u64).range(..TOKEN_BASE_MAX), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
-    #[arg(long, env = "PALISADE_METRICS_LISTEN")]
+    #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed)]
     pub(crate) metrics_listen: Option<String>,
     /// Folder for the log and the snapshots of this node
     #[arg(long, env = "PALISADE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// Cluster key from `palisade key new`; must be the same on all nodes
-    #[arg(long, env = "PALISADE_KEY", value_name = "FILE")]
+    #[arg(long, env = "PALISADE_KEY", value_name = "FILE", value_parser = OsStringValueParser::new().try_map(files::lasting))]
     pub(crate) key: Option<PathBuf>,
     /// Turn off TLS and access tokens, so that everyone who can reach this node controls the cluster
-    #[arg(long, env = "PALISADE_INSECURE")]
+    #[arg(long, env = "PALISADE_INSECURE", value_parser = boolean)]
     pub(crate) insecure: bool,
     /// Additional DNS names and IP addresses for the certificate of the client port, separated by commas
     #[arg(
@@ -101,7 +104,7 @@ pub(crate) struct ServeArgs {
     )]
     pub(crate) peer_tls: Option<PathBuf>,
     /// Write a line of JSON to stderr for each change and each refusal
-    #[arg(long, env = "PALISADE_AUDIT")]
+    #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean)]
     pub(crate) audit: bool,
     /// Interval between heartbeats of the leader
     #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
@@ -120,19 +123,19 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PALISADE_STORAGE", hide_short_help = true, help_heading = "Storage")]
     pub(crate) storage: Option<EngineKind>,
     /// Number of log entries after which a node takes a snapshot
-    #[arg(long, default_value_t = 500_000, hide_short_help = true, help_heading = "Storage")]
+    #[arg(long, default_value_t = 500_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_count: u64,
     /// Number of log entries to keep although a snapshot covers them, so that slow followers can catch up
-    #[arg(long, default_value_t = 200_000, hide_short_help = true, help_heading = "Storage")]
+    #[arg(long, default_value_t = 200_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: u64,
     /// Maximum number of watch streams
-    #[arg(long, default_value_t = WatchLimits::default().streams_max, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
     /// Number of lock events to keep for watchers that reconnect
-    #[arg(long, default_value_t = WatchLimits::default().history_max, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, default_value_t = WatchLimits::default().history_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_history: usize,
     /// Maximum number of undelivered events for one watcher; beyond it, the node ends the stream
-    #[arg(long, default_value_t = WatchLimits::default().buffer_max, hide_short_help = true, help_heading = "Watching")]
+    #[arg(long, default_value_t = WatchLimits::default().buffer_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_buffer: usize,
     #[command(flatten)]
     pub(crate) limits: LimitArgs,
@@ -143,44 +146,44 @@ pub(crate) struct ServeArgs {
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitArgs {
     /// Maximum number of client connections; lowered if the process may not open enough files
-    #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, value_parser = count::<usize>, hide_short_help = true)]
     connections_max: usize,
     /// Maximum number of session streams (the gRPC streams that carry clients' lock requests); further ones fail with
     /// RESOURCE_EXHAUSTED
-    #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true)]
     streams_max: usize,
     /// Maximum number of unary calls in progress, including those that wait for a lock; further ones fail with OVERLOADED
-    #[arg(long, env = "PALISADE_CALLS_MAX", default_value_t = ApiLimits::default().calls_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_CALLS_MAX", default_value_t = ApiLimits::default().calls_max, value_parser = count::<usize>, hide_short_help = true)]
     calls_max: usize,
     /// Maximum number of unanswered requests on one stream, not counting those that wait for a lock; beyond it, the node
     /// ends the stream
-    #[arg(long, env = "PALISADE_STREAM_REQUESTS_MAX", default_value_t = ApiLimits::default().stream_requests_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_STREAM_REQUESTS_MAX", default_value_t = ApiLimits::default().stream_requests_max, value_parser = count::<u32>, hide_short_help = true)]
     stream_requests_max: u32,
     /// Maximum number of requests in one frame (one message of a session stream); beyond it, the node ends the stream
-    #[arg(long, env = "PALISADE_FRAME_REQUESTS_MAX", default_value_t = ApiLimits::default().frame_requests_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_FRAME_REQUESTS_MAX", default_value_t = ApiLimits::default().frame_requests_max, value_parser = count::<usize>, hide_short_help = true)]
     frame_requests_max: usize,
     /// Maximum size of a gRPC message from a client in bytes; larger ones fail with OUT_OF_RANGE
-    #[arg(long, env = "PALISADE_MESSAGE_BYTES_MAX", default_value_t = ApiLimits::default().message_bytes_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_MESSAGE_BYTES_MAX", default_value_t = ApiLimits::default().message_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     message_bytes_max: usize,
     /// Maximum size of an HTTP body in bytes; larger ones fail with TOO_LARGE
-    #[arg(long, env = "PALISADE_BODY_BYTES_MAX", default_value_t = ApiLimits::default().body_bytes_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_BODY_BYTES_MAX", default_value_t = ApiLimits::default().body_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     body_bytes_max: usize,
     /// Maximum number of sequencers in one check; larger checks fail with BAD_ARGUMENT
-    #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, value_parser = count::<usize>, hide_short_help = true)]
     check_items_max: usize,
     /// Maximum number of sequencers being verified and token floors being signed at the same time; further ones fail with
     /// OVERLOADED
-    #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, value_parser = count::<usize>, hide_short_help = true)]
     verifications_max: usize,
     /// Maximum number of requests per second from one client address, not counting keepalives on session streams; further ones
     /// fail with RATE_LIMITED; 0 means no limit
-    #[arg(long, env = "PALISADE_CLIENT_REQUESTS_PER_SECOND", default_value_t = ApiLimits::default().client_requests_per_second, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_CLIENT_REQUESTS_PER_SECOND", default_value_t = ApiLimits::default().client_requests_per_second, value_parser = count::<u32>, hide_short_help = true)]
     client_requests_per_second: u32,
     /// Maximum number of rejection reports per second from one client address; further ones fail with RATE_LIMITED; 0 means no limit
-    #[arg(long, env = "PALISADE_REPORTS_PER_SECOND", default_value_t = ApiLimits::default().reports_per_second, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_REPORTS_PER_SECOND", default_value_t = ApiLimits::default().reports_per_second, value_parser = count::<u32>, hide_short_help = true)]
     reports_per_second: u32,
     /// Number of rejections of one stale holder by one resource within 10 s that count as a storm
-    #[arg(long, env = "PALISADE_STORM_REJECTIONS", default_value_t = RejectionLimits::default().storm_rejections, hide_short_help = true)]
+    #[arg(long, env = "PALISADE_STORM_REJECTIONS", default_value_t = RejectionLimits::default().storm_rejections, value_parser = count::<u64>, hide_short_help = true)]
     storm_rejections: u64,
 }
 
@@ -208,8 +211,10 @@ impl LimitArgs {
 
 impl ServeArgs {
     fn config(&self) -> ServerConfig {
-        let mut config = ServerConfig::new(self.name.clone(), self.cluster.clone(), self.members.clone());
-        config.join = self.join.clone();
+        let items =
+            |list: &[String]| list.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect();
+        let mut config = ServerConfig::new(self.name.clone(), self.cluster.clone(), self.members.concat());
+        config.join = items(&self.join);
         config.peer_advertise = self.peer_advertise.clone();
         config.replace_after = self.replace_after;
         config.tokens_above = self.tokens_above.unwrap_or(0);
@@ -222,7 +227,7 @@ impl ServeArgs {
         config.key = self.key.clone().map(KeySource::File);
         config.tls = self.tls.clone();
         config.peer_tls = self.peer_tls.clone();
-        config.tls_names = self.tls_names.clone();
+        config.tls_names = items(&self.tls_names);
         config.timing = Timing {
             heartbeat: self.heartbeat,
             election_min: self.election_min,
@@ -261,7 +266,8 @@ fn disable_huge_pages() {
 
 pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
     disable_huge_pages();
-    if arguments.join.is_empty() && matches!(&arguments.members[..], [only] if only.name == arguments.name) {
+    let config = arguments.config();
+    if config.join.is_empty() && matches!(&config.members[..], [only] if only.name == arguments.name) {
         tracing::warn!("this cluster has only one node, so all locks are lost if this node is lost");
     }
     if arguments.insecure {
@@ -269,7 +275,7 @@ pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
             "--insecure turns off TLS and access tokens, so everyone who can reach this node controls the cluster"
         );
     }
-    let node = Node::start(arguments.config(), Host::system()).await?;
+    let node = Node::start(config, Host::system()).await?;
     tracing::info!(
         node = %arguments.name,
         id = node.id().0,
@@ -300,11 +306,21 @@ async fn run_until_signal(node: Node) -> Result<Exit, Failure> {
     Ok(Exit::OK)
 }
 
-/// Parses one element of `--members`.
-fn member(text: &str) -> Result<InitialMember, String> {
-    let (name, address) = text.split_once('=').ok_or("a member must have the form name=host:port")?;
-    let name = NodeName::new(name).map_err(|bad| bad.to_string())?;
-    Ok(InitialMember { name, peer_address: address.to_owned() })
+/// One value of `--members`.
+type Members = Vec<InitialMember>;
+
+fn members(text: &str) -> Result<Members, String> {
+    let member = |text: &str| {
+        let (name, address) = text.split_once('=').ok_or("a member must have the form name=host:port")?;
+        let name = NodeName::new(name.trim()).map_err(|bad| bad.to_string())?;
+        Ok(InitialMember { name, peer_address: address.trim().to_owned() })
+    };
+    // A name can contain blanks, so they separate members only in a part that has several.
+    let parts = text.split(',').filter(|part| !part.trim().is_empty());
+    parts
+        .flat_map(|part| if part.matches('=').count() > 1 { list_items(part).collect() } else { vec![part] })
+        .map(member)
+        .collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use palisade_host::{Clock, SystemClock};
 pub(super) use palisade_proto::convert::common::{ended_word as ended, mode_word as mode};
 use palisade_proto::v1;
 
+use super::names::shown;
 use crate::output::span;
 
 /// A holder's pauses, throttling and stolen CPU time are shown only if they reach this number of milliseconds.
@@ -28,7 +29,7 @@ pub(super) fn client(name: &str) -> &str {
 
 /// Returns the name of a lock, followed by the slot unless it is 0.
 pub(super) fn slot_name(lock: &str, slot: u32) -> String {
-    if slot == 0 { lock.to_owned() } else { format!("{lock}[{slot}]") }
+    if slot == 0 { shown(lock) } else { format!("{}[{slot}]", shown(lock)) }
 }
 
 pub(super) fn is_held(lock: &v1::Lock) -> bool {
@@ -40,7 +41,7 @@ pub(super) fn lines(lock: &v1::Lock) -> String {
     let mut lines: Vec<String> = lock.slots.iter().map(|slot| slot_line(lock, slot)).collect();
     // If the API lists no slot, all slots are free.
     if lines.is_empty() {
-        lines.push(format!("{}   free", lock.name));
+        lines.push(format!("{}   free", shown(&lock.name)));
     }
     let mut previous_and_queue = Vec::new();
     if let Some(previous) = &lock.previous {
@@ -92,8 +93,8 @@ fn health(health: &v1::ProcessHealth) -> String {
 
 fn slot_line(lock: &v1::Lock, slot: &v1::Slot) -> String {
     let name = match lock.capacity {
-        0 | 1 => lock.name.clone(),
-        capacity => format!("{} slot {} of {capacity}", lock.name, slot.slot),
+        0 | 1 => shown(&lock.name),
+        capacity => format!("{} slot {} of {capacity}", shown(&lock.name), slot.slot),
     };
     if let Some(held) = &slot.held {
         let holders = held.holders.iter().map(|holder| {
@@ -128,8 +129,11 @@ fn slot_line(lock: &v1::Lock, slot: &v1::Slot) -> String {
 pub(super) fn rows(lock: &v1::Lock) -> Vec<Vec<String>> {
     let queue = lock.queue.len().to_string();
     let row = |slot: &v1::Slot| {
-        let name =
-            if lock.capacity > 1 { format!("{}[{}]", lock.name, slot.slot) } else { lock.name.clone() };
+        let name = if lock.capacity > 1 {
+            format!("{}[{}]", shown(&lock.name), slot.slot)
+        } else {
+            shown(&lock.name)
+        };
         let dash = || "–".to_owned();
         let (mode, token, holder, since, lease) = match (&slot.held, &slot.lock_delay) {
             (Some(held), _) => {

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::endpoints::connect;
 use super::{Failure, columns, view};
 use crate::args::Globals;
+use crate::commands::names::shown;
 use crate::exit::Exit;
 use crate::output::{Output, span};
 
@@ -49,7 +50,7 @@ fn sentences(lock: &v1::Lock) -> Vec<String> {
     let mut sentences: Vec<String> = lock.slots.iter().map(|slot| slot_sentence(lock, slot)).collect();
     // If the API lists no slot, all slots are free.
     if sentences.is_empty() {
-        sentences.push(format!("{} is free.", lock.name));
+        sentences.push(format!("{} is free.", shown(&lock.name)));
     }
     if let Some(first) = lock.queue.first() {
         let others = match lock.queue.len() - 1 {
@@ -74,7 +75,8 @@ fn sentences(lock: &v1::Lock) -> Vec<String> {
 }
 
 fn slot_sentence(lock: &v1::Lock, slot: &v1::Slot) -> String {
-    let name = if lock.capacity > 1 { format!("{}[{}]", lock.name, slot.slot) } else { lock.name.clone() };
+    let name =
+        if lock.capacity > 1 { format!("{}[{}]", shown(&lock.name), slot.slot) } else { shown(&lock.name) };
     if let Some(held) = &slot.held {
         let holders: Vec<&str> = held.holders.iter().map(|holder| view::client(&holder.client)).collect();
         let lease = match held.lease_remaining_ms {

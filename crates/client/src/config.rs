@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use palisade_core::ids::ClientName;
 use palisade_core::limits::{TTL_DEFAULT, TTL_MAX, TTL_MIN};
+use palisade_host::input;
 
 use crate::connector::Connector;
 use crate::context::{Context, ContextError, ContextInUse};
@@ -98,7 +99,7 @@ impl ClientConfig {
     /// As [`ClientConfig::from_context_file`].
     pub fn from_env() -> Result<Self, ConfigError> {
         let endpoints = std::env::var("PALISADE_ENDPOINTS").unwrap_or_default();
-        let endpoints: Vec<_> = endpoints.split_terminator(',').map(str::to_owned).collect();
+        let endpoints: Vec<_> = input::list_items(&endpoints).map(str::to_owned).collect();
         Self::find(&endpoints)
     }
 
@@ -142,7 +143,7 @@ pub enum ConfigError {
     #[error("no endpoint is configured: add at least one node, for example 127.0.0.1:7170")]
     NoEndpoints,
     /// An endpoint is not `host:port`.
-    #[error("the endpoint must be host:port, for example 127.0.0.1:7170, but is {0:?}")]
+    #[error("the endpoint must be host:port, for example 127.0.0.1:7170, but is {:?}{}", .0, https_advice(.0))]
     Endpoint(String),
     /// The TTL is out of range.
     #[error("the TTL must be between 2 s and 24 h, but is {0:?}")]
@@ -172,6 +173,13 @@ pub enum ConfigError {
     /// The client was created outside of a tokio runtime.
     #[error("the client needs a tokio runtime: create it in an async function")]
     NoRuntime,
+}
+
+fn https_advice(endpoint: &str) -> &'static str {
+    match endpoint.to_ascii_lowercase().starts_with("https://") {
+        true => "; TLS needs a context with an `authority`, so name one, or remove https://",
+        false => "",
+    }
 }
 
 /// A validated `ClientConfig`, and the connector and node list that were built from it.
@@ -207,10 +215,11 @@ impl TryFrom<ClientConfig> for Settings {
     type Error = ConfigError;
 
     fn try_from(config: ClientConfig) -> Result<Self, ConfigError> {
-        if config.endpoints.is_empty() {
+        let endpoints = input::addresses(&config.endpoints, config.context.context.authority.is_some());
+        if endpoints.is_empty() {
             return Err(ConfigError::NoEndpoints);
         }
-        let endpoints = config.endpoints.iter().map(|text| parse_endpoint(text)).collect::<Result<_, _>>()?;
+        let endpoints = endpoints.iter().map(|text| parse_endpoint(text)).collect::<Result<_, _>>()?;
         let millis = config.ttl.as_millis();
         if millis < TTL_MIN.0.into() || millis > TTL_MAX.0.into() {
             return Err(ConfigError::Ttl(config.ttl));

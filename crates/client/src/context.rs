@@ -6,6 +6,8 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use palisade_host::input;
+use palisade_host::tls::{certificates_of, has_private_key};
 use serde::{Deserialize, Serialize};
 
 /// The endpoint of a client without any configuration.
@@ -70,15 +72,45 @@ impl Context {
     ///
     /// If the file can't be read, or isn't a context.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, ContextError> {
-        let path = path.as_ref();
-        let mut context: Self = serde_json::from_str(&read_text(path)?).map_err(|error| {
-            ContextError::Read { path: path.to_owned(), message: format!("it is not a context: {error}") }
-        })?;
+        Self::parse(&read_text(path.as_ref())?, path.as_ref())
+    }
+
+    /// Parses the content of a context. Relative paths in it start at the folder of `path`, and errors name that path.
+    ///
+    /// # Errors
+    ///
+    /// If the text isn't a context.
+    pub fn parse(text: &str, path: &Path) -> Result<Self, ContextError> {
+        let mut context =
+            Self::from_json(text).map_err(|message| ContextError::Read { path: path.to_owned(), message })?;
         let files = [&mut context.token_file, &mut context.certificate_file, &mut context.key_file];
         for file in files.into_iter().flatten() {
             *file = folder_of(path).join(&*file);
         }
+        context.endpoints = input::addresses(&context.endpoints, context.authority.is_some());
+        if let Some(pem) = context.authority.as_mut().filter(|pem| has_private_key(pem)) {
+            *pem = certificates_of(pem);
+        }
         Ok(context)
+    }
+
+    fn from_json(text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Err("the file is empty; get a new context with `palisade access renew`".to_owned());
+        }
+        let mut json = serde_json::Deserializer::from_str(text);
+        let context = serde_path_to_error::deserialize(&mut json).map_err(|error| {
+            // Such an error quotes the wrong value, which can be the access token.
+            match error.inner().to_string().starts_with("invalid type") {
+                true if error.path().iter().len() == 0 => {
+                    "it is not a context, which is a JSON object".to_owned()
+                }
+                true => format!("it is not a context: `{}` has the wrong type", error.path()),
+                false => format!("it is not a context: {}", error.inner()),
+            }
+        })?;
+        let why = "it has more than one JSON object, or text after it; keep only the newest object";
+        json.end().map(|()| context).map_err(|_| why.to_owned())
     }
 
     /// Returns the content of the file, including the access token.
@@ -99,8 +131,8 @@ impl Context {
         let mut file = tempfile::NamedTempFile::new_in(folder_of(path.as_ref()))?;
         file.write_all(self.to_json().as_bytes())?;
         file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
+        file.persist(&path)?;
+        std::fs::File::open(folder_of(path.as_ref()))?.sync_all()
     }
 
     /// Returns the access token from `token` or `token_file`, or `None` if the context has neither.
@@ -127,7 +159,7 @@ impl Context {
 }
 
 pub(crate) fn read_text(path: &Path) -> Result<String, ContextError> {
-    std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))
+    input::read_text(path).map_err(|error| unreadable(path, &error))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> ContextError {

@@ -42,7 +42,7 @@ impl NodesFile {
         if path.symlink_metadata().ok()?.uid() != self.context_path.metadata().ok()?.uid() {
             return None;
         }
-        let content: Content = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+        let content: Content = serde_json::from_str(&palisade_host::input::read_text(&path).ok()?).ok()?;
         // The token bases of two clusters can't be compared, so the saved one only counts if the cluster is certainly the same.
         // A different authority means another cluster or a rotated key. Without an authority, nothing identifies the cluster.
         let is_same_cluster = content.authority.is_some() && content.authority == self.context.authority;

@@ -134,6 +134,16 @@ impl History {
         self.others.iter()
     }
 
+    /// Returns the holds of [`expired`](Self::expired) whose number is below `before`, the latest first.
+    pub fn expired_before(&self, before: Option<u64>) -> impl Iterator<Item = &EndedHold> {
+        self.expired.before(before)
+    }
+
+    /// Returns the holds of [`others`](Self::others) whose number is below `before`, the latest first.
+    pub fn others_before(&self, before: Option<u64>) -> impl Iterator<Item = &EndedHold> {
+        self.others.before(before)
+    }
+
     /// Returns the log index after which [`History::expired`] is complete. 0 means that nothing was
     /// forgotten.
     pub fn expired_known_after(&self) -> LogIndex {
@@ -235,6 +245,17 @@ impl Ring {
                 self.chunks.pop_front();
             }
         }
+    }
+
+    /// Returns the holds whose number is below `before`, the latest first. Finding the first one is fast.
+    fn before(&self, before: Option<u64>) -> impl Iterator<Item = &EndedHold> {
+        let is_earlier = move |hold: &EndedHold| before.is_none_or(|before| hold.number < before);
+        let chunks = self.chunks.partition_point(|chunk| chunk.front().is_some_and(is_earlier));
+        self.chunks
+            .range(..chunks)
+            .flat_map(|chunk| chunk.iter())
+            .rev()
+            .skip_while(move |hold| !is_earlier(hold))
     }
 
     fn iter(&self) -> impl DoubleEndedIterator<Item = &EndedHold> {

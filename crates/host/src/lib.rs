@@ -8,6 +8,7 @@ mod clock;
 mod connections;
 mod cpu_starvation;
 mod entropy;
+pub mod input;
 mod locked_file;
 mod net;
 mod pause;

@@ -203,7 +203,7 @@ pub enum ConfigError {
     MemberTwice(NodeName),
     #[error("the list has {0} initial members, but a cluster starts with one, three or five")]
     MemberCount(usize),
-    #[error("{what} must be host:port, but is {address:?}")]
+    #[error("{what} must be host:port, but is {address:?}{}", scheme_advice(address))]
     Address { what: &'static str, address: String },
     #[error(
         "a node needs --key or --insecure. Run `palisade key new cluster.key` once, copy the file to each node, and pass \
@@ -332,9 +332,17 @@ impl ServerConfig {
     }
 }
 
+fn scheme_advice(address: &str) -> String {
+    address.split_once("://").map(|(scheme, _)| format!("; remove {scheme}://")).unwrap_or_default()
+}
+
 fn check_address(what: &'static str, address: &str) -> Result<(), ConfigError> {
     match address.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),
+        Some((host, port))
+            if !host.is_empty() && !host.contains(['/', ' ']) && port.parse::<u16>().is_ok() =>
+        {
+            Ok(())
+        }
         Some(_) | None => Err(ConfigError::Address { what, address: address.to_owned() }),
     }
 }

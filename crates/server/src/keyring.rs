@@ -7,19 +7,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use palisade_core::ids::ClusterId;
-use palisade_host::tls::{Certificate, NODE_NAME, PortSettings, PortTls, TlsError};
-use palisade_host::{SharedNet, host_of};
+use palisade_core::ids::{ClusterId, WallTime};
+use palisade_host::tls::{
+    Certificate, NODE_NAME, PortSettings, PortTls, TlsError, certificates_of, has_private_key,
+};
+use palisade_host::{SharedClock, SharedNet, host_of};
 use palisade_raft::PeerKeys;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::config::{KeySource, ServerConfig};
-use crate::keys::{ClusterKey, KeyError, read_private, read_public};
+use crate::keys::{ClusterKey, Expiry, KeyError, read_private, read_public};
 use crate::signer::KeySet;
 
 /// Time between two checks whether a file has changed.
 const RELOAD_EVERY: Duration = Duration::from_secs(2);
+/// A certificate that expires is logged once in this time, in microseconds: a day.
+const REMIND_EVERY: u64 = 86_400_000_000;
 
 /// The keys and certificates that the node uses at the moment.
 pub(crate) struct Keyring {
@@ -37,6 +41,7 @@ pub(crate) struct Loaded {
     key: Option<Arc<ClusterKey>>,
     public_keys: Arc<KeySet>,
     client_authority: Option<String>,
+    expiry: Option<Expiry>,
 }
 
 /// The contents of the files. `None` means that the configuration doesn't name the file or directory.
@@ -82,6 +87,11 @@ impl Keyring {
         self.current.borrow().client_authority.clone()
     }
 
+    /// Says which certificate expires soon or has expired, if any.
+    pub(crate) fn expiry_problem(&self, now: WallTime) -> Option<String> {
+        self.current.borrow().expiry.as_ref()?.problem(now)
+    }
+
     /// Returns a receiver that is notified after each change of the key or the certificates.
     pub(crate) fn changes(&self) -> watch::Receiver<Loaded> {
         self.current.subscribe()
@@ -94,12 +104,18 @@ impl Keyring {
     }
 
     /// Reloads the files whenever they change. Returns only if the configuration names no files, or if a reload panics.
-    pub(crate) async fn follow_files(self: Arc<Self>) {
+    pub(crate) async fn follow_files(self: Arc<Self>, clock: SharedClock) {
         if self.current.borrow().files == (Files { key: None, client_port: None, peer_port: None }) {
             return;
         }
-        let mut last_error = None;
+        let (mut last_error, mut last_reminder) = (None, None);
         loop {
+            let now = WallTime(clock.wall_micros());
+            let reminder = self.expiry_problem(now).map(|problem| (problem, now.0 / REMIND_EVERY));
+            if let Some((problem, _)) = reminder.as_ref().filter(|_| reminder != last_reminder) {
+                tracing::warn!("{problem}; replace the file");
+            }
+            last_reminder = reminder;
             tokio::time::sleep(RELOAD_EVERY).await;
             let keyring = self.clone();
             // Read the files on another thread, because a slow file system must not delay Raft's heartbeats.
@@ -167,11 +183,22 @@ impl Loaded {
         };
         let client_authority = match &files.client_port {
             _ if config.insecure => None,
-            Some(files) => Some(files.authorities.clone()),
+            Some(files) => Some(certificates_of(&files.authorities)),
             None => key.as_ref().map(|key| key.authority()),
         };
         let public_keys = Arc::new(key.as_ref().map(|key| key.public_keys()).unwrap_or_default());
-        Ok(Self { files, key, public_keys, client_authority })
+        let folders = [(&config.tls, &files.client_port), (&config.peer_tls, &files.peer_port)];
+        let mut expiries = Vec::new();
+        for (folder, files) in
+            folders.into_iter().filter_map(|(folder, files)| folder.as_ref().zip(files.as_ref()))
+        {
+            if has_private_key(&files.authorities) {
+                let file = folder.join("ca.crt");
+                tracing::warn!(file = %file.display(), "this file has a private key, which the node ignores; remove the key from it");
+            }
+            expiries.extend(Expiry::of_folder(folder, &files.chain, &files.authorities));
+        }
+        Ok(Self { files, key, public_keys, client_authority, expiry: expiries.into_iter().min() })
     }
 
     fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), KeyError> {

@@ -52,7 +52,7 @@ mod upgrade;
 mod watches;
 
 pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage, Timing};
-pub use coordinator::backup_page;
+pub use coordinator::{BackupSource, backup_page};
 pub use failure::{Failure, NodeError};
 pub use keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
 pub use members::JoinError;

@@ -244,7 +244,7 @@ impl Node {
     fn run_tasks(&mut self, failed: FailureSender) {
         let coordinator = &self.coordinator;
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
-        self.tasks.spawn(coordinator.keyring.clone().follow_files());
+        self.tasks.spawn(coordinator.keyring.clone().follow_files(coordinator.host.clock.clone()));
         self.tasks.spawn(proposer::run(coordinator.clone()));
         self.tasks.spawn(stall::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));

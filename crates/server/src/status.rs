@@ -98,6 +98,7 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         silences: silences.collect(),
         not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
         is_stalled: coordinator.stall.is_stalled(),
+        certificate_problem: coordinator.keyring.expiry_problem(coordinator.wall_time()).unwrap_or_default(),
         is_disk_full: replica.is_disk_full(),
         is_disk_too_slow: coordinator.stall.is_disk_too_slow(),
         reached,

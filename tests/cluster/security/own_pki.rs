@@ -4,11 +4,12 @@
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use palisade_client::{Client, ClientConfig, Context};
 use palisade_host::tls::{Certificate, ClientTls};
 use palisade_host::{Host, host_of};
-use palisade_testkit::live::{Live, eventually, hold};
+use palisade_testkit::live::{HttpClient, Live, eventually, hold};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 
 use super::peer_port::{connect, identify};
@@ -149,4 +150,58 @@ async fn nodes_and_clients_change_the_authority_without_a_restart() {
     guard.release().await.unwrap();
     assert!(can_lock(&live, &new.context(&live, &[WORKER], &new), "orders/1"));
     assert!(!can_lock(&live, &old.context(&live, &[WORKER], &new), "orders/1"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_private_key_among_the_authorities_never_leaves_a_node() {
+    let pki = Pki::new("company");
+    let live = start(&pki).await;
+    pki.install(&live, &(pki.0.key().serialize_pem() + &pki.0.pem()));
+    for node in 0..3 {
+        // An editor on Windows has saved the files.
+        for file in ["tls.crt", "tls.key", "ca.crt"] {
+            let text = fs::read_to_string(folder(&live, node).join(file)).unwrap();
+            write(&folder(&live, node), file, &format!("\u{feff}{}", text.replace('\n', "\r\n")));
+        }
+    }
+    let has_warned = |node| live.cluster.log(node).contains("has a private key");
+    eventually("all nodes warn", async || (0..3).all(has_warned).then_some(())).await;
+
+    let root = Context { authority: Some(pki.0.pem()), server_name: None, ..live.root_context() };
+    let added =
+        live.palisade_as(&live.save(&root)).args(["access", "add", "w", "acquire *"]).output().unwrap();
+    let net = ClientTls::new(&pki.0.pem(), None, None).unwrap().over(Host::system().net);
+    let served = HttpClient { net, ..HttpClient::plain(live.address(0)) }
+        .get("/.well-known/authority.pem")
+        .await
+        .unwrap()
+        .body;
+    for text in [String::from_utf8(added.stdout).unwrap(), served] {
+        assert!(text.contains("BEGIN CERTIFICATE") && !text.contains("PRIVATE"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_is_reported_before_it_expires() {
+    let pki = Pki::new("company");
+    let live = start(&pki).await;
+    let root = live.save(&Context { authority: Some(pki.0.pem()), server_name: None, ..live.root_context() });
+    let is_reported = || {
+        let doctor = live.palisade_as(&root).arg("doctor").output().unwrap();
+        String::from_utf8(doctor.stdout).unwrap().contains("[certificate_expires] n2: ")
+    };
+    assert!(!is_reported());
+
+    let mut params = CertificateParams::new([host_of(&live.cluster.endpoints()[1]).to_owned()]).unwrap();
+    params.subject_alt_names.push(SanType::URI("spiffe://example.org/palisade/n2".try_into().unwrap()));
+    params.not_after = (SystemTime::now() + Duration::from_secs(3 * 86_400)).into();
+    let key = KeyPair::generate().unwrap();
+    write(&folder(&live, 1), "tls.key", &key.serialize_pem());
+    write(&folder(&live, 1), "tls.crt", &params.signed_by(&key, &pki.0).unwrap().pem());
+    let is_logged = || live.cluster.log(1).contains("tls.crt expires at");
+    eventually("the log and the doctor report it", async || (is_logged() && is_reported()).then_some(()))
+        .await;
+
+    pki.install(&live, &pki.0.pem());
+    eventually("the problem is gone", async || (!is_reported()).then_some(())).await;
 }

@@ -3,11 +3,12 @@
 `self.tab.sees` waits until the page shows a text. `self.inspect` checks the layout and the accessibility of the current page.
 """
 
+import json
 import re
 
 import scenes
 from browser import ConsoleTest, expect, lock_page
-from cluster import wait_until
+from cluster import REPOSITORY, wait_until
 
 SET_HIDDEN = """(value) => {
     Object.defineProperty(document, 'hidden', { value, configurable: true });
@@ -31,6 +32,19 @@ class EmptyCluster(ConsoleTest):
         self.inspect("unavailable")
         self.page.unroute("**/v1/**")
         self.tab.sees("Sign in", "h1")
+
+
+class Names(ConsoleTest):
+    def test_names_that_look_equal_are_shown_differently(self):
+        cases = json.loads((REPOSITORY / "tests/inputs/names.json").read_text())
+        scenes.hold(self.cluster, "cafe\u0301", "first")
+        self.tab.open("locks")
+        self.tab.sees(r"$'cafe\u0301'")
+        shown = self.page.evaluate("async (cases) => { const { shown } = await import('./names.js'); "
+                                   "return cases.map(([name]) => [name, shown(name)]); }", cases)
+        self.assertEqual(shown, cases)
+        self.tab.load(lock_page("cafe\u0301"))
+        self.tab.sees(r"$'cafe\u0301' is held by first")
 
 
 class Failures(ConsoleTest):

@@ -19,6 +19,7 @@ SYSTEMD_FILES = [
     "/lib/systemd/system/systemd-journald.service",
     "/lib/systemd/system/systemd-journald.socket",
 ]
+DPKG_PACKAGES = ["diffutils", "dpkg"]
 # systemd needs SYS_ADMIN to mount its cgroups, and to build the file system that the unit's restrictions describe.
 # Without KILL, it could not send SIGTERM to a node.
 CAPABILITIES = "CHOWN DAC_OVERRIDE FOWNER KILL SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT".split()
@@ -37,7 +38,7 @@ BOOT = r"""
 @functools.cache
 def systemd_image():
     # Since version 255, systemd starts services with a separate program.
-    return import_image([*base_files(), *SYSTEMD_FILES, *glob.glob("/lib/systemd/systemd-executor")])
+    return import_image([*base_files(), *base_files(DPKG_PACKAGES), *SYSTEMD_FILES, *glob.glob("/lib/systemd/systemd-executor")])
 
 
 class Machine:

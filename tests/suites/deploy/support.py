@@ -66,9 +66,9 @@ def base_image():
     return import_image(base_files())
 
 
-def base_files():
+def base_files(packages=BASE_PACKAGES):
     processor = run("dpkg", "--print-architecture")
-    listed = map(Path, run("dpkg-query", "--listfiles", *(f"{name}:{processor}" for name in BASE_PACKAGES)).splitlines())
+    listed = map(Path, run("dpkg-query", "--listfiles", *(f"{name}:{processor}" for name in packages)).splitlines())
     return [Path("/bin/sh"), *(path for path in listed if re.match(r"(/usr)?/(s?bin|lib)/", str(path)) and path.is_file())]
 
 
@@ -91,6 +91,15 @@ def import_image(files):
         docker("import", file.name, name)
     atexit.register(docker, "rmi", name, check=False)
     return name
+
+
+@functools.cache
+def packages():
+    """Returns a folder with the archive, the Debian package and the wheel of the program."""
+    folder = tempfile.TemporaryDirectory()
+    atexit.register(folder.cleanup)
+    run(REPOSITORY / "scripts/package.sh", folder.name, PROGRAM)
+    return Path(folder.name)
 
 
 @functools.cache

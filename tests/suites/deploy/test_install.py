@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 
 from machine import Machine
-from support import PROGRAM, REPOSITORY, Sandbox, code_blocks, retry, run
+from support import PROGRAM, REPOSITORY, Sandbox, code_blocks, packages, retry, run
 
 UNIT = REPOSITORY / "deploy/systemd/palisade.service"
 # systemd rates the exposure of a service from 0 to 100. A service without restrictions gets 96.
@@ -30,10 +30,10 @@ class Unit(unittest.TestCase):
 class Archive(unittest.TestCase):
     def test_pages_install_and_upgrade_a_cluster(self):
         with tempfile.TemporaryDirectory() as folder, Sandbox() as sandbox:
-            archive = run(REPOSITORY / "scripts/archive.sh", f"{folder}/dist", PROGRAM)
+            archive = next(packages().glob("*.tar.gz"))
             run("tar", "-xzf", archive, "--strip-components=1", cwd=folder)
             self.assertNotRegex(run("readelf", "--sections", "--wide", f"{folder}/palisade"), r"\.symtab|\.debug_info")
-            machines = [Machine(sandbox, name, f"{folder}/dist") for name in ["n1", "n2", "n3"]]
+            machines = [Machine(sandbox, name, packages()) for name in ["n1", "n2", "n3"]]
             self.install(machines, code_blocks(Path(folder, "docs/operate/systemd.md"), "sh"))
             self.upgrade(machines, code_blocks(Path(folder, "docs/operate/upgrade.md"), "sh")["# Upgrade a cluster"])
 

@@ -1,12 +1,13 @@
 //! The arguments of `palisade access`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use palisade_core::ids::{LockName, Principal};
-use palisade_core::rights::{Right, Verb};
+use palisade_core::rights::{Right, RightError, Verb};
 
-use crate::args::duration;
+use crate::values::{bytes, count, duration, right};
 
 /// `palisade access`
 #[derive(Debug, Args)]
@@ -35,10 +36,14 @@ pub(super) enum AccessCommand {
         #[arg(value_parser = Principal::new)]
         principal: Principal,
         /// Rights, for example 'acquire orders/*' [default: none]
+        #[arg(value_parser = right)]
         rights: Vec<Right>,
         /// Issue no access token, and accept client certificates whose URI is this name
         #[arg(long)]
         certificate: bool,
+        /// Write the context to this file in one step, so that a failure leaves the file as it is [default: print it]
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
     },
     /// Give a principal more rights
     Allow(RightsArgs),
@@ -50,13 +55,13 @@ pub(super) enum AccessCommand {
         #[arg(value_parser = Principal::new)]
         principal: Principal,
         /// Maximum number of sessions, at most half of the setting sessions_max
-        #[arg(long)]
+        #[arg(long, value_parser = count::<u64>)]
         sessions: Option<u64>,
         /// Maximum number of held and requested locks, at most half of the setting locks_max
-        #[arg(long)]
+        #[arg(long, value_parser = count::<u64>)]
         locks: Option<u64>,
-        /// Maximum memory in bytes for its sessions, locks, metadata and checkpoints
-        #[arg(long)]
+        /// Maximum memory for its sessions, locks, metadata and checkpoints, for example 32MiB
+        #[arg(long, value_parser = bytes::<u64>)]
         bytes: Option<u64>,
     },
     /// Replace the access token of a principal, and print a context with the new one
@@ -70,6 +75,9 @@ pub(super) enum AccessCommand {
         /// Issue no access token, and accept client certificates with this name
         #[arg(long)]
         certificate: bool,
+        /// Write the context to this file in one step, so that a failure leaves the file as it is [default: print it]
+        #[arg(long, value_name = "FILE")]
+        save: Option<PathBuf>,
     },
     /// Reject all access tokens and certificates of a principal, until it is renewed
     Revoke {
@@ -105,6 +113,22 @@ pub(super) struct RightsArgs {
     #[arg(value_parser = Principal::new)]
     pub(super) principal: Principal,
     /// Rights, for example 'acquire orders/*'
-    #[arg(required = true)]
-    pub(super) rights: Vec<Right>,
+    #[arg(required = true, value_parser = typed_right)]
+    pub(super) rights: Vec<TypedRight>,
+}
+
+/// A right on the command line.
+#[derive(Clone, Debug)]
+pub(super) struct TypedRight {
+    pub(super) meant: Right,
+    /// The right with all its blanks. A principal may have got such a right over the API.
+    pub(super) literal: Option<Right>,
+}
+
+fn typed_right(text: &str) -> Result<TypedRight, RightError> {
+    let literal = text.parse::<Right>();
+    Ok(TypedRight {
+        meant: right(text).or_else(|error| literal.clone().map_err(|_| error))?,
+        literal: literal.ok(),
+    })
 }

@@ -1,20 +1,21 @@
 //! `palisade access`: manages principals, their access tokens and their rights.
 
 mod args;
+mod destination;
 mod show;
 
-use std::io::Write;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use palisade_client::{Client, Context, CredentialKind};
 use palisade_core::ids::Principal;
 use palisade_core::rights::Right;
+use palisade_host::tls::certificates_of;
 use palisade_proto::v1;
-use rustix::fs::{FileType, Mode};
 
 pub(crate) use self::args::AccessArgs;
-use self::args::{AccessCommand, RightsArgs};
+use self::args::{AccessCommand, RightsArgs, TypedRight};
+use self::destination::Destination;
 use super::Failure;
 use super::endpoints::connect;
 use crate::args::Globals;
@@ -34,14 +35,25 @@ pub(crate) async fn run(globals: &Globals, arguments: &AccessArgs) -> Result<Exi
         |certificate| if certificate { CredentialKind::Certificate } else { CredentialKind::AccessToken };
     let Some(command) = &arguments.command else { return access.list().await };
     match command {
-        AccessCommand::Add { principal, rights, certificate } => {
-            access.add(principal, rights, kind(*certificate)).await
+        AccessCommand::Add { principal, rights, certificate, save } => {
+            access
+                .add(principal, rights, kind(*certificate), Destination::prepare(save.as_deref(), principal)?)
+                .await
         }
-        AccessCommand::Renew { principal, overlap, certificate } => {
-            access.renew(principal, kind(*certificate), *overlap).await
+        AccessCommand::Renew { principal, overlap, certificate, save } => {
+            access
+                .renew(
+                    principal,
+                    kind(*certificate),
+                    *overlap,
+                    Destination::prepare(save.as_deref(), principal)?,
+                )
+                .await
         }
         AccessCommand::Allow(RightsArgs { principal, rights }) => {
-            access.client.allow(principal, rights).await?;
+            let rights: Vec<Right> = rights.iter().map(|right| right.meant.clone()).collect();
+            warn_of_lists(&rights);
+            access.client.allow(principal, &rights).await?;
             access.show_rights(principal).await
         }
         AccessCommand::Disallow(RightsArgs { principal, rights }) => access.disallow(principal, rights).await,
@@ -64,17 +76,33 @@ pub(crate) async fn run(globals: &Globals, arguments: &AccessArgs) -> Result<Exi
     }
 }
 
+/// A comma can be part of a lock name, but whoever types one here usually means several locks.
+fn warn_of_lists(rights: &[Right]) {
+    for right in rights.iter().map(Right::to_string) {
+        if let Some((verb, pattern)) = right.split_once(' ').filter(|(_, pattern)| pattern.contains(',')) {
+            let separate: Vec<String> =
+                pattern.split(',').map(|name| format!("'{verb} {}'", name.trim())).collect();
+            say!(
+                "palisade: warning: '{right}' is one right for a name with a comma; for several, write: {}",
+                separate.join(" ")
+            );
+        }
+    }
+}
+
 impl Access<'_> {
     async fn add(
         &self,
         principal: &Principal,
         rights: &[Right],
         kind: CredentialKind,
+        to: Destination,
     ) -> Result<Exit, Failure> {
+        warn_of_lists(rights);
         let endpoints = self.globals.context()?.known_endpoints();
         let issued = self.client.add_principal(principal, rights, kind).await?;
         let rights: Vec<_> = rights.iter().map(Right::to_string).collect();
-        self.print_context(endpoints, issued, &show::sentence(principal, &rights))
+        self.deliver_context(to, endpoints, issued, &show::sentence(principal, &rights))
     }
 
     async fn renew(
@@ -82,6 +110,7 @@ impl Access<'_> {
         principal: &Principal,
         kind: CredentialKind,
         overlap: Duration,
+        to: Destination,
     ) -> Result<Exit, Failure> {
         let endpoints = self.globals.context()?.known_endpoints();
         let message = match overlap.is_zero() || self.find(principal).await?.revoked {
@@ -92,16 +121,18 @@ impl Access<'_> {
         };
         let v1::RenewPrincipalResponse { access_token, authority, server_name } =
             self.client.renew_principal(principal, kind, overlap).await?;
-        self.print_context(
+        self.deliver_context(
+            to,
             endpoints,
             v1::AddPrincipalResponse { access_token, authority, server_name },
             &message,
         )
     }
 
-    /// Prints the context to stdout, and the message to stderr.
-    fn print_context(
+    /// Writes the context, and prints the message to stderr.
+    fn deliver_context(
         &self,
+        to: Destination,
         endpoints: Vec<String>,
         issued: v1::AddPrincipalResponse,
         message: &str,
@@ -109,37 +140,34 @@ impl Access<'_> {
         let non_empty = |text: String| (!text.is_empty()).then_some(text);
         let context = Context {
             endpoints,
-            authority: non_empty(issued.authority),
+            // A node of an earlier release sends its whole file, even with a private key.
+            authority: non_empty(certificates_of(&issued.authority)),
             token: non_empty(issued.access_token),
             server_name: non_empty(issued.server_name),
             ..Context::default()
         };
-        let mut stdout = std::io::stdout().lock();
-        // The context can contain an access token. If stdout is redirected to a file, the shell has usually created it
-        // readable for everybody, so restrict it to its owner.
-        if rustix::fs::fstat(&stdout)
-            .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile)
-            && let Err(error) = rustix::fs::fchmod(&stdout, Mode::RUSR | Mode::WUSR)
-        {
-            say!("palisade: could not make the context private: {error}; check who can read the file");
-        }
-        writeln!(stdout, "{}", context.to_json().trim_end())?;
+        to.write(&context)?;
         if !self.globals.quiet {
             say!("{message}");
         }
         Ok(Exit::OK)
     }
 
-    async fn disallow(&self, principal: &Principal, rights: &[Right]) -> Result<Exit, Failure> {
+    async fn disallow(&self, principal: &Principal, rights: &[TypedRight]) -> Result<Exit, Failure> {
         // Each right must literally match one that the principal has. For example, removing `acquire a/1` from a principal
         // with `acquire a/*` would change nothing, but the admin would believe that `a/1` is now forbidden.
         let current = self.find(principal).await?.rights;
+        let held = |right: &TypedRight| {
+            right.literal.clone().filter(|literal| current.contains(&literal.to_string()))
+        };
+        let rights: Vec<Right> =
+            rights.iter().map(|right| held(right).unwrap_or_else(|| right.meant.clone())).collect();
         if let Some(missing) = rights.iter().find(|right| !current.contains(&right.to_string())) {
             let error =
                 anyhow!("there is no right '{missing}' to remove; {}", show::sentence(principal, &current));
             return Err(Failure::new(Exit::NOT_FOUND, error));
         }
-        self.client.disallow(principal, rights).await?;
+        self.client.disallow(principal, &rights).await?;
         self.show_rights(principal).await
     }
 

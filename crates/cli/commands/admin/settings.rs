@@ -12,6 +12,7 @@ use super::super::endpoints::connect;
 use crate::args::{Globals, duration};
 use crate::exit::Exit;
 use crate::output::{Output, span, table};
+use crate::values;
 
 /// `palisade admin settings`
 #[derive(Debug, Args)]
@@ -102,12 +103,20 @@ fn parse(arguments: &[String]) -> anyhow::Result<v1::Settings> {
     for argument in arguments {
         let (name, value) =
             argument.split_once('=').with_context(|| format!("expected NAME=VALUE, but got {argument:?}"))?;
+        let name = name.trim();
         let setting = SETTINGS.iter().find(|setting| setting.name == name);
         let setting = setting.with_context(|| {
             let names: Vec<&str> = SETTINGS.iter().map(|setting| setting.name).collect();
             format!("there is no setting {name:?}. The settings are {}", names.join(", "))
         })?;
-        let value = value.parse().with_context(|| format!("{name}: {value:?} is not a whole number"))?;
+        let value = match values::count(value) {
+            Err(_) if name.ends_with("_ms") => {
+                values::duration(value).map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+            }
+            Err(_) if name.contains("_bytes") => values::bytes(value),
+            count => count,
+        };
+        let value = value.map_err(|why| anyhow!("{name}: {why}"))?;
         (setting.set)(&mut settings, value)?;
     }
     Ok(settings)

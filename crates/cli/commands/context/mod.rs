@@ -1,6 +1,6 @@
 //! `palisade context`: creates, selects and shows contexts. It needs no running cluster.
 
-mod show;
+pub(super) mod show;
 pub(super) mod store;
 
 use std::io::{self, Write};
@@ -9,12 +9,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use palisade_client::{Client, ClientConfig, Context, ContextFolder};
-use palisade_host::tls::NODE_NAME;
+use palisade_host::input;
+use palisade_host::tls::{NODE_NAME, certificates_of, has_private_key};
 use palisade_server::ClusterKey;
 
 use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::files;
 
 /// `palisade context`
 #[derive(Debug, Args)]
@@ -117,15 +119,21 @@ pub(super) fn overriding_variable() -> Option<&'static str> {
 
 fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
     ensure!(!globals.endpoints.is_empty(), "the context needs the addresses of the nodes: pass --endpoints");
-    let mut context = root_context(&ClusterKey::read(&arguments.key)?, globals.endpoints.clone());
+    let mut context =
+        root_context(&files::read_key(&arguments.key)?, input::addresses(&globals.endpoints, true));
     if let Some(file) = &arguments.authority {
-        let pem =
-            std::fs::read_to_string(file).with_context(|| format!("could not read {}", file.display()))?;
-        (context.authority, context.server_name) = (Some(pem), None);
+        let pem = files::read_text(file).with_context(|| format!("could not read {}", file.display()))?;
+        if has_private_key(&pem) {
+            say!(
+                "palisade: warning: {} has a private key; the context gets only its certificates",
+                file.display()
+            );
+        }
+        (context.authority, context.server_name) = (Some(certificates_of(&pem)), None);
     }
     // Create a client only to validate the endpoints and the authority. The program ends before the client connects.
     Client::new(ClientConfig::from_context(context.clone()))?;
-    if arguments.name == Path::new("-") {
+    if files::is_standard_stream(&arguments.name) {
         return Ok(io::stdout().write_all(context.to_json().as_bytes())?);
     }
     ensure!(arguments.name != Path::new("current"), "the name \"current\" is reserved; use another one");

@@ -58,7 +58,7 @@ impl Summary {
 }
 
 /// Returns the principal of an access token, which has the form `pal1.PRINCIPAL.GENERATION.MAC`.
-fn principal(token: &str) -> Option<String> {
+pub(in crate::commands) fn principal(token: &str) -> Option<String> {
     token.strip_prefix("pal1.")?.rsplitn(3, '.').nth(2).map(str::to_owned)
 }
 

@@ -139,6 +139,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit,
     }
     let (recording, cluster) = result.map_err(failed)?;
     if let Some(path) = &arguments.svg {
+        if crate::files::is_standard_stream(path) {
+            std::io::Write::write_all(&mut std::io::stdout().lock(), svg::draw(&recording).as_bytes())?;
+            return Ok(Exit::OK);
+        }
         let drawn = std::fs::write(path, svg::draw(&recording));
         drawn.with_context(|| format!("could not write {}", path.display())).map_err(failed)?;
     }

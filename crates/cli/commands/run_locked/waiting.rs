@@ -12,15 +12,13 @@ use tokio::time::sleep;
 
 use super::LockPlan;
 use crate::args::Globals;
+use crate::commands::status_line::StatusLine;
 use crate::commands::view;
-use crate::stderr::{self, Lines};
 
 /// Time before the line appears. If the lock is granted sooner, nothing is shown.
 const FIRST_AFTER: Duration = Duration::from_millis(300);
 /// Time between two updates of the line.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Assumed width if the terminal doesn't report one.
-const COLUMNS: usize = 80;
 
 /// Keeps one line on stderr up to date. Dropping the future clears the line. Without a terminal, it shows nothing.
 pub(super) async fn show(
@@ -49,10 +47,19 @@ pub(super) async fn show(
     }
 }
 
-/// Returns why a session must wait for a lock. Returns `None` if no slot is held or in lock-delay.
-fn describe(lock: &v1::Lock, session: u64) -> Option<String> {
-    let name = &lock.name;
-    let reason = lock.slots.iter().find_map(|slot| {
+/// Returns who holds the first of the requested locks that isn't free, as in `nightly is held by worker-a for 3.0s`.
+pub(super) async fn obstacle(client: &Client, plan: &LockPlan<'_>) -> Option<String> {
+    for (name, _) in &plan.parts {
+        if let Some(reason) = reason(&client.get_lock(name).await.ok()?) {
+            return Some(format!("{name} is {reason}"));
+        }
+    }
+    None
+}
+
+/// Returns why a lock isn't free. Returns `None` if no slot is held or in lock-delay.
+fn reason(lock: &v1::Lock) -> Option<String> {
+    lock.slots.iter().find_map(|slot| {
         let holder = slot.held.as_ref().and_then(|held| held.holders.first());
         if let Some(holder) = holder {
             let (client, time) = (view::client(&holder.client), view::ago(holder.granted_at_us));
@@ -60,29 +67,15 @@ fn describe(lock: &v1::Lock, session: u64) -> Option<String> {
         }
         let delay = slot.lock_delay.as_ref()?;
         Some(format!("in lock-delay for {} more", view::millis(delay.remaining_ms)))
-    })?;
+    })
+}
+
+/// Returns why a session must wait for a lock.
+fn describe(lock: &v1::Lock, session: u64) -> Option<String> {
+    let (name, reason) = (&lock.name, reason(lock)?);
     let index = lock.queue.iter().position(|waiter| waiter.session == session);
     let position = index.map(|index| format!("position {}, ", index + 1)).unwrap_or_default();
     Some(format!("palisade: waiting for {name}, {position}{reason}"))
-}
-
-/// The line of the terminal that shows the wait. Dropping this value clears it.
-struct StatusLine;
-
-impl StatusLine {
-    fn replace(&self, text: &str) {
-        // A longer text would wrap, and only its last line could be cleared.
-        let columns = rustix::termios::tcgetwinsize(io::stderr()).map_or(0, |size| usize::from(size.ws_col));
-        let columns = if columns == 0 { COLUMNS } else { columns };
-        let text: String = text.chars().take(columns - 1).collect();
-        stderr::write(Lines::Messages, format!("\r\x1b[K{text}").as_bytes());
-    }
-}
-
-impl Drop for StatusLine {
-    fn drop(&mut self) {
-        self.replace("");
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use super::super::columns::Columns;
 use super::super::status::sentence;
 use super::super::{columns, view};
 use super::Snapshot;
+use crate::commands::names::shown;
 use crate::output::Output;
 
 /// PAUSE is the longest pause of the holder's process. LEFT is the least time that was left of its local lease when it sent
@@ -66,7 +67,7 @@ pub(super) fn rejected(rejections: &[v1::Rejection]) -> String {
 
 fn row(lock: &v1::Lock, sessions: &v1::ListSessionsResponse) -> [String; 9] {
     let dash = || "–".to_owned();
-    let (name, queue) = (lock.name.clone(), lock.queue.len().to_string());
+    let (name, queue) = (shown(&lock.name), lock.queue.len().to_string());
     let rejected: u64 =
         lock.rejections.iter().filter_map(|rejection| Some(rejection.stale.as_ref()?.count)).sum();
     let rejected = if rejected == 0 { dash() } else { rejected.to_string() };

@@ -40,23 +40,25 @@ impl LockTable {
     /// Returns the first `limit` items whose names sort after `after`, in the order of their names. This is slow, because
     /// it reads every slot whose last holder or checkpoint is remembered.
     pub fn backup_items(&self, after: Option<&ItemName>, limit: usize) -> Vec<BackupItem> {
+        let names = self.backup_names().into_iter().filter(|name| Some(name) > after);
+        names.take(limit).map(|name| self.backup_item(name)).collect()
+    }
+
+    /// Returns the sorted names of all items of a backup.
+    pub fn backup_names(&self) -> Vec<ItemName> {
         let slots =
             self.slot_memories.iter().filter(|(_, _, (_, memory))| memory.checkpoint_changed.number > 0);
         let mut names: Vec<_> = slots
             .map(|(lock, slot, _)| ItemName::Checkpoint(lock.clone(), slot))
             .chain(self.changes.by_name.keys().filter(|name| **name != ItemName::Settings).cloned())
             .chain([ItemName::Settings])
-            .filter(|name| Some(name) > after)
             .collect();
-        if names.len() > limit {
-            names.select_nth_unstable(limit);
-            names.truncate(limit);
-        }
         names.sort_unstable();
-        names.into_iter().map(|name| self.backup_item(name)).collect()
+        names
     }
 
-    fn backup_item(&self, name: ItemName) -> BackupItem {
+    /// Returns the current value of an item, or its removal.
+    pub fn backup_item(&self, name: ItemName) -> BackupItem {
         let changed = self.last_change(&name).number;
         let value = match name {
             ItemName::Settings => ItemValue::Settings(SetLimits {

@@ -6,6 +6,7 @@
 
 mod client;
 mod peer;
+mod pem;
 mod port;
 mod stream;
 
@@ -18,6 +19,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 pub use self::client::ClientTls;
+pub use self::pem::{certificates_of, has_private_key};
 pub use self::port::{PortSettings, PortTls};
 
 /// A DNS name in all certificates that nodes derive from the cluster key. A client that expects this name can reach a node
@@ -51,6 +53,7 @@ impl Certificate {
     /// Fails if the private key doesn't belong to the first certificate of `chain`.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, TlsError> {
         let chain = parse_certificates(chain, "the certificate")?;
+        let key = pem::sections(key, |label| label.ends_with("PRIVATE KEY"));
         let key =
             PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| TlsError::NotPem("the private key"))?;
         Ok(Self(Arc::new(CertifiedKey::from_der(chain, key, &provider())?)))
@@ -71,8 +74,14 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn parse_certificates(pem: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let certificates =
+        CertificateDer::pem_slice_iter(certificates_of(pem).as_bytes()).collect::<Result<Vec<_>, _>>();
     certificates.ok().filter(|all| !all.is_empty()).ok_or(TlsError::NotPem(what))
+}
+
+/// Returns the certificates of a PEM text in DER format, or none if it is invalid.
+pub fn der_certificates(pem: &str) -> Vec<Vec<u8>> {
+    parse_certificates(pem, "").unwrap_or_default().iter().map(|certificate| certificate.to_vec()).collect()
 }
 
 fn parse_authorities(pem: &str) -> Result<Arc<RootCertStore>, TlsError> {

@@ -13,11 +13,10 @@ use axum::routing::{any, get};
 use palisade_proto::convert::error_code;
 use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::access::Access;
-use super::{Api, authenticate, client_of, console, operations, sse};
+use super::input::Input;
+use super::{Api, authenticate, client_of, console, openapi, operations, sse, unread_body};
 use crate::coordinator::Authenticated;
 use crate::{error, metrics};
 
@@ -39,9 +38,15 @@ pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
     let keys = Routes::new()
         .route("/.well-known/authority.pem", get(authority))
         .route("/.well-known/jwks.json", get(jwks))
+        .route(
+            "/openapi.json",
+            get(|| async { ([(header::CONTENT_TYPE, JSON)], openapi::DOCUMENT.as_str()) }),
+        )
         .with_state(api.clone());
     // These paths need no credential and have no rate limit, so that probes always work and resources always get the keys.
-    checked.merge(health_routes(api.clone())).merge(keys).merge(console::routes()).fallback(not_found)
+    let all =
+        checked.merge(health_routes(api.clone())).merge(keys).merge(console::routes()).fallback(not_found);
+    all.layer(axum::middleware::from_fn(unread_body::announce_close))
 }
 
 /// All paths of the port for metrics. They need no credential.
@@ -95,34 +100,6 @@ fn unknown_call(method: &Method, path: &str) -> v1::Error {
     error::unknown_call(format!(
         "there is no {method} {path}; see docs/use/http.md for the list of operations"
     ))
-}
-
-/// The request of an operation, as it was received.
-#[derive(Clone, Copy)]
-pub(crate) enum Input<'a> {
-    Json(&'a [u8]),
-    Query(&'a str),
-}
-
-impl Input<'_> {
-    pub(super) fn read<T: DeserializeOwned>(self) -> Result<T, v1::Error> {
-        let read = match self {
-            Self::Json(bytes) => serde_json::from_slice(bytes).map_err(|error| error.to_string()),
-            Self::Query(text) => serde_urlencoded::from_str(text).map_err(|error| error.to_string()),
-        };
-        read.map_err(|why| error::bad_argument(proto_json::explain(&why)))
-    }
-
-    /// Fails if `GET` is used for an operation that changes something or takes a secret. So clients never need to put a session
-    /// key into a URL, where proxies would log it.
-    pub(super) fn check_method(self, access: &Access<'_>) -> Result<(), v1::Error> {
-        match self {
-            Self::Query(_) if !access.is_read() => {
-                Err(error::unknown_call("this operation needs POST".to_owned()))
-            }
-            Self::Query(_) | Self::Json(_) => Ok(()),
-        }
-    }
 }
 
 /// Returns the response of an operation as JSON.

@@ -14,11 +14,14 @@ mod call;
 mod console;
 mod health;
 pub(crate) mod http;
+mod input;
+mod openapi;
 pub(crate) mod operations;
 mod simple;
 mod sse;
 mod stream;
 mod table;
+mod unread_body;
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -14,6 +14,16 @@ pub(crate) struct Operation<'a> {
     pub(crate) repeatable: bool,
 }
 
+/// An operation that has the path `/v1/NAME`.
+pub(super) struct HttpOperation {
+    pub(super) name: &'static str,
+    /// The names of its messages.
+    pub(super) request: &'static str,
+    pub(super) response: &'static str,
+    pub(super) allows_get: bool,
+    pub(super) needs_credential: bool,
+}
+
 /// How early an operation is refused when the load on the log rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
@@ -35,7 +45,7 @@ impl Load {
     }
 }
 
-/// Generates `NAMES`, `PUBLIC_PATHS`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
+/// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
 ///   type, the request is also a unary gRPC method and an HTTP method.
@@ -70,6 +80,25 @@ macro_rules! operations {
             concat!("/v1/", stringify!($public_name)),
             concat!("/palisade.v1.LockService/", stringify!($Public)),
         )*];
+
+        pub(super) fn http_operations() -> Vec<HttpOperation> {
+            let row = |name, request, response, allows_get| HttpOperation { name, request, response, allows_get, needs_credential: true };
+            #[allow(unused_variables, reason = "not every row looks at its message")]
+            let rows = vec![
+                $($(row(stringify!($name), stringify!($Request), stringify!($Response), {
+                    Operation::of(&Op::$Op(v1::$Request::default())).access.is_read()
+                }),)?)*
+                $(row(stringify!($node_name), stringify!($NodeRequest), stringify!($NodeResponse), {
+                    let $node_m = v1::$NodeRequest::default();
+                    $node_access.is_read()
+                }),)*
+                $(HttpOperation {
+                    needs_credential: false,
+                    ..row(stringify!($public_name), stringify!($PublicRequest), stringify!($PublicResponse), true)
+                },)*
+            ];
+            rows
+        }
 
         impl<'a> Operation<'a> {
             pub(crate) fn of(op: &'a Op) -> Self {

@@ -2,22 +2,30 @@
 //!
 //! A backup is not a consistent snapshot: the table can change between two pages. That does no harm, because the items don't
 //! depend on each other. Each item says when it was changed, and a restore keeps the newest version.
+//!
+//! A page from the current table would need a search through all items and all ended holds. So the leader keeps a copy of the table
+//! while a backup runs, with the results of these searches.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use palisade_core::command::ItemName;
-use palisade_core::ids::WallTime;
-use palisade_core::rights::{Right, Rights};
 use palisade_core::table::LockTable;
 use palisade_proto::convert::backup::{self, Line};
-use palisade_proto::convert::watch::{self, IncidentQuery};
-use palisade_proto::convert::{self, BadArgument};
+use palisade_proto::convert::{self, BadArgument, watch};
 use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
 use super::Call;
-use super::history::incidents;
+use super::history::NextHolders;
 use super::lists::page;
 
+/// The copy of the table is dropped if no page was read for this time.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of lines in a page.
 const PAGE_LINES_MAX: usize = 1_000;
 
@@ -37,12 +45,42 @@ enum Cursor {
     OtherHolds(Option<u64>),
 }
 
+/// The source of the backup that began last, and when it was last used.
+#[derive(Default)]
+pub(crate) struct RunningBackup(Mutex<Option<(Arc<BackupSource>, Instant)>>);
+
+impl RunningBackup {
+    /// Returns a source that is at least as new as the first page of the caller's backup.
+    fn source(self: &Arc<Self>, table: &LockTable, is_first_page: bool) -> Arc<BackupSource> {
+        let mut running = self.0.lock();
+        if running.is_none() {
+            tokio::spawn(self.clone().drop_when_idle());
+        }
+        // In another lease epoch, another leader may have read the first page.
+        let is_usable = |source: &Arc<BackupSource>| {
+            !is_first_page && source.table.header().lease == table.header().lease
+        };
+        let source = running.take().map(|(source, _)| source).filter(is_usable);
+        let source = source.unwrap_or_else(|| Arc::new(BackupSource::new(table.clone())));
+        *running = Some((source.clone(), Instant::now()));
+        source
+    }
+
+    async fn drop_when_idle(self: Arc<Self>) {
+        while self.0.lock().take_if(|(_, used)| used.elapsed() >= IDLE_MAX).is_none() {
+            sleep(IDLE_MAX).await;
+        }
+    }
+}
+
 impl Call<'_> {
     pub(crate) fn backup(&self, request: &v1::BackupRequest) -> Option<Proposal> {
         let cursor = request.cursor.clone();
-        self.read_in_background(move |_, table| match backup_page(table, &cursor) {
-            Ok(page) => response::Result::Backup(page),
-            Err(bad) => response::Result::Error(bad.into()),
+        self.read_in_background(move |coordinator, table| {
+            match coordinator.running_backup.source(table, cursor.is_empty()).page(&cursor) {
+                Ok(page) => response::Result::Backup(page),
+                Err(bad) => response::Result::Error(bad.into()),
+            }
         })
     }
 
@@ -54,55 +92,85 @@ impl Call<'_> {
     }
 }
 
-/// Returns a page of the backup of a table. `cursor` is empty, or `next` of the previous page.
+/// Returns one page of a backup. For all pages of a large table, [`BackupSource`] is much faster.
 pub fn backup_page(table: &LockTable, cursor: &str) -> Result<v1::BackupResponse, BadArgument> {
-    let cursor = match cursor {
-        "" => Cursor::Items(None),
-        text => serde_json::from_str(text)
-            .map_err(|_| BadArgument::new("the cursor must be empty, or `next` of the previous page"))?,
-    };
-    let found = cursor.following_lines(table);
-    // `page` keeps the lines that fit into one response. Its flag `more` isn't needed, because `next` says if more follow.
-    let lines = page(found.iter().map(|(_, line)| line.to_json()), &mut false);
-    let last = found.into_iter().take(lines.len()).next_back();
-    let next = last.map(|(cursor, _)| cursor).or_else(|| cursor.next_part());
-    let next = next.map(|next| serde_json::json!(next).to_string()).unwrap_or_default();
-    Ok(v1::BackupResponse { header: backup::header(table), lines, next })
+    BackupSource::new(table.clone()).page(cursor)
 }
 
-impl Cursor {
-    /// Returns the next lines of this part, each with the cursor that continues after it.
-    fn following_lines(&self, table: &LockTable) -> Vec<(Self, Line)> {
-        match self {
-            Self::Items(after) => {
-                let items = table.backup_items(after.as_ref(), PAGE_LINES_MAX).into_iter();
-                items.map(|item| (Self::Items(Some(item.name())), item.into())).collect()
-            }
-            Self::Incidents(before) => {
-                let query = IncidentQuery {
-                    prefix: String::new(),
-                    since: WallTime(0),
-                    limit: PAGE_LINES_MAX,
-                    before: *before,
+/// A table from which the pages of a backup are read.
+pub struct BackupSource {
+    table: LockTable,
+    /// The sorted names of all items.
+    names: OnceLock<Vec<ItemName>>,
+    /// For the number of a lost hold: the next holder of its slot, and whether that one still holds.
+    next_holders: OnceLock<BTreeMap<u64, (v1::Holder, bool)>>,
+}
+
+impl BackupSource {
+    pub fn new(table: LockTable) -> Self {
+        Self { table, names: OnceLock::new(), next_holders: OnceLock::new() }
+    }
+
+    /// Returns the page at `cursor`, which is empty for the first page.
+    pub fn page(&self, cursor: &str) -> Result<v1::BackupResponse, BadArgument> {
+        let cursor = match cursor {
+            "" => Cursor::Items(None),
+            text => serde_json::from_str(text)
+                .map_err(|_| BadArgument::new("the cursor must be empty, or `next` of the previous page"))?,
+        };
+        let found = self.lines_after(&cursor);
+        let lines = page(found.iter().map(|(_, line)| line.to_json()), &mut false);
+        let last = found.into_iter().take(lines.len()).next_back();
+        let next = last.map(|(cursor, _)| cursor).or_else(|| cursor.next_part());
+        let next = next.map(|next| serde_json::json!(next).to_string()).unwrap_or_default();
+        Ok(v1::BackupResponse { header: backup::header(&self.table), lines, next })
+    }
+
+    /// Returns the next lines of the cursor's part, each with the cursor that follows it.
+    fn lines_after(&self, cursor: &Cursor) -> Vec<(Cursor, Line)> {
+        let (history, base) = (self.table.history(), self.table.header().token_base);
+        match cursor {
+            Cursor::Items(after) => {
+                let names = self.names.get_or_init(|| self.table.backup_names());
+                let names = &names[names.partition_point(|name| Some(name) <= after.as_ref())..];
+                let line = |name: &ItemName| {
+                    (Cursor::Items(Some(name.clone())), self.table.backup_item(name.clone()).into())
                 };
-                let found = incidents(table, &query, &Rights::from_iter([Right::ADMIN])).incidents;
-                // The cursor needs the sequence number of the hold, which is its `id` in the API minus 1.
-                let after =
-                    |incident: &v1::Incident| Self::Incidents(incident.lost.as_ref().map(|lost| lost.id - 1));
-                found.into_iter().map(|incident| (after(&incident), Line::Incident(incident))).collect()
+                names.iter().take(PAGE_LINES_MAX).map(line).collect()
             }
-            Self::OtherHolds(before) => {
-                let line = |hold| Line::EndedHold(watch::ended_hold(hold, table.header().token_base));
-                let holds = table.history().others().rev();
-                let holds = holds.filter(|hold| before.is_none_or(|before| hold.number < before));
+            Cursor::Incidents(before) => {
+                let next_holders = self.next_holders.get_or_init(|| {
+                    let lost: Vec<_> = history.expired().collect();
+                    let next = NextHolders::of(&self.table, &lost);
+                    lost.iter().filter_map(|hold| Some((hold.number, next.after(hold)?))).collect()
+                });
+                let lines = history.expired_before(*before).take(PAGE_LINES_MAX).map(|hold| {
+                    let (next, next_holds) = next_holders.get(&hold.number).cloned().unzip();
+                    let (lost, next_holds) =
+                        (Some(watch::ended_hold(hold, base)), next_holds.unwrap_or_default());
+                    (
+                        Cursor::Incidents(Some(hold.number)),
+                        Line::Incident(v1::Incident { lost, next, next_holds }),
+                    )
+                });
+                lines.collect()
+            }
+            Cursor::OtherHolds(before) => {
+                let holds = history.others_before(*before).take(PAGE_LINES_MAX);
                 holds
-                    .take(PAGE_LINES_MAX)
-                    .map(|hold| (Self::OtherHolds(Some(hold.number)), line(hold)))
+                    .map(|hold| {
+                        (
+                            Cursor::OtherHolds(Some(hold.number)),
+                            Line::EndedHold(watch::ended_hold(hold, base)),
+                        )
+                    })
                     .collect()
             }
         }
     }
+}
 
+impl Cursor {
     fn next_part(&self) -> Option<Self> {
         match self {
             Self::Items(_) => Some(Self::Incidents(None)),

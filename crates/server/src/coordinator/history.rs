@@ -41,20 +41,16 @@ impl Call<'_> {
 }
 
 /// Returns a page of incidents, the latest first.
-pub(super) fn incidents(
-    table: &LockTable,
-    query: &IncidentQuery,
-    rights: &Rights,
-) -> v1::ListIncidentsResponse {
+fn incidents(table: &LockTable, query: &IncidentQuery, rights: &Rights) -> v1::ListIncidentsResponse {
     let (header, history) = (table.header(), table.history());
     let listed = |hold: &&EndedHold| {
         hold.ended_at >= query.since
             && hold.lock.as_str().starts_with(&query.prefix)
             && rights.may_observe(hold.lock.as_str())
-            && query.before.is_none_or(|before| hold.number < before)
     };
     // Despite its name, `expired` also has the holds that were overdue, broken, or ended by an admin.
-    let mut lost: Vec<&EndedHold> = history.expired().rev().filter(listed).take(query.limit + 1).collect();
+    let mut lost: Vec<&EndedHold> =
+        history.expired_before(query.before).filter(listed).take(query.limit + 1).collect();
     let mut more = lost.len() > query.limit;
     lost.truncate(query.limit);
     let next_holders = NextHolders::of(table, &lost);
@@ -72,14 +68,14 @@ pub(super) fn incidents(
 }
 
 /// Finds the next holder after each incident on a page.
-struct NextHolders<'a> {
+pub(super) struct NextHolders<'a> {
     /// For each slot that appears on the page: all its ended holds, by token.
     ended: HashMap<(&'a LockName, Slot), BTreeMap<Token, &'a EndedHold>>,
     table: &'a LockTable,
 }
 
 impl<'a> NextHolders<'a> {
-    fn of(table: &'a LockTable, page: &[&'a EndedHold]) -> Self {
+    pub(super) fn of(table: &'a LockTable, page: &[&'a EndedHold]) -> Self {
         let mut ended: HashMap<_, BTreeMap<Token, &EndedHold>> =
             page.iter().map(|hold| ((&hold.lock, hold.slot), BTreeMap::new())).collect();
         for hold in table.history().expired().chain(table.history().others()) {
@@ -92,7 +88,7 @@ impl<'a> NextHolders<'a> {
     }
 
     /// Returns the next holder of the slot, and whether it still holds. `None` if there was none yet.
-    fn after(&self, hold: &EndedHold) -> Option<(v1::Holder, bool)> {
+    pub(super) fn after(&self, hold: &EndedHold) -> Option<(v1::Holder, bool)> {
         let of_slot = self.ended.get(&(&hold.lock, hold.slot))?;
         let later = (std::ops::Bound::Excluded(hold.token), std::ops::Bound::Unbounded);
         if let Some((_, next)) = of_slot.range(later).next() {

@@ -40,7 +40,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 pub(crate) use authorize::Authenticated;
-pub use backup::backup_page;
+pub use backup::{BackupSource, backup_page};
 pub(crate) use client_stream::ClientStream;
 pub(crate) use requests::Call;
 
@@ -109,6 +109,7 @@ pub(crate) struct Coordinator {
     pub(crate) clock: Mutex<LeaseClock>,
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
+    running_backup: Arc<backup::RunningBackup>,
     pub(crate) stall: stall::Stall,
     pub(crate) links: Mutex<Links>,
     pub(crate) member_progress: Mutex<Progress>,
@@ -165,6 +166,7 @@ impl Coordinator {
             clock: Mutex::new(LeaseClock::default()),
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
+            running_backup: Arc::default(),
             stall: stall::Stall::default(),
             links: Mutex::default(),
             member_progress: Mutex::new(Progress::new(LogIndex(0))),

@@ -40,7 +40,7 @@ impl Coordinator {
         Some(RecordReports { epoch, changes })
     }
 
-    pub(super) fn wall_time(&self) -> WallTime {
+    pub(crate) fn wall_time(&self) -> WallTime {
         WallTime(self.host.clock.wall_micros())
     }
 }

@@ -28,6 +28,7 @@ impl Survey {
                 snapshot_failed(member),
                 log_restarted(member),
                 open_files(member),
+                certificate_expires(member),
                 self.clock_offset(member),
             ]
         };
@@ -104,6 +105,14 @@ fn snapshot_failed(member: &Member) -> Option<Problem> {
     (!problem.is_empty()).then(|| {
         let fix = "Make room on its disk, or check the disk. Don't restart the node: it writes a new snapshot by itself.";
         Code::SnapshotFailed.of_member(member, format!("{} {problem}.", member.node.name), fix)
+    })
+}
+
+fn certificate_expires(member: &Member) -> Option<Problem> {
+    let problem = &member.report.certificate_problem;
+    (!problem.is_empty()).then(|| {
+        let fix = "Replace the file. The node loads it without a restart.";
+        Code::CertificateExpires.of_member(member, format!("{}: {problem}.", member.node.name), fix)
     })
 }
 

@@ -54,6 +54,7 @@ codes! {
     OpenFiles: "open_files", OpenFiles, Failure;
     ClockOffset: "clock_offset", Clocks, Failure;
     KeysDiffer: "keys_differ", Security, Warning;
+    CertificateExpires: "certificate_expires", Security, Failure;
     Insecure: "insecure", Security, Warning;
 }
 

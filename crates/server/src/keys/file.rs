@@ -1,7 +1,7 @@
 //! Reads and writes `cluster.key`, which is a small JSON document.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 use std::sync::Arc;
@@ -15,9 +15,6 @@ use zeroize::{Zeroize, Zeroizing};
 use super::cluster_key::ClusterKey;
 use super::error::KeyError;
 use super::secret::{Secret, SecretBytes};
-
-/// At most this many bytes of a key or certificate file are read. Even a bundle of all public certificate authorities fits.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,10 +49,11 @@ impl ClusterKey {
     }
 
     /// Parses the content of the file at `path`. Errors never quote the content.
-    pub(crate) fn parse(text: &str, path: &Path) -> Result<Self, KeyError> {
+    pub fn parse(text: &str, path: &Path) -> Result<Self, KeyError> {
         let malformed = |why| KeyError::Malformed { path: path.to_owned(), why };
-        let document: Document =
-            serde_json::from_str(text).map_err(|_| malformed("it is incomplete or has another format"))?;
+        let why =
+            if text.trim().is_empty() { "it is empty" } else { "it is incomplete or has another format" };
+        let document: Document = serde_json::from_str(text).map_err(|_| malformed(why))?;
         let cluster = document.cluster_id.parse().map_err(malformed)?;
         let secret = |entry: &Entry| {
             let mut bytes = SecretBytes::default();
@@ -94,8 +92,8 @@ impl ClusterKey {
         written.map_err(|source| KeyError::Write { path: path.to_owned(), source })
     }
 
-    /// Writes a temporary file, which `rename` moves to `path`. Both steps are on disk when this returns.
-    fn write(&self, path: &Path, rename: impl FnOnce(NamedTempFile) -> io::Result<File>) -> io::Result<()> {
+    /// Writes the content of a key file.
+    pub fn write_to(&self, mut to: impl Write) -> io::Result<()> {
         let entry = |secret: &Secret| Entry {
             id: secret.id.clone(),
             number: secret.number,
@@ -103,11 +101,16 @@ impl ClusterKey {
         };
         let keys = self.secrets().map(entry).collect();
         let document = Document { cluster_id: self.cluster.to_string(), created: self.created.clone(), keys };
+        serde_json::to_writer_pretty(&mut to, &document)?;
+        to.write_all(b"\n")
+    }
+
+    /// Writes a temporary file, which `rename` moves to `path`. Both steps are on disk when this returns.
+    fn write(&self, path: &Path, rename: impl FnOnce(NamedTempFile) -> io::Result<File>) -> io::Result<()> {
         let directory =
             path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let mut new = NamedTempFile::new_in(directory)?;
-        serde_json::to_writer_pretty(&mut new, &document)?;
-        new.write_all(b"\n")?;
+        self.write_to(&mut new)?;
         new.as_file().sync_all()?;
         rename(new)?;
         File::open(directory)?.sync_all()
@@ -128,6 +131,5 @@ pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, KeyError> {
 
 /// Reads a file without checking its permissions.
 pub(crate) fn read_public(path: &Path) -> Result<String, KeyError> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
-    text.map_err(|source| KeyError::Read { path: path.to_owned(), source })
+    palisade_host::input::read_text(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })
 }

@@ -14,11 +14,13 @@
 mod authority;
 mod cluster_key;
 mod error;
+mod expiry;
 mod file;
 mod secret;
 
 pub use self::cluster_key::{ClusterKey, RotationStep, TokenClaims};
 pub use self::error::KeyError;
+pub(crate) use self::expiry::Expiry;
 pub(crate) use self::file::{read_private, read_public};
 
 #[cfg(test)]

@@ -2,7 +2,6 @@ package palisade;
 
 import java.io.IOException;
 import java.nio.file.Files;
-import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
@@ -52,7 +51,7 @@ record Context(
 
     static Context read(Path file) {
         try {
-            Json json = Json.parse(readText(file));
+            Json json = Input.parseContext(Input.readText(file));
             for (Object field : json.fields().keySet()) {
                 require(FIELDS.contains(field), "the field \"" + field + "\" is unknown");
             }
@@ -109,17 +108,7 @@ record Context(
 
     /** Reads the file whose path is in this field, relative to the context. Returns an empty string if the field is missing. */
     private static String readNamed(Path context, Json json, String field) {
-        return json.has(field) ? readText(context.resolveSibling(json.text(field))) : "";
-    }
-
-    private static String readText(Path file) {
-        try {
-            return Files.readString(file);
-        } catch (NoSuchFileException error) {
-            throw invalid("could not read " + file + ": the file does not exist");
-        } catch (IOException error) {
-            throw invalid("could not read " + file + ": " + error);
-        }
+        return json.has(field) ? Input.readText(context.resolveSibling(json.text(field))) : "";
     }
 
     private static void require(boolean isValid, String problem) {

@@ -32,10 +32,10 @@ final class Nodes {
     private volatile Tls tls;
 
     Nodes(Context context, List<String> endpoints) {
-        if (endpoints.isEmpty()) {
+        this.endpoints = Input.parseEndpoints(endpoints, context.usesTls());
+        if (this.endpoints.isEmpty()) {
             throw Context.invalid("the list of endpoints is empty");
         }
-        this.endpoints = endpoints.stream().map(Endpoint::parse).distinct().toList();
         preferred = this.endpoints.get(0);
         tls = Tls.of(context);
     }

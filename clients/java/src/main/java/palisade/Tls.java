@@ -92,7 +92,7 @@ record Tls(Context context, SSLSocketFactory factory) {
         if (!pem.contains("-----BEGIN CERTIFICATE-----")) {
             throw new GeneralSecurityException("`" + field + "` has no certificate in PEM format");
         }
-        var bytes = new ByteArrayInputStream(pem.getBytes(UTF_8));
+        var bytes = new ByteArrayInputStream(Input.certificatesOf(pem).getBytes(UTF_8));
         return CertificateFactory.getInstance("X.509").generateCertificates(bytes).toArray(Certificate[]::new);
     }
 

@@ -1,0 +1,74 @@
+"""Checks that a client reads contexts as people save them, with the cases of ../inputs.json.
+
+In the `text` of a case, $NODE is the address of a node, $UNUSED one where nothing listens, and $TLS the other fields of a valid
+context. With `error`, the client must fail with BAD_CONTEXT and this text. Otherwise it must get a lock.
+"""
+
+import json
+import re
+from pathlib import Path
+from string import Template
+
+from cluster import Cluster, free_port
+from scenario import scenario
+from security import create_authority, issue_certificate
+
+CASES = json.loads((Path(__file__).parents[1] / "inputs.json").read_text())
+PRIVATE_KEY = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
+
+
+@scenario
+def contexts_are_read_as_people_save_them(test):
+    root, path = test.cluster.root, test.cluster.folder / "saved.json"
+    tls = json.dumps({name: value for name, value in root.items() if name != "endpoints"})[1:-1]
+    values = {"NODE": test.cluster.endpoints[0], "UNUSED": f"127.0.0.1:{free_port()}", "TLS": tls}
+    for number, case in enumerate(CASES):
+        text = Template(case["text"]).substitute(values) * case.get("repeat", 1)
+        path.write_bytes(text.encode(case.get("encoding", "utf-8")))
+        actor = test.actor(path)
+        call = actor.lock(f"{test.name}/{number}")
+        try:
+            if "error" in case:
+                message = call.fails_with("BAD_CONTEXT")
+                assert case["error"] in message and root["token"] not in message, message
+            else:
+                call.result()
+        except AssertionError as failure:
+            raise AssertionError(case["name"]) from failure
+        actor.kill()
+
+
+@scenario
+def files_of_a_context_are_read_as_people_save_them(test):
+    folder, principal = test.cluster.folder / test.name, "spiffe://example.org/worker"
+    authority = create_authority(folder)
+    issue_certificate(folder, "tls", "IP:127.0.0.1")
+    issue_certificate(folder, "worker", f"URI:{principal}")
+    test.use(Cluster("--tls", folder, authority=authority))
+    cluster = test.cluster
+    cluster.run("access", "add", "--certificate", principal, "acquire *")
+
+    (folder / "token").write_text(cluster.root["token"] + "\r\n", "utf-16")
+    with_extras = f"# Zürich\n{PRIVATE_KEY}{authority.read_text()}".replace("\n", "\r\n")
+    test.actor(cluster.write_context(token=None, token_file=str(folder / "token"), authority=with_extras)).hold("token")
+
+    files = {"certificate_file": folder / "worker.crt", "key_file": folder / "worker.key"}
+    for file in files.values():
+        file.write_text(file.read_text(), "utf-8-sig", newline="\r\n")
+    test.actor(cluster.write_context(token=None, **{field: str(file) for field, file in files.items()})).hold("certificate")
+
+
+@scenario
+def huge_file_is_refused_in_little_memory(test):
+    huge = test.cluster.folder / "huge"
+    with huge.open("wb") as file:
+        file.truncate(3 << 30)
+    small = str(test.cluster.context)
+    named = [{"token_file": str(huge)}, {"certificate_file": str(huge), "key_file": small}]
+    named += [{"certificate_file": small, "key_file": str(huge)}]
+    for context in [huge, *(test.cluster.write_context(token=None, **fields) for fields in named)]:
+        actor = test.actor(context)
+        message = actor.lock(test.name).fails_with("BAD_CONTEXT")
+        assert "larger than 4 MiB" in message, message
+        peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{actor.process.pid}/status").read_text())[1]
+        assert int(peak_kib) < 500_000

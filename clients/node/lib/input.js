@@ -1,0 +1,63 @@
+// Reads files and addresses as people save and type them (docs/reference/input.md).
+
+import { Buffer } from "node:buffer";
+import { closeSync, openSync, readSync } from "node:fs";
+
+const TEXT_BYTES_MAX = 4 << 20;
+const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
+
+/** Reads a small file in UTF-8 or UTF-16, without its byte order mark. */
+export function readText(path) {
+  const chunks = [];
+  const file = openSync(path);
+  try {
+    for (let total = 0; chunks.at(-1)?.length !== 0; ) {
+      const chunk = Buffer.allocUnsafe(16 << 10);
+      chunks.push(chunk.subarray(0, readSync(file, chunk)));
+      total += chunks.at(-1).length;
+      if (total > TEXT_BYTES_MAX) throw new Error(`${path} is larger than ${TEXT_BYTES_MAX >> 20} MiB; check its path`);
+    }
+  } finally {
+    closeSync(file);
+  }
+  return decode(Buffer.concat(chunks)).replace(/^\ufeff/, "");
+}
+
+/** A text is UTF-16 if it begins with a byte order mark or an ASCII character in that encoding. */
+function decode(bytes) {
+  const isStart = (unit) => unit === 0xfeff || (unit > 0 && unit < 0x80);
+  if (bytes.length > 0 && bytes.length % 2 === 0) {
+    if (isStart(bytes.readUInt16LE())) return bytes.toString("utf16le");
+    if (isStart(bytes.readUInt16BE())) return bytes.swap16().toString("utf16le");
+  }
+  return bytes.toString();
+}
+
+export function parseContext(text) {
+  if (!text.trim()) throw new Error("the file is empty; get a new context with `palisade access renew`");
+  try {
+    return JSON.parse(text);
+  } catch {
+    // The message of the parser quotes the file, which has the access token.
+    if (/\}\s*\{/.test(text)) throw new Error("it has more than one JSON object; keep only the newest object");
+    throw new Error(/,\s*[\]}]/.test(text) ? "it has a trailing comma" : "it isn't valid JSON");
+  }
+}
+
+/** Returns the items of a list in which commas, blanks or both separate them, or null if it has none. */
+export function listItems(text) {
+  return text.match(/[^,\s]+/g);
+}
+
+/** Returns each address once, as host:port. https:// needs `hasTls`, so that nobody who asks for TLS goes without it. */
+export function parseEndpoints(texts, hasTls) {
+  const items = Array.isArray(texts) && listItems(texts.join());
+  if (!items) throw new Error("`endpoints` must be an array with at least one host:port");
+  const endpoints = items.map((item) => item.replace(hasTls ? /^https?:\/\//i : /^http:\/\//i, "").replace(/(?<!\/)\/+$/, ""));
+  for (const endpoint of endpoints) {
+    if (ENDPOINT.test(endpoint)) continue;
+    const advice = /^https:\/\//i.test(endpoint) ? "; TLS needs a context with an `authority`, so name one, or remove https://" : "";
+    throw new Error(`an endpoint must have the form host:port, but is "${endpoint}"${advice}`);
+  }
+  return [...new Set(endpoints)];
+}

@@ -1,0 +1,144 @@
+//! Parses the values of options as people type them (docs/reference/input.md). All commands use these functions.
+
+use std::time::Duration;
+
+use palisade_core::rights::{Right, RightError};
+
+/// Parses a duration such as 500ms, 1.5 m, 1m 30s or 2 days. Only 0 needs no unit.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let (mut total, mut rest) = (Duration::ZERO, text.trim());
+    if rest == "0" {
+        return Ok(total);
+    }
+    let is_digit = |c: char| c.is_ascii_digit() || c == '.';
+    loop {
+        let (number, tail) = rest.split_at(rest.find(|c| !is_digit(c)).unwrap_or(rest.len()));
+        let (unit, tail) = tail.split_at(tail.find(is_digit).unwrap_or(tail.len()));
+        let seconds = match unit.trim().to_lowercase().as_str() {
+            "ms" | "msec" | "millisecond" | "milliseconds" => 0.001,
+            "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
+            "m" | "min" | "mins" | "minute" | "minutes" => 60.0,
+            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600.0,
+            "d" | "day" | "days" => 86_400.0,
+            "w" | "week" | "weeks" => 604_800.0,
+            "" => return Err("a duration needs a unit, for example 500ms, 10s or 1m30s".to_owned()),
+            "," => return Err("write a decimal point instead of the comma, as in 1.5s".to_owned()),
+            _ => return Err(format!("unknown unit {:?}; use ms, s, m, h or d", unit.trim())),
+        };
+        let number: f64 = number.parse().map_err(|_| format!("{number:?} is not a number"))?;
+        let part = Duration::try_from_secs_f64(number * seconds).map_err(|error| error.to_string())?;
+        total = total.checked_add(part).ok_or("the duration is too long")?;
+        if tail.is_empty() {
+            return Ok(total);
+        }
+        rest = tail;
+    }
+}
+
+/// Parses a whole number such as 10000, 10,000 or 10_000.
+pub(crate) fn count<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let groups: Vec<&str> = text.trim().split([',', '_']).collect();
+    let is_grouped = groups.len() == 1
+        || ((1..=3).contains(&groups[0].len()) && groups[1..].iter().all(|group| group.len() == 3));
+    let number = groups.concat().parse::<u64>().ok().filter(|_| is_grouped);
+    fitting(number.ok_or_else(|| format!("{text:?} is not a whole number"))?)
+}
+
+/// Parses a number of bytes such as 4096, 32MiB or 1.5 GB.
+pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor: u64 = match unit.trim().to_lowercase().as_str() {
+        "" | "b" | "byte" | "bytes" => return count(number),
+        "kb" => 1_000,
+        "mb" => 1_000_000,
+        "gb" => 1_000_000_000,
+        "kib" | "ki" => 1 << 10,
+        "mib" | "mi" => 1 << 20,
+        "gib" | "gi" => 1 << 30,
+        _ => return Err(format!("unknown unit {:?}; use KiB, MiB or GiB, or kB, MB or GB", unit.trim())),
+    };
+    let parsed = number.trim().parse::<f64>().ok().filter(|number| *number >= 0.0);
+    // Beyond 2^64, the conversion gives the highest number.
+    fitting((parsed.ok_or_else(|| format!("{number:?} is not a number"))? * factor as f64).round() as u64)
+}
+
+fn fitting<T: TryFrom<u64>>(number: u64) -> Result<T, String> {
+    T::try_from(number).map_err(|_| format!("{number} is too large"))
+}
+
+/// Parses the environment variable of a flag. An empty one counts as missing.
+pub(crate) fn boolean(text: &str) -> Result<bool, String> {
+    match text.trim().to_lowercase().as_str() {
+        "true" | "1" | "yes" | "y" | "on" => Ok(true),
+        "false" | "0" | "no" | "n" | "off" | "" => Ok(false),
+        _ => Err("use true or false".to_owned()),
+    }
+}
+
+/// Removes the blanks around a value, such as an address.
+pub(crate) fn trimmed(text: &str) -> Result<String, String> {
+    Ok(text.trim().to_owned())
+}
+
+/// Parses a right. Blanks around the verb and the pattern don't count.
+pub(crate) fn right(text: &str) -> Result<Right, RightError> {
+    let (verb, pattern) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
+    format!("{} {}", verb.to_lowercase(), pattern.trim()).parse()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::span;
+
+    #[test]
+    fn duration_can_have_several_units() {
+        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration("1h2m3s"), Ok(Duration::from_secs(3_723)));
+        assert_eq!(duration("0s"), Ok(Duration::ZERO));
+        assert_eq!(duration("0"), Ok(Duration::ZERO));
+    }
+
+    #[test]
+    fn duration_without_number_or_unit_is_an_error() {
+        for bad in ["", "10", "s", "1.2.3s", "10y", "-1s", "1m30", "1m s"] {
+            assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_duration_can_have_blanks_capitals_and_long_units() {
+        for text in
+            ["1m 30s", " 1.5 min\r\n", "90S", "90sec", "1 minute 30 seconds", &span(Duration::from_secs(90))]
+        {
+            assert_eq!(duration(text), Ok(Duration::from_secs(90)), "{text:?}");
+        }
+        assert!(
+            duration("1,5s").is_err_and(|why| why.contains("decimal point")) && duration("1 30s").is_err()
+        );
+    }
+
+    #[test]
+    fn numbers_can_have_groups_and_units() {
+        assert_eq!(["10,000", "10_000", " +10000 "].map(count::<u32>), [Ok(10_000), Ok(10_000), Ok(10_000)]);
+        assert!(
+            ["1,5", "1,0000", ",100", "-1", "1.5", "", "5000000000"]
+                .iter()
+                .all(|text| count::<u32>(text).is_err())
+        );
+        assert_eq!(
+            ["32MiB", "32 mib", "33,554,432", "0.03125Gi"].map(bytes::<u64>),
+            [const { Ok(32 << 20) }; 4]
+        );
+        assert_eq!(bytes::<u64>("1.5 kB"), Ok(1_500));
+        assert!(["32M", "MiB", "-1KiB", "1,5MiB"].iter().all(|text| bytes::<u64>(text).is_err()));
+    }
+
+    #[test]
+    fn blanks_around_a_pattern_are_no_part_of_it() {
+        assert_eq!(right(" Acquire \t orders/* "), "acquire orders/*".parse());
+        assert_eq!((right("admin "), right("observe a b")), (Ok(Right::ADMIN), "observe a b".parse()));
+    }
+}

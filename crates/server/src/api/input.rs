@@ -1,0 +1,121 @@
+//! Reads the request of an HTTP call from its body or its query.
+
+use palisade_host::input::decode_text;
+use palisade_proto::{json as proto_json, v1};
+use serde::de::{DeserializeOwned, Deserializer};
+use serde_json::Value;
+
+use super::access::Access;
+use crate::error;
+
+/// Above this number, a number with a decimal point may have been rounded.
+const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
+
+/// The request of an operation, as it was received.
+#[derive(Clone, Copy)]
+pub(crate) enum Input<'a> {
+    Json(&'a [u8]),
+    Query(&'a str),
+}
+
+impl Input<'_> {
+    pub(super) fn read<T: DeserializeOwned>(self) -> Result<T, v1::Error> {
+        let read = match self {
+            Self::Json(bytes) => match serde_json::from_slice(bytes) {
+                Ok(request) => Ok(request),
+                // The second attempt would take the last of the two values.
+                Err(error) if error.to_string().starts_with("duplicate field") => Err(error.to_string()),
+                Err(_) => read_tolerantly(bytes),
+            },
+            Self::Query(text) => {
+                with_field_names(serde_urlencoded::Deserializer::new(form_urlencoded::parse(text.as_bytes())))
+            }
+        };
+        read.map_err(error::bad_argument)
+    }
+
+    /// Fails if `GET` is used for an operation that changes something or takes a secret. So clients never need to put a session
+    /// key into a URL, where proxies would log it.
+    pub(super) fn check_method(self, access: &Access<'_>) -> Result<(), v1::Error> {
+        match self {
+            Self::Query(_) if !access.is_read() => {
+                Err(error::unknown_call("this operation needs POST".to_owned()))
+            }
+            Self::Query(_) | Self::Json(_) => Ok(()),
+        }
+    }
+}
+
+/// Also accepts a byte order mark, UTF-16, `null` for a missing field, and `5000.0` for `5000`. This is slower.
+fn read_tolerantly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let text = decode_text(bytes.to_vec()).map_err(|why| format!("could not read the body: {why}"))?;
+    let mut value: Value =
+        serde_json::from_str(&text).map_err(|why| format!("the body is not JSON: {why}"))?;
+    simplify(&mut value);
+    with_field_names(value)
+}
+
+fn simplify(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(simplify);
+        }
+        Value::Array(items) => items.iter_mut().for_each(simplify),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) =
+                number.as_f64().filter(|number| number.fract() == 0.0 && number.abs() <= EXACT_MAX)
+            {
+                *number = (whole as i64).into();
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+/// Reads a request. An error names its field.
+fn with_field_names<'de, T: DeserializeOwned>(from: impl Deserializer<'de>) -> Result<T, String> {
+    serde_path_to_error::deserialize(from).map_err(|error| {
+        let why = error.inner().to_string();
+        match why.starts_with("unknown field") || error.path().iter().len() == 0 {
+            true => proto_json::explain(&why),
+            false => format!("{}: {}", error.path(), proto_json::explain(&why)),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(body: &str) -> Result<v1::AcquireRequest, String> {
+        Input::Json(body.as_bytes()).read().map_err(|error| error.message)
+    }
+
+    #[test]
+    fn usual_variants_of_a_body_mean_the_same() {
+        let clean = read(r#"{"wait_ms": 5000, "locks": [{"lock": "a"}]}"#);
+        assert_eq!(clean.as_ref().map(|request| request.wait_ms), Ok(5_000));
+        assert_eq!(
+            read(
+                "\u{feff}{\"wait_ms\": 5e3, \"task\": null, \"locks\": [{\"lock\": \"a\", \"slots\": null}]}"
+            ),
+            clean
+        );
+    }
+
+    #[test]
+    fn an_error_names_its_field() {
+        for (body, start) in [
+            (r#"{"wait_ms": 0.5}"#, "wait_ms: "),
+            (r#"{"wait_ms": 1e17}"#, "wait_ms: "),
+            (r#"{"locks": [{}, {"slots": "2"}]}"#, "locks[1].slots: "),
+            (r#"{"task": "a", "task": "b"}"#, "duplicate field `task`"),
+            (r#"{"task": "a",}"#, "the body is not JSON: trailing comma"),
+        ] {
+            assert!(read(body).is_err_and(|why| why.starts_with(start)), "{:?}", read(body));
+        }
+        let error = Input::Query("limit=many").read::<v1::ListLocksRequest>().expect_err("not a number");
+        assert!(error.message.starts_with("limit: "), "{error:?}");
+    }
+}

@@ -1,0 +1,32 @@
+//! Tells an HTTP/1 client that its connection ends, if the node answers before it has read the body of the request.
+//!
+//! hyper closes such a connection without saying so. A client or a load balancer would send its next request into it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderValue, Version, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use futures_util::{StreamExt, stream};
+
+pub(super) async fn announce_close(request: Request, next: Next) -> Response {
+    if request.version() >= Version::HTTP_2 || request.body().is_end_stream() {
+        return next.run(request).await;
+    }
+    let was_read = Arc::new(AtomicBool::new(false));
+    let at_end = Arc::clone(&was_read);
+    let end = stream::poll_fn(move |_| {
+        at_end.store(true, Ordering::Relaxed);
+        Poll::Ready(None)
+    });
+    let mut response =
+        next.run(request.map(|body| Body::from_stream(body.into_data_stream().chain(end)))).await;
+    if !was_read.load(Ordering::Relaxed) {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}

@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Builds the archive, the Debian package and the wheel of the program, all from one binary, and prints their paths.
+# docs/install.md says what each has. clients/package builds the packages of the clients.
+#
+#   scripts/package.sh OUT_DIR [PROGRAM]      [default: compile the program with `cargo build --release`]
+#
+# Needs: binutils, dpkg-deb and python3.
+set -euo pipefail
+umask 022
+scripts=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
+out=$(realpath -m "${1:?usage: scripts/package.sh OUT_DIR [PROGRAM]}")
+hash strip readelf dpkg-deb python3
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+archive=$("$scripts/archive.sh" "$out" "${@:2}")
+echo "$archive"
+cd "$work"
+tar --extract --gzip --strip-components=1 --file "$archive"
+version=$(./palisade --version | cut -d ' ' -f 2)
+# The program runs with each glibc that has all its symbols.
+glibc=$(readelf --version-info palisade | grep -oP 'GLIBC_\K\d+\.\d+' | sort --version-sort | tail -n 1)
+
+install -D palisade deb/usr/bin/palisade
+install -D -m 644 -t deb/usr/share/man/man1 man/*.1
+gzip --best --no-name deb/usr/share/man/man1/*
+install -D -m 644 completions/palisade.bash deb/usr/share/bash-completion/completions/palisade
+install -D -m 644 completions/palisade.fish deb/usr/share/fish/vendor_completions.d/palisade.fish
+install -D -m 644 completions/palisade.zsh deb/usr/share/zsh/vendor-completions/_palisade
+install -D -m 644 -t deb/usr/lib/systemd/system deploy/systemd/palisade.service
+sed -i 's|/usr/local/bin/|/usr/bin/|' deb/usr/lib/systemd/system/palisade.service
+docs=deb/usr/share/doc/palisade-locks
+mkdir -p "$docs"
+cp -R ./*.md LICENSE-* benches deploy docs "$docs"
+cat LICENSE-MIT LICENSE-APACHE > "$docs/copyright"
+install -D -t deb/DEBIAN "$scripts"/debian/{postinst,prerm,postrm}
+cat > deb/DEBIAN/control << END
+Package: palisade-locks
+Version: ${version/-/"~"}
+Architecture: $(dpkg --print-architecture)
+Maintainer: The Palisade project
+Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f 1)
+Depends: libc6 (>= $glibc), libgcc-s1, passwd
+Section: net
+Priority: optional
+Description: lock service with fencing tokens
+ The program palisade is both the server and the command-line client.
+END
+package=$out/palisade-locks_${version}_$(dpkg --print-architecture).deb
+# Older systems can't read the default compression of newer ones.
+dpkg-deb --root-owner-group -Zgzip -z6 --build deb "$package" >&2
+echo "$package"
+
+python3 "$scripts/program_wheel.py" "$out" "$version" "manylinux_${glibc/./_}_$(uname -m)"

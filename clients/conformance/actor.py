@@ -60,6 +60,9 @@ class Actor:
             return self._connected
         return self._send(do, **fields)
 
+    def uses_grpc(self):
+        return self._connected.result().get("grpc", False)
+
     def lock(self, name, **options):
         return self.send("lock", name=name, **options)
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import secrets
 import signal
 import socket
@@ -79,6 +80,17 @@ def loss_and_timeout_are_reported_while_all_nodes_hang(test):
 
 
 @scenario
+def outage_is_not_reported_as_a_busy_lock(test):
+    leader = test.cluster.leader()
+    actor = test.actor(test.context_that_starts_at(leader))
+    actor.hold(f"{test.name}/other")
+    with test.cluster.frozen(*(node for node in NODES if node != leader)):
+        waiting = actor.lock(test.name, timeout_ms=1000)
+        message = waiting.fails_with()
+    assert waiting.answer.result()["error"] != "timeout", message
+
+
+@scenario
 def frozen_holder_detects_the_loss_when_it_resumes(test):
     a, b = test.actor(ttl=SHORT_TTL), test.actor()
     held = a.hold(test.name, lock_delay_ms=0)
@@ -87,7 +99,9 @@ def frozen_holder_detects_the_loss_when_it_resumes(test):
     # `a` is still frozen, so this request waits until `a` continues.
     check = a.check(held)
     a.process.send_signal(signal.SIGCONT)
-    check.fails_with("lost")
+    message = check.fails_with("lost")
+    # The Rust client logs its pause instead.
+    assert a.uses_grpc() or re.search(r"paused for about \d", message), message
     a.unlock(held).fails_with("lost")
     state = test.state()
     assert state["held"] and state["token"] == following.token > held.token

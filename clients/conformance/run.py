@@ -17,8 +17,9 @@ import locking  # noqa: F401
 import failures  # noqa: F401
 import security  # noqa: F401
 import inputs  # noqa: F401
+import proxies  # noqa: F401
 from cluster import Cluster
-from scenario import SCENARIOS, Test
+from scenario import SCENARIOS, Skipped, Test
 
 
 def run_scenario(scenario, cluster, command):
@@ -28,6 +29,9 @@ def run_scenario(scenario, cluster, command):
         try:
             cluster.wait_ready()
             scenario(test)
+        except Skipped as reason:
+            print(f"skipped {name}: {reason}", flush=True)
+            return True
         except Exception:
             print(f"FAILED  {name}\n{traceback.format_exc()}{test.cluster.logs()}\n", flush=True)
             return False

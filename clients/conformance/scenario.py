@@ -14,6 +14,10 @@ SHORT_TTL, MEDIUM_TTL, LONG_TTL = 4, 10, 30
 SCENARIOS = []
 
 
+class Skipped(Exception):
+    """The scenario doesn't apply to this client."""
+
+
 def scenario(function):
     """Registers a function as a scenario. run.py calls it with a `Test`."""
     SCENARIOS.append(function)

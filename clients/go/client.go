@@ -28,6 +28,8 @@ const (
 	// cleanupWait is how long a failed lock call waits for the unlock request that takes it out of the queue. Without this
 	// wait, the program might exit on the error before that request is sent.
 	cleanupWait = 500 * time.Millisecond
+	// confirmWait is how long the cluster has, after the deadline of a wait, to confirm that the lock is busy.
+	confirmWait = 2 * time.Second
 )
 
 // Config has the settings of a client. The zero value finds the cluster in the same way as the palisade program.
@@ -71,7 +73,7 @@ func Connect(config Config) (*Client, error) {
 }
 
 // CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
-func (c *Client) CloseIdleConnections() { c.cluster.transport.http.CloseIdleConnections() }
+func (c *Client) CloseIdleConnections() { c.cluster.transport.closeIdleConnections() }
 
 // A lockRequest is the body of /v1/lock. docs/use/http.md describes its fields.
 type lockRequest struct {
@@ -114,7 +116,7 @@ func LockDelay(delay time.Duration) Option {
 // Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
 //
 // ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
-// But if the deadline passes while every node is unreachable or denies access, the result is an [Error] that says why.
+// But if the deadline passes and the cluster doesn't confirm that the lock is busy, the result is an [Error] that says why.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	return c.acquire(ctx, lockRequest{Lock: name, Wait: true, Poll: true}, options)
 }
@@ -144,6 +146,9 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 		if err == nil {
 			return hold(c, request, grant), nil
 		}
+		if request.Wait && errors.Is(err, context.DeadlineExceeded) && !limits.outlastsOutages {
+			err = c.confirmBusy(request.Lock, err)
+		}
 		c.abandon(request.Key)
 		if !errors.Is(err, ErrLost) {
 			return nil, err
@@ -168,6 +173,24 @@ func (c *Client) awaitGrant(ctx context.Context, request lockRequest, limits *li
 		// The cluster has accepted the request, so from now on an outage doesn't end the wait.
 		limits.outlastsOutages = true
 	}
+}
+
+// confirmBusy returns timeout if the lock is busy, and otherwise why the cluster didn't grant it. Callers take a timeout to mean
+// that another client does the work. A wait can end before the first response, which takes a third of the TTL.
+func (c *Client) confirmBusy(name string, timeout error) error {
+	limits := limits{hedgeDelay: confirmWait / 4, timeout: confirmWait}
+	reply, err := c.cluster.call(context.Background(), "get_lock", map[string]string{"lock": name}, limits)
+	if err != nil {
+		return err
+	}
+	isBusy := len(reply.Lock.Queue) > 0
+	for _, slot := range reply.Lock.Slots {
+		isBusy = isBusy || len(slot.Held.Holders) > 0 || slot.LockDelay != nil
+	}
+	if isBusy {
+		return timeout
+	}
+	return unreachable("%s is free, but no node answered the request before its deadline", name)
 }
 
 // release ends the session of a key, and with it the hold or the wait.

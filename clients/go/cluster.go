@@ -13,6 +13,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"sync/atomic"
 	"time"
 )
@@ -25,9 +26,6 @@ const (
 	// refusalMax is how long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not
 	// know a new access token yet.
 	refusalMax = 3 * time.Second
-	// maybeQueuedOutageMax replaces refusalMax if a failed copy may have reached a node, unless most nodes deny access. The
-	// caller may then be in the lock's queue, and giving up would lose its queue position.
-	maybeQueuedOutageMax = time.Minute
 )
 
 // renewHedgeDelay returns the hedge delay of renewals and other calls that a healthy node answers immediately.
@@ -100,6 +98,9 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 		case <-timer.C:
 			timer.Reset(limits.hedgeDelay)
 			if node, ok := attempts.start(); ok {
+				if attempts.nodes[node].openCopies > 1 {
+					c.transport.routes[c.endpoints[node]].avoid()
+				}
 				go func() {
 					reply, failure := c.transport.post(ctx, c.endpoints[node], operation, body, limits.hedgeDelay+callTimeout)
 					if ctx.Err() == nil {
@@ -113,6 +114,10 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 			}
 			if result.failure == nil {
 				return result.reply, nil
+			}
+			// Status 429 comes from a node that works. New handshakes would add to its load.
+			if !result.failure.isFinal() && result.failure.status != http.StatusTooManyRequests {
+				c.transport.routes[c.endpoints[result.node]].avoid()
 			}
 			// The first network error of a node adds no pause, so that even a short call tries all nodes.
 			if result.failure.status != 0 || attempts.nodes[result.node].failure != nil {
@@ -140,7 +145,7 @@ type attempts struct {
 	next int
 	// refusedSince is the time since which all nodes are unreachable or deny access. It is zero if they aren't.
 	refusedSince time.Time
-	// mayBeQueued is set if a failed copy may have reached a node.
+	// mayBeQueued is set if a failed copy may have reached a node. Giving up could then lose a position in the lock's queue.
 	mayBeQueued bool
 }
 
@@ -187,7 +192,7 @@ func (a *attempts) fail(result outcome, limits limits) error {
 	// Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
 	// while the right nodes restart.
 	isOutage := denials <= len(a.nodes)/2
-	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued && refused < maybeQueuedOutageMax) {
+	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued) {
 		return nil
 	}
 	return a.clearestFailure()

@@ -2,22 +2,35 @@
 
 package palisade
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // started is the zero point of the steady clock.
 var started = time.Now()
 
 // An instant is a point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the
-// wall clock can be set back. Leases use the clock on which more time has passed, so neither event makes a lease last too long.
-type instant struct{ steady, wall time.Duration }
+// overall clock can be set back if it is the wall clock. Leases use the clock on which more time has passed, so neither event
+// makes a lease last too long.
+type instant struct{ steady, overall time.Duration }
 
-func now() instant {
-	current := time.Now()
-	return instant{steady: current.Sub(started), wall: time.Duration(current.UnixNano())}
-}
+func now() instant { return instant{steady: time.Since(started), overall: overallTime()} }
 
 func (i instant) since(earlier instant) time.Duration {
-	return longer(i.steady-earlier.steady, i.wall-earlier.wall)
+	return longer(i.steady-earlier.steady, i.overall-earlier.overall)
+}
+
+// describePause explains the time between two checks of a lease. It returns "" if the process was running.
+func describePause(before, after instant) string {
+	switch gap := after.since(before); {
+	case gap < clockInterval*3/2:
+		return ""
+	case after.steady-before.steady > gap/2:
+		return fmt.Sprintf("this process was paused for about %.0f s", gap.Seconds())
+	default:
+		return fmt.Sprintf("the machine was suspended for about %.0f s, or its clock was set ahead", gap.Seconds())
+	}
 }
 
 // A lease is the local lease: the time for which this client may rely on its lock. It counts from when the request was sent,

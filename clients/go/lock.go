@@ -33,13 +33,16 @@ type Lock struct {
 	ended error
 	// failure is the last error of a node since the last renewal, or nil. If the lease ends, the error message quotes it.
 	failure *Error
+	// checked is when the lease was last checked. pause describes the last pause of the process since the last renewal.
+	checked instant
+	pause   string
 }
 
 // hold returns the Lock for a grant, and starts its goroutines.
 func hold(client *Client, request lockRequest, grant *response) *Lock {
 	l := &Lock{
 		client: client, key: request.Key, name: request.Lock,
-		token: grant.Token, slot: grant.Slot, sequencer: grant.Sequencer, lease: grant.lease(),
+		token: grant.Token, slot: grant.Slot, sequencer: grant.Sequencer, lease: grant.lease(), checked: now(),
 	}
 	l.held, l.cancelHeld = context.WithCancel(context.Background())
 	go l.renew()
@@ -129,9 +132,16 @@ func (l *Lock) end(reason error) error {
 
 // checkLocked ends the hold if the local lease has run out, and returns l.ended. The caller must hold l.mutex.
 func (l *Lock) checkLocked() error {
-	if l.ended == nil && l.lease.remaining(now()) == 0 {
-		reason := "it wasn't renewed in time, because this process was paused or no node responded"
-		if l.failure != nil {
+	at := now()
+	if pause := describePause(l.checked, at); pause != "" {
+		l.pause = pause
+	}
+	l.checked = at
+	if l.ended == nil && l.lease.remaining(at) == 0 {
+		reason := "it wasn't renewed in time, because no node responded"
+		if l.pause != "" {
+			reason = "it wasn't renewed in time, because " + l.pause
+		} else if l.failure != nil {
 			reason = fmt.Sprintf("it wasn't renewed in time (%s: %s)", l.failure.Name, l.failure.Detail)
 		}
 		l.ended = l.lost(Error{Name: lockLost, Detail: reason, Advice: "Stop the work, and acquire the lock again."})
@@ -180,7 +190,7 @@ func (l *Lock) extend(next lease) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	if l.checkLocked() == nil {
-		l.lease, l.failure = l.lease.extended(next, now()), nil
+		l.lease, l.failure, l.pause = l.lease.extended(next, now()), nil, ""
 	}
 }
 

@@ -5,27 +5,18 @@ package palisade
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
 )
 
-const (
-	// connectTimeout includes the TLS handshake.
-	connectTimeout = 5 * time.Second
-	// responseBytesMax limits the body of a response. The largest real response, that of get_lock, is smaller.
-	responseBytesMax = 16 << 20
-	// idleConnectionsMax and idleTimeout limit the unused connections to each node.
-	idleConnectionsMax = 32
-	idleTimeout        = time.Minute
-)
+// responseBytesMax limits the body of a response. The largest real response, that of get_lock, is smaller.
+const responseBytesMax = 16 << 20
 
 // A response has the fields that the client reads from the responses of all operations.
 type response struct {
@@ -35,7 +26,11 @@ type response struct {
 	SafeMs    int64 `json:"safe_ms"`
 	RenewMs   int64 `json:"renew_ms"`
 	Lock      struct {
-		Slots []struct{ Held struct{ Holders []Holder } }
+		Slots []struct {
+			Held      struct{ Holders []Holder }
+			LockDelay *struct{} `json:"lock_delay"`
+		}
+		Queue []struct{}
 	}
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
@@ -50,18 +45,24 @@ func (r *response) lease() lease {
 // A transport sends one request to one node. It uses neither proxies nor redirects, so only the nodes see the access token.
 // It uses HTTP/1.1, where canceling a request closes its connection. So a stuck connection is never reused.
 type transport struct {
-	http     *http.Transport
+	// routes has an entry for each endpoint, and never changes.
+	routes   map[string]*route
 	settings atomic.Pointer[settings]
 }
 
 func newTransport(initial *settings) *transport {
-	t := &transport{}
+	t := &transport{routes: map[string]*route{}}
 	t.settings.Store(initial)
-	t.http = &http.Transport{
-		DialContext: t.dial, DialTLSContext: t.dial,
-		MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleTimeout,
+	for _, endpoint := range initial.endpoints {
+		t.routes[endpoint] = newRoute(t.reload)
 	}
 	return t
+}
+
+func (t *transport) closeIdleConnections() {
+	for _, route := range t.routes {
+		route.http.CloseIdleConnections()
+	}
 }
 
 // reload reads the context file again, so that new credentials take effect without a restart. It never turns TLS on or off: it
@@ -80,22 +81,6 @@ func (t *transport) reload() *settings {
 	return current
 }
 
-// A dialError means that the request wasn't sent.
-type dialError struct{ error }
-
-func (t *transport) dial(ctx context.Context, network, endpoint string) (net.Conn, error) {
-	dialer := &net.Dialer{Timeout: connectTimeout}
-	dial := dialer.DialContext
-	if config := t.reload().tls; config != nil {
-		dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
-	}
-	connection, err := dial(ctx, network, endpoint)
-	if err != nil {
-		return nil, dialError{err}
-	}
-	return connection, nil
-}
-
 func (t *transport) post(ctx context.Context, endpoint, operation string, body []byte, timeout time.Duration) (*response, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -112,7 +97,7 @@ func (t *transport) post(ctx context.Context, endpoint, operation string, body [
 		request.Header.Set("Authorization", "Bearer "+settings.token)
 	}
 	sent := now()
-	reply, err := t.http.RoundTrip(request)
+	reply, err := t.routes[endpoint].http.RoundTrip(request)
 	if err != nil {
 		return nil, explain(endpoint, err)
 	}
@@ -124,7 +109,7 @@ func (t *transport) post(ctx context.Context, endpoint, operation string, body [
 	if reply.StatusCode == http.StatusUnauthorized {
 		t.reload()
 		// A new client certificate only takes effect on a new connection.
-		t.http.CloseIdleConnections()
+		t.closeIdleConnections()
 	}
 	return decode(endpoint, reply.StatusCode, content, sent)
 }
@@ -138,7 +123,10 @@ func decode(endpoint string, status int, content []byte, sent instant) (*respons
 	if status >= 400 && json.Unmarshal(content, failure) == nil && failure.Name != "" {
 		return nil, failure
 	}
-	return nil, unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)
+	failure = unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)
+	// A proxy may have passed the request on before it gave up.
+	failure.mayHaveArrived = status >= 500
+	return nil, failure
 }
 
 // explain turns a connection error into TLS_FAILED or UNAVAILABLE. It looks at the error's text, because most TLS errors have

@@ -74,7 +74,7 @@ impl Actor {
                 _ => failure("BAD_ARGUMENT", error),
             })?;
         self.client.set(client).expect("only one call is `connect`");
-        Ok(json!({ "ok": true }))
+        Ok(json!({ "ok": true, "grpc": true }))
     }
 
     async fn lock(&self, call: &Call) -> Answer {

@@ -5,7 +5,7 @@ import { hostname } from "node:os";
 import { basename } from "node:path";
 import process from "node:process";
 import { CALL_TIMEOUT_MS, Cluster, HEDGE_DELAY_MAX_MS, lockHedgeDelay, renewHedgeDelay } from "./cluster.js";
-import { badArgument, LockLost, LockTimeout } from "./errors.js";
+import { badArgument, LockLost, LockTimeout, unreachable } from "./errors.js";
 import { Lease } from "./lease.js";
 import { Lock } from "./lock.js";
 import { Session } from "./session.js";
@@ -16,6 +16,8 @@ const TTL_MIN_MS = 2_000;
 const TTL_MAX_MS = 86_400_000;
 /** The longest delay that `setTimeout` supports. With a longer one, the timer would fire immediately. */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
+/** After the timeout of a wait, the cluster has this long to confirm that the lock is busy. */
+const CONFIRM_MS = 2_000;
 
 export function connect(options = {}) {
   checkOptions(options, ["context", "endpoints", "ttl", "clientName"]);
@@ -97,7 +99,9 @@ class Client {
         // first renewal might not finish in time. Repeating the request then gets a fresh lease.
         const lease = new Lease(response);
         if (!response.isQueued && lease.remaining() > lease.safe / 4) return new Lock(request.lock, session, response);
-      } catch (error) {
+      } catch (caught) {
+        const isUnconfirmed = request.wait && caught instanceof LockTimeout && !outlastsOutages;
+        const error = isUnconfirmed ? await this.#confirmBusy(request.lock, caught) : caught;
         await session.abandon();
         if (!(error instanceof LockLost)) throw error;
         // The LockLost may not be about this session: the caller can pass the signal of another lock, which was then lost or
@@ -106,6 +110,20 @@ class Client {
         // The session ended before the caller got the lock, so it's safe to start again.
         session = new Session(this.#cluster, this.#ttl);
       }
+    }
+  }
+
+  /**
+   * Returns `timeout` if the lock is busy, and otherwise why the cluster didn't grant it. Callers take a LockTimeout to mean that
+   * another client does the work. A wait can end before the first response, which takes a third of the TTL.
+   */
+  async #confirmBusy(name, timeout) {
+    try {
+      const { body } = await this.#cluster.call("get_lock", { lock: name }, { hedgeDelay: CONFIRM_MS / 4, timeout: CONFIRM_MS });
+      const isBusy = body.lock.queue.length > 0 || body.lock.slots.some((slot) => slot.held || slot.lock_delay);
+      return isBusy ? timeout : unreachable(`${name} is free, but no node answered the request before its timeout`);
+    } catch (error) {
+      return error;
     }
   }
 }

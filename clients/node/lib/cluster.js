@@ -26,11 +26,6 @@ const COPIES_MAX = 2;
  * token yet.
  */
 const REFUSAL_MAX_MS = 3_000;
-/**
- * Replaces REFUSAL_MAX_MS during an outage if a failed copy may have reached a node. The caller may then be in the lock's
- * queue, and giving up would lose its queue position.
- */
-const MAYBE_QUEUED_OUTAGE_MAX_MS = 60_000;
 
 /** Returns the hedge delay of renewals and other calls that a healthy node answers immediately. */
 export function renewHedgeDelay(ttl) {
@@ -88,11 +83,14 @@ export class Cluster {
           nextCopy = setTimeout(sendCopy, hedgeDelay);
           const node = attempts.start();
           if (!node) return;
+          if (node.openCopies > 1) this.#transport.avoid(node.endpoint);
           const outcome = await this.#transport.post(node.endpoint, operation, content, copyLimits);
           if (done.signal.aborted) return;
           if (!outcome.error || outcome.isFinal) this.#preferred = node.endpoint;
           if (!outcome.error) return resolve(outcome);
           onFailure?.(outcome.error);
+          // Status 429 comes from a node that works. New handshakes would add to its load.
+          if (!outcome.isFinal && outcome.status !== 429) this.#transport.avoid(node.endpoint);
           // The first network error of a node adds no pause, so that even a short call tries all nodes.
           if (outcome.status || node.error) pause = nextPause(pause, hedgeDelay);
           const error = outcome.isFinal ? outcome.error : attempts.fail(node, outcome);
@@ -150,7 +148,8 @@ class Attempts {
   /** Records a failed copy. Returns an error if the call must end. */
   fail(node, { error, status, mayHaveArrived }) {
     Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
-    if (mayHaveArrived) this.#outageMax = Math.max(this.#outageMax, MAYBE_QUEUED_OUTAGE_MAX_MS);
+    // The caller may now be in the lock's queue, and giving up would lose its position.
+    if (mayHaveArrived) this.#outageMax = Infinity;
     const errors = this.#nodes.map((each) => each.error);
     if (!errors.every((each) => isDenial(each) || each?.code === UNAVAILABLE)) {
       this.#refusedSince = undefined;

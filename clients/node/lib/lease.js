@@ -1,13 +1,46 @@
 // Computes the local lease. All times are milliseconds.
 
+import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
+import process from "node:process";
+
+/** A larger difference between the progress of the wall clock and of the steady clock is a step or a suspension. */
+const JUMP_MS = 100;
+/** The wall clock minus the steady clock, and the boot clock minus the wall clock, at the last such jump. */
+let wallAhead = -Infinity;
+let bootAhead = 0;
 
 /**
- * Reads two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the wall clock can be set back.
- * Leases use the clock on which more time has passed, so neither event makes a lease last too long.
+ * Reads two clocks. The steady (monotonic) clock can stop while the machine is suspended. The overall clock continues: it is the
+ * boot clock on Linux, and elsewhere the wall clock, which can be set back. Leases use the clock on which more time has passed,
+ * so neither event makes a lease last too long.
  */
 export function now() {
-  return { steady: performance.now(), wall: Date.now() };
+  const [steady, wall] = [performance.now(), Date.now()];
+  // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
+  if (process.platform === "linux" && Math.abs(wall - steady - wallAhead) > JUMP_MS) {
+    wallAhead = wall - steady;
+    try {
+      bootAhead = uptime() * 1_000 - wall;
+    } catch {
+      // The jump counts as a suspension, which is the safe side.
+    }
+  }
+  return { steady, overall: wall + bootAhead };
+}
+
+function between(before, after) {
+  return Math.max(after.steady - before.steady, after.overall - before.overall);
+}
+
+/** Explains the time between two checks of a lease, which are at most 1 s apart while the program runs. Undefined if it ran. */
+export function describePause(before, after) {
+  const gap = between(before, after);
+  if (gap < 1_500) return undefined;
+  const time = `for about ${Math.round(gap / 1_000)} s`;
+  return after.steady - before.steady > gap / 2
+    ? `this process was paused ${time}, or its event loop was blocked`
+    : `the machine was suspended ${time}, or its clock was set ahead`;
 }
 
 /**
@@ -37,6 +70,6 @@ export class Lease {
   }
 
   #elapsed(at) {
-    return Math.max(at.steady - this.sent.steady, at.wall - this.sent.wall);
+    return between(this.sent, at);
   }
 }

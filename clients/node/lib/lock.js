@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { LockLost } from "./errors.js";
-import { Lease } from "./lease.js";
+import { describePause, Lease, now } from "./lease.js";
 
 /**
  * The longest time between two checks of the local lease. Timers stop while the machine is suspended, so one long timer would
@@ -20,6 +20,9 @@ export class Lock {
   #held = new AbortController();
   /** The latest error of a renewal attempt, until a renewal succeeds. If the lease ends, the error message quotes it. */
   #failure;
+  /** When the lease was last checked, and the last pause of the process since the last renewal. */
+  #checked = now();
+  #pause;
   /** The promise of the first call of `unlock`. */
   #unlocking;
 
@@ -79,10 +82,13 @@ export class Lock {
   /** Returns whether the lock is still held. If the local lease has run out, it aborts the signal first. */
   #isHeld() {
     if (this.#held.signal.aborted) return false;
-    if (this.#lease.remaining() > 0) return true;
-    const detail = this.#failure
+    const at = now();
+    this.#pause = describePause(this.#checked, at) ?? this.#pause;
+    this.#checked = at;
+    if (this.#lease.remaining(at) > 0) return true;
+    const detail = this.#failure && !this.#pause
       ? `it wasn't renewed in time (${this.#failure.code}: ${this.#failure.detail})`
-      : "it wasn't renewed in time, because the event loop was blocked, this process was paused, or no node responded";
+      : `it wasn't renewed in time, because ${this.#pause ?? "no node responded"}`;
     this.#lose({ code: "LOCK_LOST", detail, advice: "Stop the work, and acquire the lock again." });
     return false;
   }
@@ -107,7 +113,7 @@ export class Lock {
     try {
       const response = await this.#session.renew(this.#held.signal, (error) => (this.#failure = error));
       if (this.#isHeld()) this.#lease = this.#lease.extended(new Lease(response));
-      this.#failure = undefined;
+      this.#failure = this.#pause = undefined;
     } catch (error) {
       if (error instanceof LockLost) this.#lose(error);
       else await this.#sleep(RETRY_MS);

@@ -2,6 +2,7 @@
 // It uses neither proxies nor redirects, so only the nodes see the access token.
 
 import { Buffer } from "node:buffer";
+import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
@@ -11,6 +12,8 @@ import { readSettings } from "./settings.js";
 
 /** The time limit for opening a connection, including the TLS handshake. */
 const CONNECT_TIMEOUT_MS = 5_000;
+/** The time after which a new connection tries the next address of its host. */
+const ADDRESS_TIMEOUT_MS = 1_000;
 /** Limits the body of a response. Even the largest response of a node, that of get_lock, fits. */
 const RESPONSE_BYTES_MAX = 16 << 20;
 /** These limit the unused connections to each node. */
@@ -23,14 +26,27 @@ const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_
 
 export class Transport {
   #settings;
-  #agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
+  /** For each endpoint, its `agent`, and `firstAddress`: the index of the address that a new connection tries first. */
+  #routes = new Map();
   /** The sockets that finished connecting. A request that failed on any other socket can't have reached a node. */
   #connected = new WeakSet();
 
   constructor(settings) {
     this.#settings = settings;
-    // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
-    this.#agent.createConnection = (options) => this.#connect(options);
+    for (const endpoint of settings.endpoints) {
+      const agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
+      const route = { agent, firstAddress: 0 };
+      // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
+      agent.createConnection = (options) => this.#connect(options, route.firstAddress);
+      this.#routes.set(endpoint, route);
+    }
+  }
+
+  /** Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses. */
+  avoid(endpoint) {
+    const route = this.#routes.get(endpoint);
+    route.firstAddress++;
+    closeIdle(route);
   }
 
   /**
@@ -46,7 +62,7 @@ export class Transport {
     const timer = setTimeout(abort, timeout);
     signal.addEventListener("abort", abort);
     try {
-      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent: this.#agent });
+      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent: this.#routes.get(endpoint).agent });
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
       request.on("socket", (assigned) => (socket = assigned));
@@ -55,7 +71,7 @@ export class Transport {
       if (response.statusCode === 401) {
         this.#reload();
         // A new client certificate only takes effect on a new connection.
-        for (const idle of Object.values(this.#agent.freeSockets).flat()) idle.destroy();
+        this.#routes.forEach(closeIdle);
       }
       return { sent, ...decode(endpoint, response.statusCode, text) };
     } catch (cause) {
@@ -67,13 +83,14 @@ export class Transport {
     }
   }
 
-  #connect({ host, port }) {
+  #connect({ host, port }, firstAddress) {
     this.#reload();
     const { secureContext, serverName } = this.#settings;
     const name = serverName ?? host;
-    const socket = !secureContext ? net.connect({ host, port }) : tls.connect({
-      host,
-      port,
+    const lookup = lookUpFrom(firstAddress);
+    const target = { host, port, lookup, autoSelectFamily: true, autoSelectFamilyAttemptTimeout: ADDRESS_TIMEOUT_MS };
+    const socket = !secureContext ? net.connect(target) : tls.connect({
+      ...target,
       secureContext,
       servername: net.isIP(name) ? undefined : name,
       checkServerIdentity: (_, certificate) => tls.checkServerIdentity(name, certificate),
@@ -101,6 +118,19 @@ export class Transport {
   }
 }
 
+function closeIdle({ agent }) {
+  for (const idle of Object.values(agent.freeSockets).flat()) idle.destroy();
+}
+
+/** Returns a replacement for `dns.lookup` whose list of addresses starts at this index. */
+function lookUpFrom(index) {
+  return (host, options, done) =>
+    dns.lookup(host, options, (error, found, family) => {
+      if (!Array.isArray(found)) return done(error, found, family);
+      done(error, [...found.slice(index % found.length), ...found.slice(0, index % found.length)]);
+    });
+}
+
 async function readBody(response) {
   const chunks = [];
   let size = 0;
@@ -121,7 +151,9 @@ export function decode(endpoint, status, text) {
   }
   if (body && (status === 200 || status === 202)) return { body, isQueued: status === 202 };
   if (status < 400 || typeof body?.title !== "string") {
-    return { error: unreachable(`${endpoint} sent status ${status}, but not the response of a Palisade node`) };
+    const error = unreachable(`${endpoint} sent status ${status}, but not the response of a Palisade node`);
+    // A proxy may have passed the request on before it gave up.
+    return { error, mayHaveArrived: status >= 500 };
   }
   const isLost = status === 410 || body.title === "NOT_HELD";
   const Kind = isLost ? LockLost : NOT_FREE.includes(body.title) ? LockTimeout : PalisadeError;

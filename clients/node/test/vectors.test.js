@@ -4,12 +4,12 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { lockHedgeDelay, renewHedgeDelay } from "../lib/cluster.js";
-import { Lease } from "../lib/lease.js";
+import { Lease, now } from "../lib/lease.js";
 import { decode } from "../lib/transport.js";
 
 const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url)));
 // A moment on both clocks, in milliseconds: the steady (monotonic) clock and the wall clock.
-const at = (steady, wall = steady) => ({ steady, wall });
+const at = (steady, wall = steady) => ({ steady, overall: wall });
 const lease = (sent, safe_ms, renew_ms) => new Lease({ sent, body: { safe_ms, renew_ms } });
 
 test("a renewal is due within the lease", () => {
@@ -23,6 +23,13 @@ test("the remaining time uses both clocks", () => {
   for (const { why, safe_ms, steady, wall, remaining_ms } of vectors.remaining.cases) {
     assert.equal(lease(at(steady[0], wall[0]), safe_ms).remaining(at(steady[1], wall[1])), remaining_ms, why);
   }
+});
+
+test("a step of the wall clock takes nothing from a lease", { skip: process.platform !== "linux" }, (t) => {
+  const granted = lease(now(), 3_600_000);
+  const tomorrow = Date.now() + 86_400_000;
+  t.mock.method(Date, "now", () => tomorrow);
+  assert.ok(granted.remaining() > 0);
 });
 
 test("a late response keeps the longer lease", () => {

@@ -21,6 +21,8 @@ from ._nodes import REFUSED_SECONDS, RESPONSE_SECONDS, Call, Nodes, Response
 from ._rules import Lease, Moment, renewal_due
 
 RETRY_SECONDS = 0.1
+# After a timeout, the cluster has this long to confirm that the lock is busy.
+CONFIRM_SECONDS = 2
 
 
 class Acquisition:
@@ -31,6 +33,7 @@ class Acquisition:
         self._task: asyncio.Task[None] | None = None
         self._held: Held | None = None
         self._is_ending = False
+        self._was_queued = False
         self._choose_new_key()
         self.engine = engine()
         self.granted: Future[Held] = Future()
@@ -94,11 +97,22 @@ class Acquisition:
             could_not_connect = not self._call.was_sent and (self._timeout or 0) >= REFUSED_SECONDS
             if self._timeout == 0 or could_not_connect or self._call.has_failed_everywhere():
                 raise self._call.failure() from None
+            if not self._was_queued and not await self._is_busy():
+                raise self._call.failure() from None
             detail = f"could not acquire {self._request['lock']} within {self._timeout:g} s"
             raise LockTimeout("WAIT_TIMED_OUT", detail, "Try again, or wait longer.") from None
         if response.action != "done":
             raise response.error()
         return response
+
+    async def _is_busy(self) -> bool:
+        """Asks whether the lock is busy. A wait can end before the first response, which takes a third of the TTL."""
+        try:
+            async with asyncio.timeout(CONFIRM_SECONDS):
+                lock = (await self._nodes.ask("get_lock", {"lock": self._request["lock"]}))["lock"]
+        except (TimeoutError, PalisadeError):
+            return False
+        return bool(lock["queue"]) or any(slot["held"] or slot["lock_delay"] for slot in lock["slots"])
 
     async def _poll(self) -> Response:
         """Repeats the `lock` call until it returns a usable grant or an error."""
@@ -114,7 +128,9 @@ class Acquisition:
                 # that the session has expired.
                 if _lease_of(response).remaining(Moment.now()):
                     return response
-            elif response.action != "same call again":
+            elif response.action == "same call again":
+                self._was_queued = True
+            else:
                 return response
 
     async def _renew(self, held: Held, last: Response) -> None:

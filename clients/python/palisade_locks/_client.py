@@ -10,6 +10,7 @@ from . import _context
 from ._engine import engine
 from ._lock import AsyncLock, Lock
 from ._nodes import Nodes
+from ._rules import Seconds, seconds
 
 L = TypeVar("L", Lock, AsyncLock)
 
@@ -35,11 +36,11 @@ class BaseClient(Generic[L]):
         self,
         name: str,
         *,
-        timeout: float | None = None,
+        timeout: Seconds | None = None,
         capacity: int = 1,
         shared: bool = False,
         metadata: str = "",
-        lock_delay: float | None = None,
+        lock_delay: Seconds | None = None,
     ) -> L:
         """Returns a context manager that holds the lock during its block. It also works as a decorator.
 
@@ -59,7 +60,7 @@ class BaseClient(Generic[L]):
             "metadata": metadata,
         }
         if lock_delay is not None:
-            request["lock_delay_ms"] = round(lock_delay * 1000)
+            request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
         return self._lock_type(self._nodes, request, timeout)
 
     async def _holder(self, name: str) -> Holder | None:
@@ -105,7 +106,7 @@ def connect(
     endpoints: Sequence[str] | None = None,
     *,
     context: str | os.PathLike[str] | None = None,
-    ttl: float = 10.0,
+    ttl: Seconds = 10.0,
     client_name: str | None = None,
 ) -> Client:
     """Returns a client. This reads the context, but sends nothing yet.
@@ -119,15 +120,15 @@ def connect(
             call that blocks all Python threads, such as sorting a huge list.
         client_name: The name that others see. The default has the host, the program and the process ID.
     """
-    return Client(Nodes(_context.find(context, endpoints), ttl), client_name)
+    return Client(Nodes(_context.find(context, endpoints), seconds(ttl)), client_name)
 
 
 def connect_async(
     endpoints: Sequence[str] | None = None,
     *,
     context: str | os.PathLike[str] | None = None,
-    ttl: float = 10.0,
+    ttl: Seconds = 10.0,
     client_name: str | None = None,
 ) -> AsyncClient:
     """Works like `connect`, and returns a client for asyncio. You don't await this function."""
-    return AsyncClient(Nodes(_context.find(context, endpoints), ttl), client_name)
+    return AsyncClient(Nodes(_context.find(context, endpoints), seconds(ttl)), client_name)

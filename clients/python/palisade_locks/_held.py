@@ -7,7 +7,7 @@ from collections.abc import Callable
 from ._engine import engine
 from ._errors import LockLost
 from ._http import Document, run_in_thread
-from ._rules import Lease, Moment
+from ._rules import Lease, Moment, describe_pause
 
 STOP_ADVICE = "Stop the work, then acquire the lock again."
 
@@ -39,6 +39,8 @@ class Held:
         self._listeners: list[Callable[[], object]] = []
         # Why the last renewal failed, as a suffix for the message of `LockLost`. It is empty after a successful renewal.
         self._renewal_error = ""
+        # When the lease was last checked, and the last pause of the process since the last renewal.
+        self._checked, self._pause = Moment.now(), ""
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
@@ -49,9 +51,12 @@ class Held:
         if self._engine.is_inherited:
             return 0.0
         with self._mutex:
-            remaining = self._lease.remaining(Moment.now())
+            now = Moment.now()
+            self._checked, self._pause = now, describe_pause(self._checked, now) or self._pause
+            remaining = self._lease.remaining(now)
             if not remaining:
-                self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{self._renewal_error}", STOP_ADVICE))
+                why = f", because {self._pause}" if self._pause else self._renewal_error
+                self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{why}", STOP_ADVICE))
             return 0.0 if self._loss or self._is_released else remaining
 
     def check(self) -> None:
@@ -77,7 +82,7 @@ class Held:
         """Applies a renewal. A lock whose local lease has already ended stays lost."""
         with self._mutex:
             if self.remaining:
-                self._lease, self._renewal_error = self._lease.longer(lease, Moment.now()), ""
+                self._lease, self._renewal_error, self._pause = self._lease.longer(lease, Moment.now()), "", ""
 
     def _lose(self, loss: LockLost) -> None:
         with self._mutex:

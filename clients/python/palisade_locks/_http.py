@@ -99,6 +99,8 @@ class Pool:
     def __init__(self) -> None:
         self._idle: list[Connection] = []
         self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        # For each endpoint, the index of the address of its host that a new connection tries first.
+        self._first_addresses: dict[str, int] = {}
         self._lookups: dict[tuple[str, str], asyncio.Future[Any]] = {}
         self._handshakes: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
 
@@ -122,11 +124,18 @@ class Pool:
         if len(self._idle) > IDLE_CONNECTIONS_MAX:
             self._idle.pop(0).close()
 
+    def avoid(self, endpoint: str) -> None:
+        """Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses."""
+        self._first_addresses[endpoint] = self._first_addresses.get(endpoint, 0) + 1
+        for connection in [connection for connection in self._idle if connection.endpoint == endpoint]:
+            self._idle.remove(connection)
+            connection.close()
+
     async def open(self, endpoint: str, context: Context) -> Connection:
         host, _, port = endpoint.rpartition(":")
         host, tls = host.strip("[]"), context.tls()
         name = (context.server_name or host) if tls else None
-        streams = await asyncio.open_connection(sock=await self._connect(host, port), ssl=tls, server_hostname=name)
+        streams = await asyncio.open_connection(sock=await self._connect(endpoint, host, port), ssl=tls, server_hostname=name)
         return Connection(endpoint, context, *streams)
 
     def close_in_child(self) -> None:
@@ -134,19 +143,23 @@ class Pool:
         for inherited in list(self._sockets):
             inherited.close()
 
-    async def _connect(self, host: str, port: str) -> socket.socket:
+    async def _connect(self, endpoint: str, host: str, port: str) -> socket.socket:
+        first = self._first_addresses.get(endpoint, 0)
         addresses = await self._resolve(host, port)
         failure = OSError(f"{host} has no address")
-        for number, (family, kind, protocol, _, address) in enumerate(addresses, 1):
+        for tried in range(len(addresses)):
+            family, kind, protocol, _, address = addresses[(first + tried) % len(addresses)]
             try:
                 with contextlib.ExitStack() as cleanup:
                     new = cleanup.enter_context(socket.socket(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
                     # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
-                    async with asyncio.timeout(1 if number < len(addresses) else None):
+                    async with asyncio.timeout(1 if tried + 1 < len(addresses) else None):
                         await asyncio.get_running_loop().sock_connect(new, address)
                     cleanup.pop_all()
+                    if tried:
+                        self._first_addresses[endpoint] = first + tried
                     return new
             except OSError as error:
                 failure = error

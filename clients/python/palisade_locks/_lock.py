@@ -12,6 +12,7 @@ import os
 import socket
 import sys
 import threading
+import traceback
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -19,9 +20,11 @@ from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
 from ._acquisition import Acquisition
+from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
 from ._nodes import Nodes
+from ._rules import Seconds, seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -43,7 +46,7 @@ class Block:
     nodes: Nodes
     acquisition: Acquisition
     held: Held
-    # The frame with the `with` statement. It is `None` after the block, so that its variables are freed.
+    # The frame with the `with` statement. It is `None` for `acquire`, and after the block, so that its variables are freed.
     frame: FrameType | None
     is_running: bool = True
     is_canceled_by_loss: bool = False
@@ -56,69 +59,117 @@ _enclosing: ContextVar[tuple[Block, ...]] = ContextVar("palisade_locks.enclosing
 
 
 class BaseLock:
-    def __init__(self, nodes: Nodes, request: Document, timeout: float | None) -> None:
-        if timeout is not None and not timeout >= 0:
-            raise ValueError(f"the timeout must be at least 0 s, or None to wait forever, but is {timeout}")
-        self._nodes, self._request, self._timeout = nodes, request, timeout
+    def __init__(self, nodes: Nodes, request: Document, timeout: Seconds | None) -> None:
+        self._nodes, self._request = nodes, request
+        self._timeout = None if timeout is None else _checked_timeout(timeout)
         self._blocks: list[Block] = []
+        # For each owner, the number of its blocks that have ended although `_leave` couldn't tell which.
+        self._unmatched: dict[object, int] = {}
+        # The blocks that `acquire` has begun, by owner.
+        self._acquired: dict[object, Block] = {}
 
-    def _prepare(self, owner: object) -> Acquisition:
+    def _prepare(self, owner: object, timeout: float | None) -> Acquisition:
         name = self._request["lock"]
-        if self._timeout is None and self._request["capacity"] == 1:
+        if timeout is None and self._request["capacity"] == 1:
             for block in _enclosing.get():
                 is_mine = block.owner is owner and block.nodes is self._nodes and block.held.name == name
                 if is_mine and block.held.remaining and not (block.held.shared and self._request["mode"] == "shared"):
                     raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
-        return Acquisition(self._nodes, self._request | {"client": self._request["client"] or _process_name()}, self._timeout)
+        return Acquisition(self._nodes, self._request | {"client": self._request["client"] or _process_name()}, timeout)
 
-    def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType) -> Block:
+    def _timeout_of(self, owner: object, blocking: bool, blocking_timeout: Seconds | None) -> float | None:
+        """Checks the arguments of `acquire`, and returns its timeout."""
+        if owner in self._acquired:
+            raise RuntimeError(f"this thread or task has already acquired {self._request['lock']}; call `release` first")
+        if not blocking:
+            return 0
+        return self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)
+
+    def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType | None) -> Block:
+        """`frame` is `None` for `acquire`."""
         block = Block(owner, self._nodes, acquisition, held, frame)
         _enclosing.set((*(other for other in _enclosing.get() if other.is_running), block))
-        self._blocks.append(block)
+        if frame:
+            self._blocks.append(block)
+        else:
+            self._acquired[owner] = block
         return block
 
-    def _leave(self, owner: object, frame: FrameType) -> Block:
-        """Finds and removes the block that is ending. Python doesn't tell `__exit__` to which `__enter__` it belongs."""
+    def _acquired_by(self, owner: object) -> Block:
+        if block := self._acquired.get(owner):
+            return block
+        advice = "Call `acquire` first, in the same thread or task."
+        raise PalisadeError("NOT_ACQUIRED", f"this thread or task hasn't acquired {self._request['lock']}", advice)
+
+    def _leave(self, owner: object, frame: FrameType) -> list[Block]:
+        """Finds and removes the blocks that have ended. Python doesn't tell `__exit__` to which `__enter__` it belongs."""
         blocks = self._blocks.copy()
         # Match by frame first. Blocks in generators, such as dependencies of FastAPI, can end in any order and in any thread.
-        same_frame = [block for block in blocks if block.frame is frame]
-        # With an `ExitStack`, a block begins and ends in different frames. Then take the owner's newest block, or the only block.
-        candidates = same_frame[-1:] or [block for block in blocks if block.owner is owner][-1:] or blocks
-        if len(candidates) != 1:
-            raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
-        block = candidates[0]
-        self._blocks.remove(block)
-        block.is_running, block.frame = False, None
-        return block
+        ended = [block for block in blocks if block.frame is frame][-1:]
+        if not ended:
+            # With an `ExitStack`, a block begins and ends in different frames.
+            own = [block for block in blocks if block.owner is owner]
+            if not own and len(blocks) != 1:
+                raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
+            ended = [block for block in own if not _may_continue(block.frame, frame)] or own or blocks
+            # If several blocks fit, all keep their slots until the last has ended. A guess could release one whose work runs.
+            count = self._unmatched.pop(owner, 0) + 1
+            if count < len(ended):
+                self._unmatched[owner] = count
+                return []
+        for block in ended:
+            self._blocks.remove(block)
+        return ended
 
 
 class Lock(BaseLock):
     """A context manager and decorator. Each use acquires the lock again, with a new token."""
 
     def __enter__(self) -> Held:
-        acquisition = self._prepare(threading.current_thread())
+        return self._enter(self._timeout, sys._getframe(1))
+
+    def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
+        """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
+        loss = self._exit(self._leave(threading.current_thread(), sys._getframe(1)))
+        if loss and kind is None:
+            raise loss
+
+    def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
+        """Acquires the lock for this thread, until `release`. Returns `False` if it wasn't free in time."""
+        try:
+            self._enter(self._timeout_of(threading.current_thread(), blocking, blocking_timeout), None)
+        except LockTimeout:
+            return False
+        return True
+
+    @property
+    def held(self) -> Held:
+        """What `acquire` has got for this thread, with its token."""
+        return self._acquired_by(threading.current_thread()).held
+
+    def release(self) -> None:
+        """Releases what `acquire` has got for this thread. Raises `LockLost` if it was lost."""
+        block = self._acquired_by(threading.current_thread())
+        del self._acquired[block.owner]
+        if loss := self._exit([block]):
+            raise loss
+
+    def _enter(self, timeout: float | None, frame: FrameType | None) -> Held:
+        acquisition = self._prepare(threading.current_thread(), timeout)
         try:
             acquisition.start()
             held = acquisition.granted.result()
             held.check()
-            return self._begin(threading.current_thread(), acquisition, held, sys._getframe(1)).held
+            return self._begin(threading.current_thread(), acquisition, held, frame).held
         except BaseException:
             acquisition.end()
             with contextlib.suppress(TimeoutError):
                 acquisition.ended.result(CLEANUP_SECONDS)
             raise
 
-    def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
-        """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
-        block = self._leave(threading.current_thread(), sys._getframe(1))
-        # A child process that was forked inside the block must not release the lock of its parent.
-        if block.acquisition.engine.is_inherited:
-            return
-        block.held._release()
-        block.acquisition.end()
-        loss = block.held._loss or block.acquisition.ended.result()
-        if loss and kind is None:
-            raise loss
+    def _exit(self, blocks: list[Block]) -> LockLost | None:
+        losses = [block.held._loss or block.acquisition.ended.result() for block in _end(blocks)]
+        return next(filter(None, losses), None)
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Runs each call of `function` under the lock."""
@@ -140,16 +191,8 @@ class AsyncLock(BaseLock):
 
     async def __aenter__(self) -> Held:
         task = _current_task()
-        acquisition = self._prepare(task)
-        try:
-            acquisition.start()
-            held = await asyncio.wrap_future(acquisition.granted)
-            held.check()
-        except BaseException:
-            acquisition.end()
-            await asyncio.wait([asyncio.wrap_future(acquisition.ended)], timeout=CLEANUP_SECONDS)
-            raise
-        block = self._begin(task, acquisition, held, sys._getframe(1))
+        block = await self._enter(self._timeout, sys._getframe(1))
+        held = block.held
         block.earlier_cancellations = task.cancelling()
 
         def cancel() -> None:
@@ -167,17 +210,49 @@ class AsyncLock(BaseLock):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         task = _current_task()
-        block = self._leave(task, sys._getframe(1))
-        # A child process that was forked inside the block must not release the lock of its parent.
-        if block.acquisition.engine.is_inherited:
-            return
-        block.held._release()
-        block.acquisition.end()
+        blocks = _end(self._leave(task, sys._getframe(1)))
         # Turn the `CancelledError` into `LockLost` only if nobody else has canceled the task as well.
-        is_only_loss = block.is_canceled_by_loss and task.uncancel() <= block.earlier_cancellations
-        loss = block.held._loss or await asyncio.wrap_future(block.acquisition.ended)
+        is_only_loss = any([task.uncancel() <= block.earlier_cancellations for block in blocks if block.is_canceled_by_loss])
+        loss = await self._first_loss(blocks)
         if loss and (kind is None or (kind is asyncio.CancelledError and is_only_loss)):
             raise loss from None
+
+    async def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
+        """Works like `Lock.acquire`, for this task. A loss doesn't cancel the task, so call `held.check()`."""
+        try:
+            await self._enter(self._timeout_of(_current_task(), blocking, blocking_timeout), None)
+        except LockTimeout:
+            return False
+        return True
+
+    @property
+    def held(self) -> Held:
+        """What `acquire` has got for this task, with its token."""
+        return self._acquired_by(_current_task()).held
+
+    async def release(self) -> None:
+        """Works like `Lock.release`, for this task."""
+        block = self._acquired_by(_current_task())
+        del self._acquired[block.owner]
+        if loss := await self._first_loss(_end([block])):
+            raise loss
+
+    async def _enter(self, timeout: float | None, frame: FrameType | None) -> Block:
+        task = _current_task()
+        acquisition = self._prepare(task, timeout)
+        try:
+            acquisition.start()
+            held = await asyncio.wrap_future(acquisition.granted)
+            held.check()
+        except BaseException:
+            acquisition.end()
+            await asyncio.wait([asyncio.wrap_future(acquisition.ended)], timeout=CLEANUP_SECONDS)
+            raise
+        return self._begin(task, acquisition, held, frame)
+
+    async def _first_loss(self, blocks: list[Block]) -> LockLost | None:
+        losses = [block.held._loss or await asyncio.wrap_future(block.acquisition.ended) for block in blocks]
+        return next(filter(None, losses), None)
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Runs each call of `function` under the lock."""
@@ -188,6 +263,30 @@ class AsyncLock(BaseLock):
                 return await function(*arguments, **named)
 
         return locked
+
+
+def _end(blocks: list[Block]) -> list[Block]:
+    """Starts the release of these blocks, and returns those that belong to this process."""
+    for block in blocks:
+        block.is_running, block.frame = False, None
+    # A child process that was forked inside the block must not release the lock of its parent.
+    own = [block for block in blocks if not block.acquisition.engine.is_inherited]
+    for block in own:
+        block.held._release()
+        block.acquisition.end()
+    return own
+
+
+def _may_continue(frame: FrameType | None, current: FrameType) -> bool:
+    """Returns whether a frame is a generator or a caller of `current`. A `with` statement in it will end its own block."""
+    is_generator = frame is not None and frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+    return bool(is_generator) or any(caller is frame for caller, _ in traceback.walk_stack(current))
+
+
+def _checked_timeout(timeout: Seconds) -> float:
+    if not seconds(timeout) >= 0:
+        raise ValueError(f"the timeout must be at least 0 s, or None to wait forever, but is {timeout}")
+    return seconds(timeout)
 
 
 def _current_task() -> asyncio.Task[Any]:

@@ -167,6 +167,8 @@ class Call:
         copy = Copy(endpoint)
         running = sum(other.endpoint == endpoint for other in self._copies.values())
         if running < COPIES_PER_NODE_MAX:
+            if running:
+                engine().pool.avoid(endpoint)
             self._copies[asyncio.create_task(self._try(copy, may_reuse=not running))] = copy
         return copy
 
@@ -191,11 +193,12 @@ class Call:
 
     async def _try(self, copy: Copy, *, may_reuse: bool) -> Response | None:
         """Returns a final response of one node, or records its error."""
+        is_busy = False
         try:
             response = await self._exchange(copy, may_reuse=may_reuse)
             if response.status != 401 and response.action != "another node":
                 return response
-            error = response.error()
+            error, is_busy = response.error(), response.status == 429
         except ssl.SSLError as cause:
             reason = "the node runs without TLS" if "WRONG_VERSION_NUMBER" in str(cause) else cause
             error = PalisadeError(
@@ -207,6 +210,9 @@ class Call:
             error = PalisadeError("UNAVAILABLE", str(cause))
         if not copy.is_abandoned:
             self._errors[copy.endpoint] = error
+            # Status 429 comes from a node that works. New handshakes would add to its load.
+            if not is_busy:
+                engine().pool.avoid(copy.endpoint)
         return None
 
     async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:

@@ -4,24 +4,30 @@ The clients in all languages follow the same rules, and test them with clients/v
 """
 
 import time
+from datetime import timedelta
 from typing import Literal, NamedTuple, Self
 
 Action = Literal["done", "same call again", "another node", "timeout", "lost", "error"]
+Seconds = float | timedelta
+
+
+# The boot clock also counts the time in which the machine is suspended. Other systems have only the wall clock for that.
+_OVERALL_CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
 
 class Moment(NamedTuple):
     """A point in time on two clocks, because the monotonic clock can stop while the machine is suspended."""
 
     monotonic: float
-    wall: float
+    overall: float
 
     @classmethod
     def now(cls) -> Self:
-        return cls(time.monotonic(), time.time())
+        return cls(time.monotonic(), time.time() if _OVERALL_CLOCK is None else time.clock_gettime(_OVERALL_CLOCK))
 
     def since(self, earlier: Self) -> float:
         """Returns the elapsed time on the clock that has advanced more, so that a lease ends early rather than late."""
-        return max(self.monotonic - earlier.monotonic, self.wall - earlier.wall)
+        return max(self.monotonic - earlier.monotonic, self.overall - earlier.overall)
 
 
 class Lease(NamedTuple):
@@ -35,6 +41,20 @@ class Lease(NamedTuple):
 
     def longer(self, other: Self, now: Moment) -> Self:
         return other if other.remaining(now) > self.remaining(now) else self
+
+
+def seconds(duration: Seconds) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def describe_pause(before: Moment, after: Moment) -> str:
+    """Explains the time between two checks of a lease, which are at most 1 s apart while the process runs. Empty if it ran."""
+    gap = after.since(before)
+    if gap < 1.5:
+        return ""
+    if after.monotonic - before.monotonic > gap / 2:
+        return f"this process was paused for about {gap:.0f} s"
+    return f"the machine was suspended for about {gap:.0f} s, or its clock was set ahead"
 
 
 def renewal_due(response: dict[str, int]) -> float:

@@ -4,12 +4,14 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.io.EOFException;
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.ProtocolException;
 import java.net.SocketException;
 import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
 import java.util.Optional;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLException;
 
 /**
@@ -29,6 +31,8 @@ final class Attempt {
     private Connection connection;
     private volatile boolean isCanceled;
     private volatile boolean mayHaveArrived;
+    /** Is set after status 5xx. A proxy may have passed the request on before it gave up. */
+    private boolean isFromFailedProxy;
 
     Attempt(Nodes nodes, Endpoint endpoint, Request request) {
         this.nodes = nodes;
@@ -55,7 +59,7 @@ final class Attempt {
         } catch (InterruptedException interrupted) {
             throw Session.canceled();
         } catch (IOException error) {
-            if (error instanceof ProtocolException || isTlsFailure(error)) {
+            if (error instanceof ProtocolException && !isFromFailedProxy || isTlsFailure(error)) {
                 // TLS failed, or the response isn't from a Palisade node. So assume that no node has the request.
                 mayHaveArrived = false;
             }
@@ -100,12 +104,33 @@ final class Attempt {
     /** Opens a connection, and then releases the permit that the caller has acquired. */
     private Connection connect(Semaphore permits) throws IOException {
         try {
-            var fresh = new Connection(endpoint);
-            use(fresh);
-            fresh.open(nodes.reloadTls());
+            Connection fresh = connectToAnyAddress();
+            fresh.start(nodes.reloadTls());
             return fresh;
         } finally {
             permits.release();
+        }
+    }
+
+    /** A host name can resolve to several nodes, and some may be down. */
+    private Connection connectToAnyAddress() throws IOException {
+        AtomicInteger firstAddress = nodes.firstAddress(endpoint);
+        int first = firstAddress.get();
+        InetAddress[] addresses = InetAddress.getAllByName(endpoint.host());
+        for (int tried = 0; ; tried++) {
+            boolean isLast = tried + 1 == addresses.length;
+            var fresh = new Connection(endpoint);
+            use(fresh);
+            try {
+                fresh.connect(addresses[Math.floorMod(first + tried, addresses.length)], isLast);
+                firstAddress.compareAndSet(first, first + tried);
+                return fresh;
+            } catch (IOException error) {
+                fresh.close();
+                if (isLast) {
+                    throw error;
+                }
+            }
         }
     }
 
@@ -130,6 +155,7 @@ final class Attempt {
         Moment sent = Moment.now();
         mayHaveArrived = true;
         HttpMessage message = open.post(request.operation(), body, 2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
+        isFromFailedProxy = message.status() >= 500;
         var response = new Response(sent, message.status(), parseBody(message));
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.

@@ -127,6 +127,7 @@ final class Call {
             List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
             if (copies.size() == 1 && needsNewConnection(copies.get(0))) {
                 nodes.closeIdle();
+                nodes.avoid(endpoint);
             } else if (!copies.isEmpty()) {
                 continue;
             }
@@ -161,6 +162,10 @@ final class Call {
 
     private void handleFailure(Attempt attempt, PalisadeException failure) {
         failures.put(attempt.endpoint, failure);
+        // These errors come from a node that works. New handshakes would add to its load.
+        if (!List.of("OVERLOADED", "RATE_LIMITED").contains(failure.name())) {
+            nodes.avoid(attempt.endpoint);
+        }
         nextAttemptMillis = Math.min(nextAttemptMillis, started.ageMillis() + pauseMillis);
         pauseMillis = Math.min(pauseMillis + TICK_MILLIS, PAUSE_MILLIS_MAX);
         if (request.mayQueue() && attempt.mayHaveArrived()) {

@@ -6,6 +6,7 @@ import java.io.BufferedInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
@@ -21,6 +22,8 @@ import java.net.SocketTimeoutException;
 final class Connection {
     /** Applies to the TCP connection and to each step of the TLS handshake. */
     private static final int CONNECT_MILLIS_MAX = 10_000;
+    /** Replaces that limit for the TCP connection if the host has another address to try. */
+    private static final int ADDRESS_MILLIS_MAX = 1_000;
 
     final Endpoint endpoint;
     private final Socket socket = new Socket(Proxy.NO_PROXY);
@@ -34,8 +37,12 @@ final class Connection {
         this.endpoint = endpoint;
     }
 
-    void open(Tls tls) throws IOException {
-        socket.connect(new InetSocketAddress(endpoint.host(), endpoint.port()), CONNECT_MILLIS_MAX);
+    void connect(InetAddress address, boolean isLast) throws IOException {
+        socket.connect(new InetSocketAddress(address, endpoint.port()), isLast ? CONNECT_MILLIS_MAX : ADDRESS_MILLIS_MAX);
+    }
+
+    /** Prepares the connected socket for requests. */
+    void start(Tls tls) throws IOException {
         socket.setTcpNoDelay(true);
         socket.setSoTimeout(CONNECT_MILLIS_MAX);
         Socket secured = tls.start(socket, endpoint);

@@ -31,6 +31,10 @@ public final class Lock implements AutoCloseable {
     /** Is null until the lock is lost, and never changes afterwards. */
     private String lostReason;
     private boolean isClosed;
+    /** When the lease was last checked. */
+    private Moment checked = Moment.now();
+    /** The last pause of the process since the last renewal, or null. */
+    private String pause;
 
     Lock(Session session, Response grant) {
         this.session = session;
@@ -63,8 +67,12 @@ public final class Lock implements AutoCloseable {
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */
     public boolean isHeld() {
         synchronized (monitor) {
-            if (lease.hasEnded()) {
-                lose("its lease was not renewed in time, because this process was paused or no node accepted the renewal");
+            Moment now = Moment.now();
+            String latest = checked.describePause(now);
+            pause = latest == null ? pause : latest;
+            checked = now;
+            if (lease.remainingMillis(now) == 0) {
+                lose("its lease was not renewed in time, because " + Objects.requireNonNullElse(pause, "no node accepted the renewal"));
             }
             return lostReason == null && !isClosed;
         }
@@ -105,7 +113,7 @@ public final class Lock implements AutoCloseable {
      * Releases the lock. The next holder can start immediately, so stop your work first. Further calls do nothing.
      *
      * <p>If the cluster doesn't confirm the release within 10 s, the client logs a warning, and the lock expires by itself.
-     * A lost lock is never released, so that the lock-delay applies.
+     * An interrupt doesn't end this wait, and stays set. A lost lock is never released, so that the lock-delay applies.
      *
      * @throws LockLostException if the lock was lost before this call; a part of your work may then have run without the lock
      */
@@ -171,6 +179,7 @@ public final class Lock implements AutoCloseable {
                 lose(response.describeError());
             } else if (isHeld()) {
                 lease = lease.extend(response.lease(), Moment.now());
+                pause = null;
             }
         }
     }

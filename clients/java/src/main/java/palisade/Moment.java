@@ -1,21 +1,72 @@
 package palisade;
 
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+
 /**
- * A point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended, and the wall clock can
- * be set back, so neither is enough to measure a lease.
+ * A point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended. The overall clock
+ * continues: it is the boot clock on Linux, and elsewhere the wall clock, which can be set back.
  */
-record Moment(long steadyMillis, long wallMillis) {
+record Moment(long steadyMillis, long overallMillis) {
+    /** A larger difference between the progress of the wall clock and of the steady clock is a step or a suspension. */
+    private static final long JUMP_MILLIS = 100;
+
+    /** The wall clock minus the steady clock, and the boot clock minus the wall clock, at the last such jump. */
+    private record Offsets(long wallAhead, long bootAhead) {}
+
+    private static volatile Offsets offsets = measure(0);
+
     static Moment now() {
-        return new Moment(System.nanoTime() / 1_000_000, System.currentTimeMillis());
+        // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
+        while (true) {
+            Offsets known = offsets;
+            long steady = System.nanoTime() / 1_000_000;
+            long wall = System.currentTimeMillis();
+            if (Math.abs(wall - steady - known.wallAhead) <= JUMP_MILLIS) {
+                return new Moment(steady, wall + known.bootAhead);
+            }
+            offsets = measure(known.bootAhead);
+        }
+    }
+
+    /** Without a boot clock, {@code bootAhead} stays as it is. A jump then counts as a suspension, which is the safe side. */
+    private static Offsets measure(long bootAhead) {
+        while (true) {
+            long steady = System.nanoTime() / 1_000_000;
+            long wall = System.currentTimeMillis();
+            // An interrupt would close a channel of java.nio, but not this stream.
+            try (var uptime = new FileInputStream("/proc/uptime")) {
+                double seconds = Double.parseDouble(new String(uptime.readAllBytes(), StandardCharsets.US_ASCII).split(" ")[0]);
+                // A pause between the readings would make the overall clock run ahead.
+                if (Math.abs(System.currentTimeMillis() - wall) <= JUMP_MILLIS) {
+                    return new Offsets(wall - steady, (long) (seconds * 1_000) - wall);
+                }
+            } catch (IOException | NumberFormatException noBootClock) {
+                return new Offsets(wall - steady, bootAhead);
+            }
+        }
     }
 
     /** Returns the elapsed time on the clock that has advanced more. So a wrong wall clock can only end a lease too early. */
     long millisUntil(Moment later) {
-        return Math.max(later.steadyMillis - steadyMillis, later.wallMillis - wallMillis);
+        return Math.max(later.steadyMillis - steadyMillis, later.overallMillis - overallMillis);
+    }
+
+    /** Explains the time until the next check of a lease, which is at most 1 s while the JVM runs. Returns null if it ran. */
+    String describePause(Moment later) {
+        long gap = millisUntil(later);
+        if (gap < 1_500) {
+            return null;
+        }
+        String time = "for about " + Math.round(gap / 1_000.0) + " s";
+        return later.steadyMillis - steadyMillis > gap / 2
+                ? "this process was paused " + time
+                : "the machine was suspended " + time + ", or its clock was set ahead";
     }
 
     /** Returns the time since this moment on the monotonic clock. Use it for timeouts, but never for leases. */
     long ageMillis() {
-        return now().steadyMillis - steadyMillis;
+        return System.nanoTime() / 1_000_000 - steadyMillis;
     }
 }

@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /** The endpoints of a client, its pool of idle connections, and the credentials for new connections. */
 final class Nodes {
@@ -25,6 +26,7 @@ final class Nodes {
 
     private final List<Endpoint> endpoints;
     private final Map<Endpoint, Semaphore> handshakes = new ConcurrentHashMap<>();
+    private final Map<Endpoint, AtomicInteger> firstAddresses = new ConcurrentHashMap<>();
     /** The most recently used connection comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
     private boolean isClosed;
@@ -53,6 +55,19 @@ final class Nodes {
 
     Semaphore handshakePermits(Endpoint endpoint) {
         return handshakes.computeIfAbsent(endpoint, unused -> new Semaphore(HANDSHAKES_MAX, true));
+    }
+
+    /** Returns the index of the address that a new connection tries first. */
+    AtomicInteger firstAddress(Endpoint endpoint) {
+        return firstAddresses.computeIfAbsent(endpoint, unused -> new AtomicInteger());
+    }
+
+    /** Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses. */
+    synchronized void avoid(Endpoint endpoint) {
+        firstAddress(endpoint).incrementAndGet();
+        List<Connection> avoided = idle.stream().filter(connection -> connection.endpoint.equals(endpoint)).toList();
+        avoided.forEach(Connection::close);
+        idle.removeAll(avoided);
     }
 
     boolean usesTls() {

@@ -102,11 +102,18 @@ final class Session {
         ended.countDown();
     }
 
-    /** Waits for the release. An interrupt ends the wait and stays set. */
+    /** Waits for the release. An interrupt stays set, but doesn't end the wait: it often comes right before the JVM exits. */
     void awaitEnd(long millis) {
-        try {
-            ended.await(millis, MILLISECONDS);
-        } catch (InterruptedException interrupted) {
+        Moment started = Moment.now();
+        boolean wasInterrupted = false;
+        while (ended.getCount() > 0 && started.ageMillis() < millis) {
+            try {
+                ended.await(millis - started.ageMillis(), MILLISECONDS);
+            } catch (InterruptedException interrupted) {
+                wasInterrupted = true;
+            }
+        }
+        if (wasInterrupted) {
             Thread.currentThread().interrupt();
         }
     }

@@ -1,10 +1,15 @@
 package palisade;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static org.junit.Assert.assertFalse;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
+import static org.junit.Assume.assumeTrue;
 
+import java.io.File;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.Test;
 
 /**
@@ -29,6 +34,23 @@ public class LockTest {
     public void listenerLearnsOfAnEarlierLoss() {
         expired.interruptOnLoss();
         assertTrue(Thread.interrupted());
+    }
+
+    @Test
+    public void interruptDoesNotEndTheWaitForARelease() {
+        var hasEnded = new AtomicBoolean();
+        var session = new Session(null, "orders", 10_000, ended -> hasEnded.set(true));
+        CompletableFuture.delayedExecutor(200, MILLISECONDS).execute(session::forget);
+        Thread.currentThread().interrupt();
+        session.awaitEnd(60_000);
+        assertTrue(Thread.interrupted());
+        assertTrue(hasEnded.get());
+    }
+
+    @Test
+    public void leasesCountOnTheBootClock() {
+        assumeTrue(new File("/proc/uptime").exists());
+        assertTrue(Moment.now().overallMillis() < System.currentTimeMillis() / 2);
     }
 
     private static Response respond(long safeMillis) {

@@ -11,7 +11,7 @@ export function readText(path) {
   const chunks = [];
   const file = openSync(path);
   try {
-    for (let total = 0; chunks.at(-1)?.length !== 0; ) {
+    for (let total = 0; chunks.at(-1)?.length !== 0;) {
       const chunk = Buffer.allocUnsafe(16 << 10);
       chunks.push(chunk.subarray(0, readSync(file, chunk)));
       total += chunks.at(-1).length;
@@ -56,7 +56,9 @@ export function parseEndpoints(texts, hasTls) {
   const endpoints = items.map((item) => item.replace(hasTls ? /^https?:\/\//i : /^http:\/\//i, "").replace(/(?<!\/)\/+$/, ""));
   for (const endpoint of endpoints) {
     if (ENDPOINT.test(endpoint)) continue;
-    const advice = /^https:\/\//i.test(endpoint) ? "; TLS needs a context with an `authority`, so name one, or remove https://" : "";
+    const advice = /^https:\/\//i.test(endpoint)
+      ? "; TLS needs a context with an `authority`, so name one, or remove https://"
+      : "";
     throw new Error(`an endpoint must have the form host:port, but is "${endpoint}"${advice}`);
   }
   return [...new Set(endpoints)];

@@ -46,8 +46,8 @@ class Block:
     nodes: Nodes
     acquisition: Acquisition
     held: Held
-    # The frame with the `with` statement. It is `None` for `acquire`, and after the block, so that its variables are freed.
-    frame: FrameType | None
+    # See `_scope_of`. It is `None` for `acquire`, and after the block, so that the variables of the frame are freed.
+    scope: object
     is_running: bool = True
     is_canceled_by_loss: bool = False
     # `task.cancelling()` when the block began. It is above 0 if a canceled task acquires the lock while it cleans up.
@@ -68,7 +68,10 @@ class BaseLock:
         # The blocks that `acquire` has begun, by owner.
         self._acquired: dict[object, Block] = {}
 
-    def _prepare(self, owner: object, timeout: float | None) -> Acquisition:
+    def _prepare(self, owner: object) -> Acquisition:
+        return self._prepare_wait(owner, self._timeout)
+
+    def _prepare_wait(self, owner: object, timeout: float | None) -> Acquisition:
         name = self._request["lock"]
         if timeout is None and self._request["capacity"] == 1:
             for block in _enclosing.get():
@@ -77,17 +80,15 @@ class BaseLock:
                     raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
         return Acquisition(self._nodes, self._request | {"client": self._request["client"] or _process_name()}, timeout)
 
-    def _timeout_of(self, owner: object, blocking: bool, blocking_timeout: Seconds | None) -> float | None:
-        """Checks the arguments of `acquire`, and returns its timeout."""
+    def _prepare_acquire(self, owner: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
         if owner in self._acquired:
             raise RuntimeError(f"this thread or task has already acquired {self._request['lock']}; call `release` first")
-        if not blocking:
-            return 0
-        return self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)
+        timeout = self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)
+        return self._prepare_wait(owner, timeout if blocking else 0)
 
     def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType | None) -> Block:
         """`frame` is `None` for `acquire`."""
-        block = Block(owner, self._nodes, acquisition, held, frame)
+        block = Block(owner, self._nodes, acquisition, held, frame and _scope_of(frame))
         _enclosing.set((*(other for other in _enclosing.get() if other.is_running), block))
         if frame:
             self._blocks.append(block)
@@ -103,20 +104,21 @@ class BaseLock:
 
     def _leave(self, owner: object, frame: FrameType) -> list[Block]:
         """Finds and removes the blocks that have ended. Python doesn't tell `__exit__` to which `__enter__` it belongs."""
-        blocks = self._blocks.copy()
-        # Match by frame first. Blocks in generators, such as dependencies of FastAPI, can end in any order and in any thread.
-        ended = [block for block in blocks if block.frame is frame][-1:]
-        if not ended:
-            # With an `ExitStack`, a block begins and ends in different frames.
-            own = [block for block in blocks if block.owner is owner]
-            if not own and len(blocks) != 1:
+        blocks, scope = self._blocks.copy(), _scope_of(frame)
+        # Match by scope first. Blocks in generators, such as dependencies of FastAPI, can end in any order and in any thread.
+        ended = [block for block in blocks if block.scope is scope][-1:]
+        # Otherwise the block began in another frame, as with `setUp` and `tearDown`, or with `ExitStack.pop_all`.
+        count = self._unmatched.pop(owner, 0) + (not ended)
+        if count:
+            own = [block for block in blocks if block.owner is owner and block not in ended]
+            if not ended and not own and len(blocks) != 1:
                 raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
-            ended = [block for block in own if not _may_continue(block.frame, frame)] or own or blocks
+            fitting = [block for block in own if not _may_continue(block.scope, frame)] or own or ([] if ended else blocks)
             # If several blocks fit, all keep their slots until the last has ended. A guess could release one whose work runs.
-            count = self._unmatched.pop(owner, 0) + 1
-            if count < len(ended):
+            if count < len(fitting):
                 self._unmatched[owner] = count
-                return []
+            else:
+                ended += fitting
         for block in ended:
             self._blocks.remove(block)
         return ended
@@ -126,7 +128,7 @@ class Lock(BaseLock):
     """A context manager and decorator. Each use acquires the lock again, with a new token."""
 
     def __enter__(self) -> Held:
-        return self._enter(self._timeout, sys._getframe(1))
+        return self._enter(self._prepare(threading.current_thread()), sys._getframe(1))
 
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
@@ -137,7 +139,7 @@ class Lock(BaseLock):
     def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
         """Acquires the lock for this thread, until `release`. Returns `False` if it wasn't free in time."""
         try:
-            self._enter(self._timeout_of(threading.current_thread(), blocking, blocking_timeout), None)
+            self._enter(self._prepare_acquire(threading.current_thread(), blocking, blocking_timeout), None)
         except LockTimeout:
             return False
         return True
@@ -154,8 +156,7 @@ class Lock(BaseLock):
         if loss := self._exit([block]):
             raise loss
 
-    def _enter(self, timeout: float | None, frame: FrameType | None) -> Held:
-        acquisition = self._prepare(threading.current_thread(), timeout)
+    def _enter(self, acquisition: Acquisition, frame: FrameType | None) -> Held:
         try:
             acquisition.start()
             held = acquisition.granted.result()
@@ -191,7 +192,7 @@ class AsyncLock(BaseLock):
 
     async def __aenter__(self) -> Held:
         task = _current_task()
-        block = await self._enter(self._timeout, sys._getframe(1))
+        block = await self._enter(self._prepare(task), sys._getframe(1))
         held = block.held
         block.earlier_cancellations = task.cancelling()
 
@@ -220,7 +221,7 @@ class AsyncLock(BaseLock):
     async def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
         """Works like `Lock.acquire`, for this task. A loss doesn't cancel the task, so call `held.check()`."""
         try:
-            await self._enter(self._timeout_of(_current_task(), blocking, blocking_timeout), None)
+            await self._enter(self._prepare_acquire(_current_task(), blocking, blocking_timeout), None)
         except LockTimeout:
             return False
         return True
@@ -237,9 +238,7 @@ class AsyncLock(BaseLock):
         if loss := await self._first_loss(_end([block])):
             raise loss
 
-    async def _enter(self, timeout: float | None, frame: FrameType | None) -> Block:
-        task = _current_task()
-        acquisition = self._prepare(task, timeout)
+    async def _enter(self, acquisition: Acquisition, frame: FrameType | None) -> Block:
         try:
             acquisition.start()
             held = await asyncio.wrap_future(acquisition.granted)
@@ -248,7 +247,7 @@ class AsyncLock(BaseLock):
             acquisition.end()
             await asyncio.wait([asyncio.wrap_future(acquisition.ended)], timeout=CLEANUP_SECONDS)
             raise
-        return self._begin(task, acquisition, held, frame)
+        return self._begin(_current_task(), acquisition, held, frame)
 
     async def _first_loss(self, blocks: list[Block]) -> LockLost | None:
         losses = [block.held._loss or await asyncio.wrap_future(block.acquisition.ended) for block in blocks]
@@ -268,7 +267,7 @@ class AsyncLock(BaseLock):
 def _end(blocks: list[Block]) -> list[Block]:
     """Starts the release of these blocks, and returns those that belong to this process."""
     for block in blocks:
-        block.is_running, block.frame = False, None
+        block.is_running, block.scope = False, None
     # A child process that was forked inside the block must not release the lock of its parent.
     own = [block for block in blocks if not block.acquisition.engine.is_inherited]
     for block in own:
@@ -277,10 +276,15 @@ def _end(blocks: list[Block]) -> list[Block]:
     return own
 
 
-def _may_continue(frame: FrameType | None, current: FrameType) -> bool:
-    """Returns whether a frame is a generator or a caller of `current`. A `with` statement in it will end its own block."""
-    is_generator = frame is not None and frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
-    return bool(is_generator) or any(caller is frame for caller, _ in traceback.walk_stack(current))
+def _scope_of(frame: FrameType) -> object:
+    """Returns what enters and leaves a block: the frame with its `with` statement, or its `ExitStack`."""
+    return frame.f_locals.get("self", frame) if frame.f_globals is vars(contextlib) else frame
+
+
+def _may_continue(scope: object, current: FrameType) -> bool:
+    """Returns whether a scope is a generator or a caller of `current`. A `with` statement in it will end its own block."""
+    is_generator = isinstance(scope, FrameType) and scope.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+    return bool(is_generator) or any(caller is scope for caller, _ in traceback.walk_stack(current))
 
 
 def _checked_timeout(timeout: Seconds) -> float:

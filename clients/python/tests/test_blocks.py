@@ -44,12 +44,21 @@ def test_release_reports_a_loss(cluster, name):
     asyncio.run(main())
 
 
-def test_slots_of_two_stacks_stay_held_until_both_have_ended(cluster, client, name):
+def test_each_stack_releases_its_own_slot(cluster, client, name):
     lock, first, second = client.lock(name, capacity=2), ExitStack(), ExitStack()
     first.enter_context(lock)
     working = second.enter_context(lock)
     first.close()
-    working.check()
+    assert held_slots(cluster, name) == [working.slot]
+    second.close()
+    assert not held_slots(cluster, name)
+
+
+def test_slots_that_cannot_be_told_apart_stay_held_until_both_have_ended(cluster, client, name):
+    lock, first, second = client.lock(name, capacity=2), ExitStack(), ExitStack()
+    first.enter_context(lock)
+    working = second.enter_context(lock)
+    first.pop_all().close()
     assert working.slot in held_slots(cluster, name)
     second.close()
     assert not held_slots(cluster, name)

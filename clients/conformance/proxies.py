@@ -10,7 +10,7 @@ from scenario import MEDIUM_TTL, Skipped, scenario
 
 
 class Proxy(ThreadingHTTPServer):
-    """Passes plain HTTP on to the cluster, as root. `refusal(connection)` returns a status and a body to send instead, or `None`."""
+    """Passes plain HTTP on to the cluster, as root. `refusal(connection)` can return a status and a body to send instead."""
 
     def __init__(self, cluster):
         super().__init__(("127.0.0.1", 0), Handler)

@@ -30,7 +30,6 @@ mod leadership;
 mod leadership_checks;
 mod leadership_transfer;
 mod lease;
-mod links;
 mod lock_view;
 mod members;
 mod metrics;

@@ -21,13 +21,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, http};
 use crate::config::{ServerConfig, Storage};
+use crate::coordinator::links;
 use crate::coordinator::{Coordinator, stall};
 use crate::failure::{Failure, NodeError};
 use crate::forward::RelayService;
 use crate::keyring::Keyring;
 use crate::leadership;
 use crate::lease::proposer;
-use crate::links;
 use crate::members;
 use crate::observer::ApplyObserver;
 use crate::overlaps;

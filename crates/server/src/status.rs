@@ -15,9 +15,9 @@ use tonic::{Request, Status};
 
 use crate::config::Storage;
 use crate::coordinator::Coordinator;
+use crate::coordinator::links::Links;
 use crate::health::{Member, Survey};
 use crate::leadership;
-use crate::links::Links;
 use crate::stream::Router;
 
 /// A peer that doesn't respond within this time counts as unreachable. Clients wait twice as long for the whole status.

@@ -16,6 +16,7 @@ mod health;
 pub(crate) mod http;
 mod input;
 mod openapi;
+mod openapi_schemas;
 pub(crate) mod operations;
 mod simple;
 mod sse;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::coordinator::Coordinator;
+use super::Coordinator;
 
 /// More than a jumbo frame.
 const PADDING_BYTES: usize = 10_000;

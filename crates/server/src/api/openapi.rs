@@ -1,12 +1,10 @@
 //! Describes the HTTP API in OpenAPI 3.1. The paths come from the table of operations, and everything else from the protos.
 
-mod schemas;
-
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
 
-use self::schemas::{Direction, Schemas, described};
+use super::openapi_schemas::{Direction, Schemas, described};
 use super::operations::http_operations;
 use super::table::HttpOperation;
 

@@ -38,9 +38,10 @@ def test_error_names_the_field(cluster):
 
 def test_refusal_before_the_body_says_that_the_connection_ends(cluster):
     with contextlib.closing(cluster.connect(0)) as connection:
-        connection.request("POST", "/v1/get_status", "{}", cluster.headers())
-        with connection.getresponse() as response:
-            assert response.read() and not response.will_close
+        for method, body in [("POST", "{}"), ("GET", None)]:
+            connection.request(method, "/v1/get_status", body, cluster.headers())
+            with connection.getresponse() as response:
+                assert response.read() and not response.will_close
         connection.request("POST", "/v1/get_status", headers=cluster.headers("wrong") | {"Content-Length": "2"})
         response = connection.getresponse()
         assert response.status == 401 and response.will_close

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Version, header};
 use axum::middleware::Next;
@@ -14,7 +14,12 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 
 pub(super) async fn announce_close(request: Request, next: Next) -> Response {
-    if request.version() >= Version::HTTP_2 || request.body().is_end_stream() {
+    let headers = request.headers();
+    let has_body = || {
+        headers.contains_key(header::TRANSFER_ENCODING)
+            || headers.get(header::CONTENT_LENGTH).is_some_and(|length| length != "0")
+    };
+    if request.version() >= Version::HTTP_2 || !has_body() {
         return next.run(request).await;
     }
     let was_read = Arc::new(AtomicBool::new(false));

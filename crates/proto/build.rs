@@ -18,6 +18,9 @@ const CLIENT_PACKAGE: &str = "palisade.v1";
 const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
+/// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
+const OPTIONAL_RPCS: [&str; 2] = ["Batch", "Poll"];
+
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 2] = ["key", "access_token"];
 
@@ -44,7 +47,25 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     builder.compile_fds(descriptors)?;
+    let client_code = out.join(format!("{CLIENT_PACKAGE}.rs"));
+    fs::write(&client_code, with_default_methods(fs::read_to_string(&client_code)?)?)?;
     Ok(())
+}
+
+/// Gives the methods in [`OPTIONAL_RPCS`] a body in the trait of their service. tonic's own option for this would also remove the
+/// types of the streams from the trait.
+fn with_default_methods(mut code: String) -> Result<String, String> {
+    for rpc in OPTIONAL_RPCS {
+        let argument = format!("request: tonic::Request<super::{rpc}Request>,");
+        let result = format!(") -> std::result::Result<tonic::Response<super::{rpc}Response>, tonic::Status>");
+        let declaration = format!("{argument}\n        {result};");
+        if !code.contains(&declaration) {
+            return Err(format!("the generated code doesn't declare the method for {rpc}"));
+        }
+        let body = format!("{{ Err(tonic::Status::unimplemented(\"this server has no {rpc}\")) }}");
+        code = code.replace(&declaration, &format!("_{argument}{result} {body}"));
+    }
+    Ok(code)
 }
 
 fn client_messages(descriptors: &FileDescriptorSet) -> impl Iterator<Item = &DescriptorProto> {

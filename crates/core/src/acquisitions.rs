@@ -105,6 +105,21 @@ impl Acquisitions {
         self.in_order().map(|(number, stored)| (number, stored.ok()))
     }
 
+    /// Returns whether an acquisition holds a lock.
+    pub fn holds_any(&self) -> bool {
+        !self.plain.is_empty() || self.full.values().any(|full| !full.held().is_empty())
+    }
+
+    /// Returns the holders that had to wait, and got their grant after the entry `after`.
+    pub fn granted_later(&self, after: LogIndex) -> impl Iterator<Item = RequestNumber> {
+        let plain = self.plain.iter().filter(move |(_, hold)| hold.entries_waited > 0 && hold.grant > after);
+        let full = self.full.iter().filter(move |(_, full)| match full.state {
+            AcquisitionState::Holding { grant, .. } => grant > full.arrived && grant > after,
+            AcquisitionState::Waiting => false,
+        });
+        plain.map(|(number, _)| *number).chain(full.map(|(number, _)| *number))
+    }
+
     /// Merges both maps by request number. `Ok` is an acquisition that is stored in full, `Err` a plain hold.
     fn in_order(&self) -> impl Iterator<Item = (RequestNumber, Result<&Acquisition, &CompactHold>)> {
         let (mut plain, mut full) = (self.plain.iter().peekable(), self.full.iter().peekable());

@@ -53,14 +53,18 @@ pub fn problem(error: &v1::Error) -> Value {
     drop_empty(&mut problem);
     let Some(fields) = problem.as_object_mut() else { return problem };
     fields.remove("name");
-    let row = ErrorName::parse(&error.name).map(ErrorName::row);
     let detail = fields.remove("message").unwrap_or_default();
     fields.insert("type".to_owned(), format!("urn:palisade:error:{}", error.name).into());
     fields.insert("title".to_owned(), error.name.as_str().into());
     fields.insert("status".to_owned(), error_code(&error.name).1.into());
     fields.insert("detail".to_owned(), detail);
-    fields.insert("advice".to_owned(), row.map(|row| row.advice.replace(['*', '`'], "")).into());
+    fields.insert("advice".to_owned(), advice(error).into());
     problem
+}
+
+/// Returns what to do about an error, as plain text.
+pub fn advice(error: &v1::Error) -> Option<String> {
+    ErrorName::parse(&error.name).map(|name| name.row().advice.replace(['*', '`'], ""))
 }
 
 /// Removes the fields that are `null`, `false`, 0, `""` or an empty list, also from nested objects.

@@ -33,6 +33,7 @@ mod lease;
 mod lock_view;
 mod members;
 mod metrics;
+mod news;
 mod node;
 mod observer;
 mod overlaps;

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use palisade_core::access::{Caller, Denial, Target};
 use palisade_core::command::Envelope;
 use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
-use palisade_core::ids::LockName;
+use palisade_core::ids::{LockName, SessionId};
 use palisade_core::reply::{Applied, Deadlock, EndReason, EntryMeta};
 use palisade_core::rights::Verb;
 use palisade_core::table::LockTable;
@@ -24,7 +24,7 @@ use crate::watches::Watches;
 /// Passes each applied entry on, in this order:
 ///
 /// 1. to the audit log, the watches, and `state_check`, which compares the lock tables of the nodes
-/// 2. to the lease clock; on a follower, the clock only records when the entry was applied
+/// 2. to the lease clock, which on a follower only records when the entry was applied, and to the waiting polls
 /// 3. on the leader only, to the affected clients, for example a waiter that was granted its lock
 ///
 /// The lock table is locked during all three steps. So a client that binds a session to a stream misses no grant: the response to
@@ -70,6 +70,7 @@ impl Observer for ApplyObserver {
         self.state_check.applied(table);
         let Some(coordinator) = self.coordinator.get() else { return };
         coordinator.clock.lock().applied(coordinator.host.clock.now(), at, applied, table);
+        coordinator.news.applied(at.index, &applied.events);
         if applied.events.contains(&Event::Cluster(ClusterEvent::AccessChanged)) {
             coordinator.last_seen.lock().retain(|principal, _| table.accounts().contains_key(principal));
             coordinator.access_changes.send_replace(());
@@ -85,6 +86,7 @@ impl Observer for ApplyObserver {
             if let Event::Session(SessionEvent::Ended { session, ended }) = event
                 && coordinator.process_health.forget(*session)
                 && *ended == EndReason::Expired
+                && ends_a_hold(&applied.events, *session)
             {
                 coordinator.metrics.session_expirations_with_locks.inc();
             }
@@ -102,10 +104,18 @@ impl Observer for ApplyObserver {
         if let Some(coordinator) = self.coordinator.get() {
             coordinator.metrics.snapshots_installed.inc();
             coordinator.access_changes.send_replace(());
+            coordinator.news.installed(table.header().applied);
             coordinator.clock.lock().installed(coordinator.host.clock.now(), table.header().applied);
         }
         tracing::info!(index = table.header().applied.0, "replaced the lock table by a snapshot");
     }
+}
+
+/// A client may have released its last lock after its last report, and exited without closing the session.
+fn ends_a_hold(events: &[Event], session: SessionId) -> bool {
+    events.iter().any(|event| {
+        matches!(event, Event::Lock(LockEvent::HoldEnded { acquisition, .. }) if acquisition.session == session)
+    })
 }
 
 /// Sends an event to the client that it concerns. Only the leader does this. `index` is the entry's log index plus the token

@@ -1,5 +1,6 @@
 //! Tests what a node serves over HTTP: the API, health checks, metrics and the console.
 
+mod batches;
 mod console_api;
 mod health;
 mod http;

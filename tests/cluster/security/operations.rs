@@ -152,6 +152,9 @@ async fn check_node_operations(matrix: &mut Matrix) {
     let (lock, prefix) = (json!({ "lock": "orders/1" }), json!({ "prefix": "orders/" }));
     matrix.check::<v1::LockRequest>("Lock", None, "acquire", lock.clone()).await;
     matrix.check::<v1::RenewRequest>("Renew", None, ANY, json!({ "key": new_key() })).await;
+    let opening = json!({ "key": new_key(), "ttl_ms": 2_000_000_000 });
+    matrix.check::<v1::BatchRequest>("Batch", None, "acquire foreign", opening).await;
+    matrix.check::<v1::PollRequest>("Poll", None, ANY, json!({ "key": new_key() })).await;
     matrix.check::<v1::GetFloorRequest>("GetFloor", None, "fence", lock.clone()).await;
     matrix.check::<v1::GetKeysRequest>("GetKeys", None, PUBLIC, json!({})).await;
     matrix.check::<v1::GetStatusRequest>("GetStatus", None, ANY, json!({ "local": true })).await;

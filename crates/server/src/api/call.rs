@@ -21,7 +21,7 @@ const TAG: u64 = 1;
 /// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
 pub(super) const WAIT_GRACE: Duration = Duration::from_secs(5);
 /// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
-const RESPONSE_WAIT: Duration = Duration::from_secs(30);
+pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(30);
 
 pub(crate) struct CallResponse {
     pub(crate) result: response::Result,
@@ -43,7 +43,7 @@ impl Api {
         op: Op,
         return_queued_after: Option<Duration>,
     ) -> Result<CallResponse, v1::Error> {
-        let limit = if matches!(op, Op::KeepAlive(_)) { &self.keepalives } else { &self.calls };
+        let limit = if matches!(op, Op::KeepAlive(_) | Op::Poll(_)) { &self.keepalives } else { &self.calls };
         let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
         // `true` opens the stream for a unary call, so it gets only the events of its own acquisition.
         let stream = self.router.open(&self.coordinator, caller.clone(), true);

@@ -3,6 +3,8 @@
 //! `POST /v1/<operation>` takes the request message of an operation as JSON. Operations that only read also accept `GET` with a
 //! query string. The other paths serve health checks, metrics, the web console and the public keys.
 
+use std::any::Any;
+
 use axum::Router as Routes;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Request, State};
@@ -13,7 +15,7 @@ use axum::routing::{any, get};
 use palisade_proto::convert::error_code;
 use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::input::Input;
 use super::{Api, authenticate, client_of, console, openapi, operations, sse, unread_body};
@@ -78,12 +80,28 @@ async fn check_request(State(api): State<Api>, request: Request, next: Next) -> 
     }
     let client = client_of(request.extensions());
     let is_report = path.ends_with("/ReportRejections") || path.ends_with("/report_rejections");
-    let admitted =
-        api.admit(client, 1).and_then(|()| if is_report { api.admit_reports(client, 1) } else { Ok(()) });
+    let admitted = match path {
+        "/v1/poll" | "/palisade.v1.LockService/Poll" => {
+            api.count_against(&api.poll_rates, "polls", client, 1)
+        }
+        _ => api.admit(client, 1),
+    };
+    let admitted = admitted
+        .and_then(|()| if is_report { api.admit_reports(client, 1) } else { Ok(()) })
+        .and_then(|()| check_cluster(&api, request.headers()));
     match admitted {
         Ok(()) => api.with_token_base(next.run(request).await),
         Err(error) if is_grpc => error::status(&error).into_http(),
         Err(error) => problem(&error),
+    }
+}
+
+/// Fails if a request is meant for another cluster. A client sends this header to the addresses that it has learned, because
+/// behind NAT or in a container they can lead elsewhere.
+fn check_cluster(api: &Api, headers: &HeaderMap) -> Result<(), v1::Error> {
+    match headers.get(palisade_proto::TOKEN_BASE_HEADER) {
+        Some(expected) if *expected != HeaderValue::from(api.token_base()) => Err(error::other_cluster()),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -103,10 +121,14 @@ fn unknown_call(method: &Method, path: &str) -> v1::Error {
 }
 
 /// Returns the response of an operation as JSON.
-pub(super) async fn json<T: Serialize>(
+pub(super) async fn json<T: Serialize + 'static>(
     run: impl Future<Output = Result<T, v1::Error>>,
-) -> Result<Value, v1::Error> {
-    serde_json::to_value(run.await?).map_err(|_| error::internal("the response can't be written as JSON"))
+) -> Result<Response, v1::Error> {
+    let response = run.await?;
+    // Status 202 tells a caller of `lock` with `poll` that it is still in the queue, and must call again.
+    let lock = (&response as &dyn Any).downcast_ref::<v1::LockResponse>();
+    let is_queued = lock.is_some_and(|lock| lock.queue_position > 0);
+    Ok(document(if is_queued { StatusCode::ACCEPTED } else { StatusCode::OK }, JSON, &response))
 }
 
 /// Handles `/v1/<operation>`.
@@ -131,13 +153,7 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
         _ => return problem(&unknown_call(&head.method, head.uri.path())),
     };
     match operations::call_json(&api, &head.extensions, &operation, input).await {
-        Some(Ok(response)) => {
-            // Status 202 tells a caller of `lock` with `poll` that it is still in the queue, and must call again.
-            let is_queued =
-                response.get("queue_position").is_some_and(|position| position.as_u64() > Some(0));
-            let status = if is_queued { StatusCode::ACCEPTED } else { StatusCode::OK };
-            document(status, JSON, &response)
-        }
+        Some(Ok(response)) => response,
         Some(Err(error)) => problem(&error),
         None => problem(&unknown_call(&head.method, head.uri.path())),
     }
@@ -159,10 +175,13 @@ async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::b
 }
 
 /// Returns a response with a JSON body.
-fn document(status: StatusCode, content_type: HeaderValue, document: &Value) -> Response {
+fn document(status: StatusCode, content_type: HeaderValue, document: &impl Serialize) -> Response {
+    let Ok(text) = serde_json::to_string(document) else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
     // Forbid caching. Otherwise a browser could store on its disk what the console has read.
     let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    (status, [(header::CONTENT_TYPE, content_type), no_store], document.to_string() + "\n").into_response()
+    (status, [(header::CONTENT_TYPE, content_type), no_store], text + "\n").into_response()
 }
 
 /// Returns an error as a problem document (RFC 9457).

@@ -7,9 +7,11 @@
 //! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
 //! stream, with any number of requests. A unary call becomes a frame with one request ([`call`]), so both take the same path to
 //! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
+//! The client libraries that use HTTP call [`batch`] and [`poll`].
 
 mod access;
 mod authenticate;
+mod batch;
 mod call;
 mod console;
 mod health;
@@ -18,6 +20,7 @@ mod input;
 mod openapi;
 mod openapi_schemas;
 pub(crate) mod operations;
+mod poll;
 mod simple;
 mod sse;
 mod stream;
@@ -56,6 +59,8 @@ pub(crate) struct Api {
     calls: Arc<Semaphore>,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
     keepalives: Arc<Semaphore>,
+    /// Limits the polls that wait for news.
+    polls: Arc<Semaphore>,
     /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts
     /// share its result.
     survey: Arc<parking_lot::Mutex<Option<health::SharedSurvey>>>,
@@ -64,6 +69,8 @@ pub(crate) struct Api {
     last_catch_up: Arc<Mutex<Option<Instant>>>,
     /// Limits the requests per second from each client address.
     request_rates: Arc<Rates>,
+    /// Limits the polls per second from each client address. They have their own limit, so that other calls can't cost a lease.
+    poll_rates: Arc<Rates>,
     /// Limits the `report_rejections` requests per second from each client address.
     report_rates: Arc<Rates>,
 }
@@ -76,9 +83,11 @@ impl Api {
             router,
             calls: Arc::new(Semaphore::new(limits.calls_max)),
             keepalives: Arc::new(Semaphore::new(limits.calls_max)),
+            polls: Arc::new(Semaphore::new(limits.connections_max)),
             survey: Arc::default(),
             last_catch_up: Arc::default(),
             request_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
+            poll_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
             report_rates: Arc::new(Rates::new(limits.reports_per_second)),
         }
     }
@@ -102,9 +111,18 @@ impl Api {
     /// Adds the token base to a response as a header. Each bootstrap chooses a new token base, so a client can see from this
     /// header that the cluster was created again, and that its locks are gone.
     fn with_token_base(&self, mut response: Response) -> Response {
-        let token_base = self.coordinator.replica.read(|table| table.header().token_base.get());
-        response.headers_mut().insert(palisade_proto::TOKEN_BASE_HEADER, token_base.into());
+        response.headers_mut().insert(palisade_proto::TOKEN_BASE_HEADER, self.token_base().into());
         response
+    }
+
+    fn token_base(&self) -> u64 {
+        self.coordinator.replica.read(|table| table.header().token_base.get())
+    }
+
+    /// Returns the addresses that clients learn from `batch` and `poll`.
+    fn addresses(&self) -> Option<v1::Addresses> {
+        let v1::Leader { client_address, members, token_base, .. } = self.router.leader();
+        (!members.is_empty()).then_some(v1::Addresses { leader: client_address, members, token_base })
     }
 
     /// Counts `count` requests against the rate limit of a client address. Above the limit, the error says when to retry.

@@ -27,7 +27,6 @@ use palisade_proto::convert::{self, access, admin, lock};
 use palisade_proto::v1::lock_service_server::LockService;
 use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
 use palisade_raft::Proposal;
-use serde_json::Value;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::access::Access::{self, Acquire, Anyone, Session, To};
@@ -36,7 +35,7 @@ use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
 use super::table::{HttpOperation, Load, Operation, operations, reply};
-use super::{Api, simple, stream};
+use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::{error, watches};
 
@@ -50,6 +49,10 @@ operations! {
         }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
             access: Session(&m.key), load: Always, repeatable: true, run: call.keep_alive(m),
+        }
+        // Clients call `poll` in the section `node`, which sends this request for a renewal, or when the session has news.
+        poll_at_leader: Poll(call, m: PollRequest) {
+            access: Session(&m.key), load: Always, repeatable: true, run: call.poll(m),
         }
         close_session: CloseSession(call, m: CloseSessionRequest) -> CloseSessionResponse {
             access: Session(&m.key), load: WorkUnderWay, repeatable: true,
@@ -210,6 +213,13 @@ operations! {
         }
         renew(api, caller, m: RenewRequest) -> RenewResponse {
             access: Session(&m.key), run: simple::renew(api, caller, m),
+        }
+        // The leader checks the rights for each request in the batch.
+        batch(api, caller, m: BatchRequest) -> BatchResponse {
+            access: Session(&m.key), run: batch::batch(api, caller, m),
+        }
+        poll(api, caller, m: PollRequest) -> PollResponse {
+            access: Session(&m.key), run: poll::poll(api, caller, m),
         }
         check(api, caller, m: CheckRequest) -> CheckResponse {
             access: To(Observe, Unsigned(&m.items)), run: api.check_sequencers(caller, m),

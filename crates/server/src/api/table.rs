@@ -170,7 +170,7 @@ macro_rules! operations {
             extensions: &Extensions,
             name: &str,
             input: Input<'_>,
-        ) -> Option<Result<Value, v1::Error>> {
+        ) -> Option<Result<axum::response::Response, v1::Error>> {
             Some(match name {
                 $($(stringify!($name) => json::<v1::$Response>(async {
                     let op = Op::$Op(input.read::<v1::$Request>()?);

@@ -19,6 +19,7 @@ mod history;
 pub(crate) mod links;
 mod lists;
 mod nodes;
+mod poll;
 mod principals;
 mod reads;
 mod rejections;
@@ -43,6 +44,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 pub(crate) use authorize::Authenticated;
 pub use backup::{BackupSource, backup_page};
 pub(crate) use client_stream::ClientStream;
+pub(crate) use poll::log_index;
 pub(crate) use requests::Call;
 
 use self::links::Links;
@@ -55,6 +57,7 @@ use crate::leadership_checks::LeadershipChecks;
 use crate::lease::LeaseClock;
 use crate::members::Progress;
 use crate::metrics::Metrics;
+use crate::news::News;
 use crate::process_health::ProcessHealth;
 use crate::rejections::Rejections;
 use crate::shares::Shares;
@@ -90,6 +93,7 @@ pub(crate) struct Coordinator {
     pub(crate) verifier: SequencerVerifier,
     pub(crate) event_routes: EventRoutes,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) news: News,
     pub(crate) audit: Arc<Audit>,
     /// Notified when credentials or rights may have changed.
     pub(crate) access_changes: watch::Sender<()>,
@@ -155,6 +159,7 @@ impl Coordinator {
             verifier: SequencerVerifier::new(CACHED_SEQUENCERS),
             event_routes: EventRoutes::default(),
             watches,
+            news: News::default(),
             audit,
             access_changes: watch::Sender::new(()),
             has_caught_up: AtomicBool::new(false),

@@ -6,7 +6,7 @@
 //! collects the results of the check and of these log entries.
 //!
 //! A keepalive arrives in one of two forms. A frame (one message of a client stream) can have a keepalive for many sessions.
-//! The request `keep_alive`, which unary calls use, renews only the session of its caller.
+//! The requests `keep_alive` and `poll`, which unary calls use, renew only the session of their caller.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +55,8 @@ struct UnaryRenewal {
     session: SessionId,
     /// The request number of an acquisition that must still hold its locks, or else the call fails. 0 turns this check off.
     number: u64,
+    /// For `poll`: the response has the session's news after this index.
+    news_after: Option<u64>,
 }
 
 struct Results {
@@ -68,9 +70,28 @@ struct Results {
 impl Call<'_> {
     /// Renews the caller's session.
     pub(crate) fn keep_alive(&self, request: &v1::KeepAliveRequest) -> Option<Proposal> {
-        let unary = UnaryRenewal { tag: self.tag, session: self.session, number: request.number };
+        let unary =
+            UnaryRenewal { tag: self.tag, session: self.session, number: request.number, news_after: None };
         let renew = v1::RenewSessions { sessions: vec![self.session.0], ..v1::RenewSessions::default() };
         self.coordinator.renew_for(self.stream, renew, self.received, Some(unary)).pop()
+    }
+
+    /// Renews the caller's session, and responds with its news. So a renewal never extends the lease of a broken hold.
+    pub(super) fn renew_with_news(&self, request: &v1::PollRequest) -> Option<Proposal> {
+        let (coordinator, session) = (self.coordinator, self.session);
+        let unary = UnaryRenewal { tag: self.tag, session, number: 0, news_after: Some(request.after) };
+        let is_working = coordinator
+            .replica
+            .read(|table| table.session(session).is_some_and(|live| live.acquisitions.holds_any()));
+        let health = v1::ProcessHealthReport {
+            pause_longest_ms: request.pause_ms,
+            pause_total_ms: request.pause_ms,
+            working: is_working.then_some(session.0).into_iter().collect(),
+            remaining_ms: request.remaining_ms.into_iter().collect(),
+            ..v1::ProcessHealthReport::default()
+        };
+        let renew = v1::RenewSessions { number: 0, sessions: vec![session.0], health: Some(health) };
+        coordinator.renew_for(self.stream, renew, self.received, Some(unary)).pop()
     }
 }
 
@@ -122,9 +143,9 @@ impl Coordinator {
         if !stream.begin_renew() {
             return refuse(error::overloaded());
         }
-        // A client on a stream reports the pauses of its process with each keepalive. A unary keepalive has no such report, so
-        // the metric uses the time by which it is late as an estimate.
-        if let Some(late) = request.and_then(|unary| self.clock.lock().lateness(unary.session, received)) {
+        // Without a report of the client's pauses, the metric uses the time by which the keepalive is late as an estimate.
+        let unreported = request.filter(|_| renew.health.is_none());
+        if let Some(late) = unreported.and_then(|unary| self.clock.lock().lateness(unary.session, received)) {
             self.metrics.holder_pause_ratio.observe(late);
         }
         let (short, long) = self.begin_renewals(stream, &renew, received);
@@ -157,7 +178,9 @@ impl Coordinator {
         request: Option<UnaryRenewal>,
         renewed: v1::SessionsRenewed,
     ) {
-        let Some(UnaryRenewal { tag, session, number }) = request else { return stream.renewed(renewed) };
+        let Some(UnaryRenewal { tag, session, number, news_after }) = request else {
+            return stream.renewed(renewed);
+        };
         let result = match renewed.error {
             Some(error) => Err(error),
             None => self.replica.read(|table| {
@@ -179,17 +202,19 @@ impl Coordinator {
                         convert::refusal::refusal(&refusal)
                     })?;
                 }
-                Ok(Duration::from_millis(live.ttl.0))
+                let ttl = Duration::from_millis(live.ttl.0);
+                let (safe_ms, renew_ms) = (millis(lease::safe_for(ttl)), millis(lease::renew_after(ttl)));
+                Ok(match news_after {
+                    None => v1::response::Result::KeepAlive(v1::KeepAliveResponse { safe_ms, renew_ms }),
+                    Some(after) => {
+                        let news = self.news_of(table, session, after)?;
+                        v1::response::Result::Poll(v1::PollResponse { safe_ms, renew_ms, ..news })
+                    }
+                })
             }),
         };
         let renewed = result.is_ok();
-        let result = match result {
-            Ok(ttl) => v1::response::Result::KeepAlive(v1::KeepAliveResponse {
-                safe_ms: millis(lease::safe_for(ttl)),
-                renew_ms: millis(lease::renew_after(ttl)),
-            }),
-            Err(error) => v1::response::Result::Error(error),
-        };
+        let result = result.unwrap_or_else(v1::response::Result::Error);
         stream.answer(v1::Response { tag, session: session.0, index: 0, renewed, result: Some(result) });
     }
 

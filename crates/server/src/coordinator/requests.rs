@@ -76,7 +76,7 @@ impl Coordinator {
             return None;
         }
         let call = Call { coordinator: self, stream, tag, session, received };
-        let checked = op.ok_or_else(|| error::bad_argument("the request has no operation")).and_then(|op| {
+        let checked = op.ok_or_else(error::no_operation).and_then(|op| {
             let session = call.check_request(&op)?;
             Ok((op, session))
         });
@@ -113,8 +113,8 @@ impl Call<'_> {
             return Err(error::not_leader());
         }
         // Holders can keep their sessions at a stalled leader, because that needs no log entry.
-        let is_stalled = coordinator.stall.is_stalled() && !matches!(op, Op::KeepAlive(_) | Op::Bind(_));
-        if !coordinator.has_quorum() || is_stalled {
+        let keeps_session = matches!(op, Op::KeepAlive(_) | Op::Bind(_) | Op::Poll(_));
+        if !coordinator.has_quorum() || (coordinator.stall.is_stalled() && !keeps_session) {
             return Err(error::no_quorum());
         }
         let operation = Operation::of(op);

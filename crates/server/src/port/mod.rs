@@ -98,6 +98,7 @@ fn classify(path: &str) -> Counted {
         "Stream" => Counted::Stream,
         "Watch" | "WatchFloors" | "/v1/watch" => Counted::Watch,
         "KeepAlive" | "Renew" | "/v1/keep_alive" | "/v1/renew" => Counted::Keepalive,
+        "Poll" | "/v1/poll" => Counted::Poll,
         // Keepalives have their own limit, so that calls that wait for locks can't crowd them out. Scrapes of the metrics need
         // the same protection.
         "/metrics" => Counted::Keepalive,
@@ -129,6 +130,7 @@ pub(crate) fn admit(
             let max = config.watch.streams_max;
             share.take(Counted::Watch, max).ok_or_else(|| error::watches_full(share.part_of(max)))?
         }
+        Counted::Poll => take(Counted::Poll, config.api_limits.connections_max, "polls")?,
         counted @ (Counted::Call | Counted::Keepalive | Counted::Connection | Counted::List) => {
             take(counted, config.api_limits.calls_max, "calls")?
         }

@@ -1,0 +1,105 @@
+//! Implements `poll`, with which a client renews its session, or waits for the news of all its acquisitions.
+//!
+//! The call waits at the node that got it, and asks the leader once there is news (`coordinator/poll.rs`). A call that waits never
+//! renews the lease. Otherwise it would extend the lease of a client that has frozen meanwhile.
+
+use std::time::Duration;
+
+use palisade_core::access::Caller;
+use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Api;
+use crate::coordinator::{Coordinator, log_index};
+use crate::error;
+use crate::news::Latest;
+
+const WAIT_MS_MAX: u64 = 60_000;
+/// How often a waiting call checks that this node reaches a leader. It fails at the second check in a row that finds none, so
+/// that an election doesn't make all clients reconnect.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a call waits at a time if this node hasn't applied the opening of the session yet.
+const BEHIND_WAIT: Duration = Duration::from_millis(50);
+
+/// What this node knows of a session.
+enum Known {
+    /// The leader has news, or the reason why there is no such session.
+    Ask,
+    Quiet(watch::Receiver<Latest>),
+    Behind,
+}
+
+pub(super) async fn poll(
+    api: &Api,
+    caller: &Caller,
+    request: v1::PollRequest,
+) -> Result<v1::PollResponse, v1::Error> {
+    if request.wait_ms > WAIT_MS_MAX {
+        let text = format!("wait_ms must be at most {WAIT_MS_MAX}, but is {}", request.wait_ms);
+        return Err(error::bad_argument(text));
+    }
+    let response = if request.wait_ms == 0 || wait_for_news(api, caller, &request).await? {
+        ask_leader(api, caller, request).await?
+    } else {
+        v1::PollResponse { index: request.after, ..v1::PollResponse::default() }
+    };
+    Ok(v1::PollResponse { addresses: api.addresses(), ..response })
+}
+
+pub(super) async fn ask_leader(
+    api: &Api,
+    caller: &Caller,
+    request: v1::PollRequest,
+) -> Result<v1::PollResponse, v1::Error> {
+    match api.call(caller, Op::Poll(request), None).await {
+        Ok(answer) => match answer.result {
+            ResponseBody::Poll(response) => Ok(response),
+            _ => Err(error::internal("the response belongs to another operation")),
+        },
+        Err(error) if error == error::no_operation() => Err(error::leader_too_old()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns false if the wait has ended without news.
+async fn wait_for_news(api: &Api, caller: &Caller, request: &v1::PollRequest) -> Result<bool, v1::Error> {
+    let _permit = api.polls.try_acquire().map_err(|_| error::overloaded())?;
+    let end = Instant::now() + Duration::from_millis(request.wait_ms);
+    let mut leader_seen = Instant::now();
+    loop {
+        let (known, now) = (look_up(&api.coordinator, caller, request), Instant::now());
+        if api.router.reaches_leader(&api.coordinator) {
+            leader_seen = now;
+        } else if now > leader_seen + CHECK_INTERVAL * 3 / 2 {
+            return Err(error::no_quorum());
+        }
+        match known {
+            Known::Ask => return Ok(true),
+            Known::Quiet(_) if now >= end => return Ok(false),
+            Known::Behind if now >= end => return Err(error::behind()),
+            Known::Quiet(mut news) => drop(timeout(CHECK_INTERVAL.min(end - now), news.changed()).await),
+            Known::Behind => sleep(BEHIND_WAIT).await,
+        }
+    }
+}
+
+fn look_up(coordinator: &Coordinator, caller: &Caller, request: &v1::PollRequest) -> Known {
+    coordinator.replica.read(|table| {
+        let after = log_index(table, request.after);
+        match Coordinator::find_session(table, &request.key) {
+            Some((id, session))
+                if session.principal == caller.principal && table.rights_of(caller).is_some() =>
+            {
+                let latest = coordinator.latest_news(table, id, session);
+                if latest.grant.max(latest.end) > after {
+                    Known::Ask
+                } else {
+                    Known::Quiet(coordinator.news.subscribe(id))
+                }
+            }
+            None if after > table.header().applied => Known::Behind,
+            Some(_) | None => Known::Ask,
+        }
+    })
+}

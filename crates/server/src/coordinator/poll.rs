@@ -1,0 +1,97 @@
+//! Reads the news of a session at the leader (`news.rs`), for the call `poll`.
+//!
+//! The response comes from the lock table, so a repeated call misses nothing. Only the leader may tell a client of a grant,
+//! because it skips the lock-delay for grants that nobody was told of (`lease/unnotified.rs`).
+
+use palisade_core::ids::{AcquisitionId, LogIndex, RequestNumber, SessionId};
+use palisade_core::session::Session;
+use palisade_core::table::LockTable;
+use palisade_proto::convert;
+use palisade_proto::v1::{self, response};
+use palisade_raft::Proposal;
+
+use super::bind::hash_key;
+use super::{Call, Coordinator};
+use crate::news::Latest;
+use crate::signer;
+
+/// Maximum number of grants in one response. They are signed while the lock table is locked.
+const GRANTS_MAX: usize = 256;
+
+impl Call<'_> {
+    pub(crate) fn poll(&self, request: &v1::PollRequest) -> Option<Proposal> {
+        if request.wait_ms == 0 {
+            return self.renew_with_news(request);
+        }
+        let coordinator = self.coordinator;
+        let news = coordinator
+            .read_for(self.stream, |table| coordinator.news_of(table, self.session, request.after));
+        match news {
+            Ok(Ok(news)) => self.answer(response::Result::Poll(news)),
+            Ok(Err(error)) | Err(error) => self.fail(error),
+        }
+    }
+}
+
+impl Coordinator {
+    /// Returns the news of a session after the public index `after`. Call it only for a response to the session's client.
+    pub(super) fn news_of(
+        &self,
+        table: &LockTable,
+        id: SessionId,
+        after: u64,
+    ) -> Result<v1::PollResponse, v1::Error> {
+        let session = table.session(id).ok_or_else(|| convert::refusal::refusal(&table.session_error(id)))?;
+        self.note_client_learns_holds(table, id)?;
+        let (latest, after) = (self.latest_news(table, id, session), log_index(table, after));
+        let index = table.header().token_base.at(table.header().applied);
+        let mut response = v1::PollResponse { index, ..v1::PollResponse::default() };
+        if latest.end > after {
+            let numbers = session.acquisitions.iter_full().map(|(number, _)| number.0).collect();
+            response.active = Some(v1::ActiveNumbers { numbers });
+        }
+        if latest.grant > after {
+            let mut numbers = session.acquisitions.granted_later(after);
+            let grants = numbers.by_ref().take(GRANTS_MAX);
+            response.granted =
+                grants.filter_map(|number| self.signed_grant(table, id, number, index)).collect();
+            response.also_granted = numbers.map(|number| number.0).collect();
+        }
+        Ok(response)
+    }
+
+    /// The opening counts as an end. The key may have had an earlier session, whose waits the client still counts on.
+    pub(crate) fn latest_news(&self, table: &LockTable, id: SessionId, session: &Session) -> Latest {
+        let latest = self.news.latest(table, id);
+        Latest { end: latest.end.max(session.opened), ..latest }
+    }
+
+    /// Returns the live session of a key, if this node has it.
+    pub(crate) fn find_session<'a>(table: &'a LockTable, key: &str) -> Option<(SessionId, &'a Session)> {
+        let id = table.session_of_key(&hash_key(key).ok()?)?;
+        Some((id, table.session(id)?))
+    }
+
+    fn signed_grant(
+        &self,
+        table: &LockTable,
+        session: SessionId,
+        number: RequestNumber,
+        index: u64,
+    ) -> Option<v1::BatchGrant> {
+        let held = signer::sequencers(table, AcquisitionId { session, number }).into_iter().next()?;
+        let sequencer = self.keyring.key().map(|key| key.signer().sign(&held)).unwrap_or_default();
+        Some(v1::BatchGrant {
+            number: number.0,
+            index,
+            token: held.token.get(),
+            slot: held.slot.0,
+            sequencer,
+        })
+    }
+}
+
+/// Returns the log index of an index as clients see it.
+pub(crate) fn log_index(table: &LockTable, public: u64) -> LogIndex {
+    LogIndex(public.saturating_sub(table.header().token_base.get()))
+}

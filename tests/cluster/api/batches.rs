@@ -1,0 +1,171 @@
+//! Tests the calls `batch` and `poll`. clients/conformance tests them through the clients.
+
+use std::time::Duration;
+
+use palisade_testkit::live::{Http, HttpClient, Live, eventually, merged, new_key};
+use serde_json::{Value, json};
+
+const TTL_MS: u64 = 60_000;
+
+/// A session at one node.
+struct Session {
+    http: HttpClient,
+    key: String,
+}
+
+impl Session {
+    fn at(live: &Live, node: usize) -> Self {
+        Self { http: live.http(node), key: new_key() }
+    }
+
+    /// Repeats a call until it gets a response that isn't a temporary error.
+    async fn call(&self, operation: &str, fields: Value) -> Http {
+        let body = merged(json!({ "key": self.key }), &fields);
+        eventually("a final response", async || {
+            let response = self.http.post(&format!("/v1/{operation}"), &body).await?;
+            (response.status != 429 && response.status < 500).then_some(response)
+        })
+        .await
+    }
+
+    /// Opens the session with requests for these locks, whose numbers start with 1.
+    async fn open(&self, ttl_ms: u64, locks: &[&str]) -> Value {
+        let acquire: Vec<Value> = locks
+            .iter()
+            .zip(1..)
+            .map(|(lock, number)| json!({ "number": number, "lock": lock, "wait": true }))
+            .collect();
+        self.call("batch", json!({ "ttl_ms": ttl_ms, "acquire": acquire })).await.json()
+    }
+
+    async fn poll(&self, after: &Value, wait_ms: u64) -> Value {
+        self.call("poll", json!({ "after": after, "wait_ms": wait_ms })).await.json()
+    }
+}
+
+async fn read(live: &Live, operation: &str, body: Value) -> Value {
+    let path = format!("/v1/{operation}");
+    eventually(operation, async || live.http(0).post(&path, &body).await.filter(|it| it.status == 200))
+        .await
+        .json()
+}
+
+fn numbers(list: &Value) -> Vec<u64> {
+    list.as_array().unwrap().iter().map(|item| item["number"].as_u64().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_request_has_its_result_also_when_repeated() {
+    let live = Live::start(3).await;
+    let session = Session::at(&live, live.followers().await[0]);
+    let first = session.open(TTL_MS, &["a", "a", "", "b"]).await;
+    let again = session.open(TTL_MS, &["a", "a", "", "b"]).await;
+    for response in [&first, &again] {
+        let lists = ["granted", "queued", "failed"].map(|list| numbers(&response[list]));
+        assert_eq!(lists, [vec![1, 4], vec![2], vec![3]], "{response}");
+        assert_eq!(response["granted"][1]["token"], first["granted"][1]["token"]);
+    }
+    assert_eq!((&first["failed"][0]["title"], &first["safe_ms"]), (&json!("BAD_ARGUMENT"), &json!(53_400)));
+    assert_eq!(first["addresses"]["members"].as_array().unwrap().len(), 3);
+
+    assert_eq!(session.call("batch", json!({ "close": true })).await.status, 200);
+    assert_eq!(session.open(TTL_MS, &["a"]).await["title"], "SESSION_CLOSED", "a delayed copy gets nothing");
+    assert_eq!(read(&live, "get_lock", json!({ "lock": "a" })).await["lock"]["held"], false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_reports_earlier_news() {
+    let mut live = Live::start(1).await;
+    let session = Session::at(&live, 0);
+    let granted = session.open(TTL_MS, &["a", "a", "b"]).await["granted"].clone();
+    let before = session.poll(&json!(0), 0).await["index"].clone();
+    assert_eq!(session.poll(&before, 50).await["active"], Value::Null);
+    session.call("batch", json!({ "release": [{ "number": 1, "token": granted[0]["token"] }] })).await;
+    read(&live, "break_lock", json!({ "lock": "b", "token": granted[1]["token"] })).await;
+    for restarts in [false, true] {
+        if restarts {
+            live.cluster.kill(0);
+            live.cluster.start_node(0).unwrap();
+        }
+        for wait_ms in [0, 5_000] {
+            let news = session.poll(&before, wait_ms).await;
+            assert_eq!(
+                (numbers(&news["granted"]), &news["active"]["numbers"]),
+                (vec![2], &json!([2])),
+                "{news}"
+            );
+            assert_eq!(news["safe_ms"] == 0, wait_ms > 0);
+        }
+    }
+}
+
+/// A poll that waits doesn't renew the lease, so the holder expires although it polls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_reported_grant_gets_its_lock_delay() {
+    let live = Live::start(3).await;
+    let node = live.followers().await[0];
+    for (lock, polls) in [("told", true), ("untold", false)] {
+        let (holder, waiter) = (Session::at(&live, node), Session::at(&live, node));
+        holder.open(TTL_MS, &[lock]).await;
+        waiter.open(4_000, &[lock]).await;
+        let mut after = waiter.poll(&json!(0), 0).await["index"].clone();
+        holder.call("batch", json!({ "close": true })).await;
+        while polls && !after.is_null() {
+            after = waiter.poll(&after, 500).await["index"].clone();
+        }
+        let ended = eventually("the waiter expires", async || {
+            let state = read(&live, "get_lock", json!({ "lock": lock })).await["lock"].clone();
+            (state["previous"]["ended"] == "expired").then_some(state)
+        })
+        .await;
+        assert_eq!(ended["slots"][0]["lock_delay"].is_object(), polls, "{ended}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches_have_limits_that_spare_renewals() {
+    let live = Live::start_with(1, &["--client-requests-per-second", "5"]).await;
+    let session = Session::at(&live, 0);
+    assert!(session.open(TTL_MS, &["a"; 1_025]).await["detail"].as_str().unwrap().contains("at most 1024"));
+    assert_eq!(session.call("poll", json!({ "wait_ms": 60_001 })).await.status, 400);
+    assert_eq!(
+        numbers(&session.open(TTL_MS, &["a"; 20]).await["queued"]).len(),
+        19,
+        "a full bucket takes any batch"
+    );
+    let batch = json!({ "key": session.key, "release": [{ "number": 2 }, { "number": 3 }, { "number": 4 }] });
+    eventually("the limit is reached", async || {
+        (session.http.post("/v1/batch", &batch).await?.status == 429).then_some(())
+    })
+    .await;
+    assert_eq!(session.http.post("/v1/poll", &json!({ "key": session.key })).await.unwrap().status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_poll_ends_at_a_node_without_a_leader() {
+    let mut live = Live::start(3).await;
+    let [node, other] = live.followers().await;
+    let (session, leader) = (Session::at(&live, node), live.leader().await);
+    session.open(TTL_MS, &["a", "a"]).await;
+    let poll =
+        json!({ "key": session.key, "after": session.poll(&json!(0), 0).await["index"], "wait_ms": 60_000 });
+    let polling = tokio::spawn(async move { session.http.post("/v1/poll", &poll).await });
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    live.cluster.kill(leader);
+    live.cluster.kill(other);
+    assert_eq!(polling.await.unwrap().expect("a response").status, 503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_that_wait_for_a_lock_leave_room_for_polls() {
+    let live = Live::start_with(1, &["--calls-max", "6"]).await;
+    let session = Session::at(&live, 0);
+    session.open(TTL_MS, &["a"]).await;
+    eventually("waiting calls have used up the limit", async || {
+        let (http, lock) = (live.http(0), json!({ "key": new_key(), "lock": "a", "wait": true }));
+        tokio::spawn(async move { http.post("/v1/lock", &lock).await });
+        (session.http.post("/v1/get_lock", &json!({ "lock": "a" })).await?.status == 429).then_some(())
+    })
+    .await;
+    assert_eq!(session.http.post("/v1/poll", &json!({ "key": session.key })).await.unwrap().status, 200);
+}

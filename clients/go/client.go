@@ -12,12 +12,12 @@ package palisade
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 )
 
@@ -25,11 +25,13 @@ const (
 	defaultTTL = 10 * time.Second
 	// callTimeout limits the calls that don't wait in a queue. It leaves time for several elections of a Raft leader.
 	callTimeout = 15 * time.Second
-	// cleanupWait is how long a failed lock call waits for the unlock request that takes it out of the queue. Without this
+	// cleanupWait is how long a failed lock call waits for the request that takes it out of the queue. Without this
 	// wait, the program might exit on the error before that request is sent.
 	cleanupWait = 500 * time.Millisecond
 	// confirmWait is how long the cluster has, after the deadline of a wait, to confirm that the lock is busy.
 	confirmWait = 2 * time.Second
+	// readsMax limits the calls of Holder that are under way, and with them the connections.
+	readsMax = 2
 )
 
 // Config has the settings of a client. The zero value finds the cluster in the same way as the palisade program.
@@ -51,6 +53,11 @@ type Client struct {
 	cluster *cluster
 	ttl     time.Duration
 	name    string
+	reads   chan struct{}
+
+	mutex sync.Mutex
+	// session is the latest session, or nil.
+	session *session
 }
 
 // Connect reads the context file and returns a client. The client opens its connections when it needs them.
@@ -69,30 +76,20 @@ func Connect(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName}, nil
+	return &Client{cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax)}, nil
 }
 
 // CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
-func (c *Client) CloseIdleConnections() { c.cluster.transport.closeIdleConnections() }
+func (c *Client) CloseIdleConnections() { c.cluster.transport.members.closeIdleConnections() }
 
-// A lockRequest is the body of /v1/lock. docs/use/http.md describes its fields.
+// A lockRequest is one acquire request of a batch. docs/use/http.md describes its fields.
 type lockRequest struct {
-	Key         string `json:"key"`
 	Lock        string `json:"lock"`
-	Client      string `json:"client"`
-	TTLMs       int64  `json:"ttl_ms"`
 	Wait        bool   `json:"wait,omitempty"`
-	Poll        bool   `json:"poll,omitempty"`
 	Capacity    *int   `json:"capacity,omitempty"`
 	Mode        string `json:"mode,omitempty"`
 	Metadata    string `json:"metadata,omitempty"`
 	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
-}
-
-// A keyRequest is the body of /v1/renew and /v1/unlock. The session key identifies the hold, because each hold has its own
-// session.
-type keyRequest struct {
-	Key string `json:"key"`
 }
 
 // An Option changes the request of [Client.Lock] or [Client.TryLock].
@@ -116,9 +113,9 @@ func LockDelay(delay time.Duration) Option {
 // Lock waits for a lock, and then renews it until you call [Lock.Unlock]. Locks aren't reentrant.
 //
 // ctx limits only the wait. If it ends first, Lock leaves the queue and returns an error that wraps ctx.Err().
-// But if the deadline passes and the cluster doesn't confirm that the lock is busy, the result is an [Error] that says why.
+// But if the cluster hasn't responded by the deadline, it gets 2 s more. If it stays silent, the result is an [Error] that says why.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Lock, error) {
-	return c.acquire(ctx, lockRequest{Lock: name, Wait: true, Poll: true}, options)
+	return c.acquire(ctx, lockRequest{Lock: name, Wait: true}, options)
 }
 
 // TryLock is like [Client.Lock], but doesn't wait for other holders. If the lock isn't free, the error matches [ErrHeld].
@@ -126,89 +123,80 @@ func (c *Client) TryLock(ctx context.Context, name string, options ...Option) (*
 	return c.acquire(ctx, lockRequest{Lock: name}, options)
 }
 
-// acquire requests the lock with a new session key. If that session ends before the grant, it starts again with another key.
+// acquire requests the lock. If the request or its session ends before the grant, it starts again.
 func (c *Client) acquire(ctx context.Context, request lockRequest, options []Option) (*Lock, error) {
-	request.Client, request.TTLMs = c.name, c.ttl.Milliseconds()
 	for _, option := range options {
 		option(&request)
 	}
-	limits := limits{hedgeDelay: hedgeDelayMax, timeout: callTimeout}
-	if request.Wait {
-		limits.hedgeDelay, limits.timeout = lockHedgeDelay(c.ttl), 0
+	if err := ctx.Err(); err != nil {
+		return nil, err
 	}
-	for ctx.Err() == nil {
-		var key [16]byte
-		if _, err := rand.Read(key[:]); err != nil {
-			return nil, fmt.Errorf("palisade: could not create a session key: %w", err)
+	for isRepeated := false; ; isRepeated = true {
+		a := &acquisition{
+			name: request.Lock, request: toJSON(request), waits: request.Wait, isPatient: isRepeated,
+			decided: make(chan error, 1), released: make(chan error, 1),
 		}
-		request.Key = hex.EncodeToString(key[:])
-		grant, err := c.awaitGrant(ctx, request, &limits)
-		if err == nil {
-			return hold(c, request, grant), nil
-		}
-		if request.Wait && errors.Is(err, context.DeadlineExceeded) && !limits.outlastsOutages {
-			err = c.confirmBusy(request.Lock, err)
-		}
-		c.abandon(request.Key)
-		if !errors.Is(err, ErrLost) {
-			return nil, err
-		}
-		// The session ended before the caller got the lock, so it's safe to start again.
-	}
-	return nil, ctx.Err()
-}
-
-// awaitGrant repeats the request until it is granted. Each repeat also renews the session.
-func (c *Client) awaitGrant(ctx context.Context, request lockRequest, limits *limits) (*response, error) {
-	for {
-		reply, err := c.cluster.call(ctx, "lock", request, *limits)
+		s, err := c.add(a)
 		if err != nil {
 			return nil, err
 		}
-		// A grant can arrive late, for example after this process was frozen. If at most a quarter of its lease is left, the
-		// first renewal might not finish in time. Repeating the request then gets a fresh lease.
-		if lease := reply.lease(); !reply.isQueued && lease.remaining(now()) > lease.safe/4 {
-			return reply, nil
+		if err = awaitDecision(ctx, s, a); err == nil {
+			return a.lock, nil
 		}
-		// The cluster has accepted the request, so from now on an outage doesn't end the wait.
-		limits.outlastsOutages = true
+		if !errors.Is(err, ErrLost) {
+			select {
+			case <-a.released:
+			case <-time.After(cleanupWait):
+			}
+			return nil, err
+		}
 	}
 }
 
-// confirmBusy returns timeout if the lock is busy, and otherwise why the cluster didn't grant it. Callers take a timeout to mean
-// that another client does the work. A wait can end before the first response, which takes a third of the TTL.
-func (c *Client) confirmBusy(name string, timeout error) error {
-	limits := limits{hedgeDelay: confirmWait / 4, timeout: confirmWait}
-	reply, err := c.cluster.call(context.Background(), "get_lock", map[string]string{"lock": name}, limits)
-	if err != nil {
-		return err
+// add sends an acquisition in the client's session, and begins a new session if necessary.
+func (c *Client) add(a *acquisition) (_ *session, err error) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	for ok, wasBusy := false, false; err == nil; c.session, err = newSession(c, wasBusy) {
+		if c.session != nil {
+			if ok, wasBusy = c.session.add(a); ok {
+				return c.session, nil
+			}
+		}
 	}
-	isBusy := len(reply.Lock.Queue) > 0
-	for _, slot := range reply.Lock.Slots {
-		isBusy = isBusy || len(slot.Held.Holders) > 0 || slot.LockDelay != nil
-	}
-	if isBusy {
-		return timeout
-	}
-	return unreachable("%s is free, but no node answered the request before its deadline", name)
+	return nil, err
 }
 
-// release ends the session of a key, and with it the hold or the wait.
-func (c *Client) release(key string) error {
-	limits := limits{hedgeDelay: renewHedgeDelay(c.ttl), timeout: callTimeout}
-	_, err := c.cluster.call(context.Background(), "unlock", keyRequest{key}, limits)
-	return err
+// awaitDecision returns nil if the acquisition has its lock.
+func awaitDecision(ctx context.Context, s *session, a *acquisition) error {
+	var unanswered <-chan time.Time
+	if !a.waits {
+		timer := time.NewTimer(callTimeout)
+		defer timer.Stop()
+		unanswered = timer.C
+	}
+	for done := ctx.Done(); ; {
+		select {
+		case err := <-a.decided:
+			return err
+		case <-unanswered:
+			s.withdraw(a, nil)
+		case <-done:
+			// Callers take a timeout to mean that another client does the work, so the cluster must have said that.
+			if done = nil; ctx.Err() != context.DeadlineExceeded {
+				s.withdraw(a, ctx.Err())
+			} else {
+				s.timeOut(a, ctx.Err())
+				unanswered = time.After(confirmWait)
+			}
+		}
+	}
 }
 
-// abandon releases the session of a failed lock call, whose request may still be queued or even granted. It returns after at
-// most cleanupWait, and the release then continues in the background.
-func (c *Client) abandon(key string) {
-	ctx, done := context.WithTimeout(context.Background(), cleanupWait)
-	go func() {
-		defer done()
-		_ = c.release(key) // If this fails, the session expires.
-	}()
-	<-ctx.Done()
+// toJSON encodes a value that consists of strings and numbers, which can't fail.
+func toJSON(value any) []byte {
+	encoded, _ := json.Marshal(value)
+	return encoded
 }
 
 // A Holder describes the client that holds a lock.
@@ -221,10 +209,22 @@ type Holder struct {
 // Holder returns the holder of a lock, or nil if there is none. If there are several, it returns the first one.
 // The holder can change at any moment, so use the result to find a leader, and never to permit a write.
 func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	select {
+	case c.reads <- struct{}{}:
+		defer func() { <-c.reads }()
+	case <-limited.Done():
+	}
 	limits := limits{hedgeDelay: renewHedgeDelay(c.ttl), timeout: callTimeout}
-	reply, err := c.cluster.call(ctx, "get_lock", map[string]string{"lock": name}, limits)
-	if err != nil {
-		return nil, err
+	reply, failure := c.cluster.call(limited, "get_lock", toJSON(map[string]string{"lock": name}), limits)
+	if failure != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("palisade: %w, after %s", ctx.Err(), failure.describe())
+	} else if failure != nil {
+		return nil, failure
+	}
+	if reply.Lock == nil {
+		return nil, unreachable("the response doesn't describe %s", name)
 	}
 	for _, slot := range reply.Lock.Slots {
 		if len(slot.Held.Holders) > 0 {

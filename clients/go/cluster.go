@@ -1,7 +1,7 @@
 // This file chooses the nodes for each call, and decides when a call gives up. Start with cluster.call.
 //
-// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the node that
-// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
+// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the preferred node
+// (members.go). If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
 // response wins. This is safe, because a request takes effect only once, however often it is sent.
 //
 // A node "refuses" a call if it is unreachable, or if TLS or the authentication fails. Temporary errors of the cluster, such as
@@ -11,10 +11,7 @@ package palisade
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"net/http"
-	"sync/atomic"
 	"time"
 )
 
@@ -33,9 +30,11 @@ func renewHedgeDelay(ttl time.Duration) time.Duration {
 	return shorter(hedgeDelayMax, longer(250*time.Millisecond, ttl/10))
 }
 
-// lockHedgeDelay returns the hedge delay of a lock request that waits. A healthy node keeps such a request open for a third of
-// the TTL before it responds "still queued", so the delay must be longer than that.
-func lockHedgeDelay(ttl time.Duration) time.Duration { return ttl/3 + time.Second }
+// pollWait returns how long a node may keep a poll open. A node that hangs delays a grant by this time.
+func pollWait(ttl time.Duration) time.Duration { return shorter(ttl/3, 20*time.Second) }
+
+// pollHedgeDelay returns the hedge delay of a poll that waits.
+func pollHedgeDelay(ttl time.Duration) time.Duration { return pollWait(ttl) + time.Second }
 
 // nextPause returns the pause between a failed copy and the next one. It grows with each failure, up to a quarter of the hedge
 // delay or 1 s. So waiters retry less often than renewals, and don't overload a slow cluster.
@@ -52,23 +51,18 @@ type limits struct {
 	timeout time.Duration
 	// outlastsOutages lets the call continue while no node is reachable.
 	outlastsOutages bool
+	// isPoll is set for a call that waits at the node.
+	isPoll bool
 	// onFailure is called with the error of each failed copy. It can be nil.
 	onFailure func(*Error)
 }
 
 // A cluster chooses the nodes for each call.
-type cluster struct {
-	endpoints []string
-	transport *transport
-	// preferred is the index of the endpoint that answered last.
-	preferred atomic.Int32
-}
+type cluster struct{ transport *transport }
 
-func newCluster(initial *settings) *cluster {
-	return &cluster{endpoints: initial.endpoints, transport: newTransport(initial)}
-}
+func newCluster(initial *settings) *cluster { return &cluster{newTransport(initial)} }
 
-// An outcome is the result of one copy: either reply or failure is set. node is an index into the endpoints.
+// An outcome is the result of one copy: either reply or failure is set. node is an index into the routes.
 type outcome struct {
 	node    int
 	reply   *response
@@ -77,47 +71,66 @@ type outcome struct {
 
 // call sends copies of a request to one node after the other, and returns the first success or final error.
 // Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
-func (c *cluster) call(parent context.Context, operation string, request any, limits limits) (*response, error) {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
+func (c *cluster) call(parent context.Context, operation string, body []byte, limits limits) (*response, *Error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	if limits.timeout > 0 {
 		defer time.AfterFunc(limits.timeout, cancel).Stop()
 	}
-	attempts := attempts{nodes: make([]nodeState, len(c.endpoints)), next: int(c.preferred.Load())}
-	outcomes := make(chan outcome, copiesMax*len(c.endpoints))
-	timer := time.NewTimer(0)
+	members := c.transport.members
+	routes, first := members.list()
+	attempts := attempts{nodes: make([]nodeState, len(routes)), next: first}
+	for node, route := range routes {
+		attempts.nodes[node].isLearned = route.isLearned()
+	}
+	outcomes := make(chan outcome, copiesMax*len(routes))
+	// send starts a copy, and returns the time until the next one.
+	send := func() time.Duration {
+		node, ok := attempts.start()
+		if !ok {
+			return limits.hedgeDelay
+		}
+		if attempts.nodes[node].openCopies > 1 {
+			routes[node].avoid(limits.isPoll)
+		}
+		go func() {
+			reply, failure := c.transport.post(ctx, routes[node], operation, body, limits)
+			if ctx.Err() == nil {
+				outcomes <- outcome{node, reply, failure}
+			}
+		}()
+		// Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
+		if routes[node].isLearned() && node != first {
+			return shorter(limits.hedgeDelay, hedgeDelayMax) / 4
+		}
+		return limits.hedgeDelay
+	}
+	timer := time.NewTimer(send())
 	defer func() { timer.Stop() }()
 	for pause := time.Duration(0); ; {
 		select {
 		case <-ctx.Done():
-			return nil, attempts.interrupted(parent.Err(), limits.timeout)
+			return nil, attempts.interrupted(limits.timeout)
 		case <-timer.C:
-			timer.Reset(limits.hedgeDelay)
-			if node, ok := attempts.start(); ok {
-				if attempts.nodes[node].openCopies > 1 {
-					c.transport.routes[c.endpoints[node]].avoid()
-				}
-				go func() {
-					reply, failure := c.transport.post(ctx, c.endpoints[node], operation, body, limits.hedgeDelay+callTimeout)
-					if ctx.Err() == nil {
-						outcomes <- outcome{node, reply, failure}
-					}
-				}()
-			}
+			timer.Reset(send())
 		case result := <-outcomes:
-			if result.failure == nil || result.failure.isFinal() {
-				c.preferred.Store(int32(result.node))
+			route := routes[result.node]
+			if result.node != first && (result.failure == nil || result.failure.isFinal()) {
+				members.prefer(route)
 			}
 			if result.failure == nil {
+				if result.reply.Addresses != nil {
+					members.learn(result.reply.Addresses)
+				}
 				return result.reply, nil
+			}
+			// The context may be meant for a proxy, and not for the nodes behind it.
+			if route.isLearned() && result.failure.Name == tlsFailed {
+				result.failure = unreachable("%s", result.failure.Detail)
 			}
 			// Status 429 comes from a node that works. New handshakes would add to its load.
 			if !result.failure.isFinal() && result.failure.status != http.StatusTooManyRequests {
-				c.transport.routes[c.endpoints[result.node]].avoid()
+				route.avoid(limits.isPoll)
 			}
 			// The first network error of a node adds no pause, so that even a short call tries all nodes.
 			if result.failure.status != 0 || attempts.nodes[result.node].failure != nil {
@@ -133,6 +146,8 @@ func (c *cluster) call(parent context.Context, operation string, request any, li
 }
 
 type nodeState struct {
+	// A learned address that doesn't respond says nothing about the cluster.
+	isLearned  bool
 	openCopies int
 	// failure is the last error of the node, or nil.
 	failure *Error
@@ -165,7 +180,7 @@ func (a *attempts) start() (node int, ok bool) {
 }
 
 // fail records a failed copy. It returns an error if the call must end.
-func (a *attempts) fail(result outcome, limits limits) error {
+func (a *attempts) fail(result outcome, limits limits) *Error {
 	if limits.onFailure != nil {
 		limits.onFailure(result.failure)
 	}
@@ -175,11 +190,13 @@ func (a *attempts) fail(result outcome, limits limits) error {
 	a.nodes[result.node].openCopies--
 	a.nodes[result.node].failure = result.failure
 	a.mayBeQueued = a.mayBeQueued || result.failure.mayHaveArrived
-	denials := 0
+	denials, counted := 0, len(a.nodes)
 	for _, node := range a.nodes {
 		switch {
 		case node.failure != nil && node.failure.isDenial():
 			denials++
+		case node.isLearned && (node.failure == nil || node.failure.Name == unavailable):
+			counted--
 		case node.failure == nil || node.failure.Name != unavailable:
 			a.refusedSince = time.Time{}
 			return nil
@@ -191,7 +208,7 @@ func (a *attempts) fail(result outcome, limits limits) error {
 	refused := time.Since(a.refusedSince)
 	// Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
 	// while the right nodes restart.
-	isOutage := denials <= len(a.nodes)/2
+	isOutage := denials <= counted/2
 	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued) {
 		return nil
 	}
@@ -209,21 +226,12 @@ func (a *attempts) clearestFailure() (clearest *Error) {
 	return clearest
 }
 
-// interrupted returns the error of a call that timed out or was canceled. reason is the error of the caller's context, or nil
-// if the call's own timeout has passed.
-func (a *attempts) interrupted(reason error, timeout time.Duration) error {
-	failure := a.clearestFailure()
-	switch {
-	case reason == context.DeadlineExceeded && !a.refusedSince.IsZero():
-		// All nodes refuse the call, so report that. From DeadlineExceeded, the caller would conclude that another client holds
-		// the lock.
-		return failure
-	case reason != nil && failure != nil:
-		return fmt.Errorf("palisade: %w, after %s", reason, failure.describe())
-	case reason != nil:
-		return reason
-	case failure != nil:
-		return failure
+// interrupted returns the error of a call that timed out or was canceled.
+func (a *attempts) interrupted(timeout time.Duration) *Error {
+	failure := *unreachable("no node responded within %v", timeout)
+	if clearest := a.clearestFailure(); clearest != nil {
+		failure = *clearest
 	}
-	return unreachable("no node responded within %v", timeout)
+	failure.hasTimedOut = true
+	return &failure
 }

@@ -34,6 +34,8 @@ type Error struct {
 	status int
 	// mayHaveArrived is set if the request may have taken effect.
 	mayHaveArrived bool
+	// hasTimedOut is set if a call has ended only because its time was up.
+	hasTimedOut bool
 }
 
 func (e *Error) Error() string { return "palisade: " + e.describe() }
@@ -50,8 +52,10 @@ func (e *Error) Is(target error) bool {
 	switch e.Name {
 	case "LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT":
 		return target == ErrHeld
+	case lockLost, "NOT_HELD", "ALREADY_ENDED", "REQUEST_TOO_OLD":
+		return target == ErrLost
 	}
-	return target == ErrLost && (e.Name == lockLost || e.Name == "NOT_HELD" || e.status == http.StatusGone)
+	return target == ErrLost && e.status == http.StatusGone
 }
 
 // isDenial reports whether the TLS handshake failed, or the node rejected the client's credential.

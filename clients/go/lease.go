@@ -22,12 +22,12 @@ func (i instant) since(earlier instant) time.Duration {
 }
 
 // describePause explains the time between two checks of a lease. It returns "" if the process was running.
-func describePause(before, after instant) string {
+func describePause(before, after instant, ttl time.Duration) string {
 	switch gap := after.since(before); {
-	case gap < clockInterval*3/2:
+	case gap < ttl/4:
 		return ""
 	case after.steady-before.steady > gap/2:
-		return fmt.Sprintf("this process was paused for about %.0f s", gap.Seconds())
+		return fmt.Sprintf("this process was paused for about %.1f s; the TTL is %g s", gap.Seconds(), ttl.Seconds())
 	default:
 		return fmt.Sprintf("the machine was suspended for about %.0f s, or its clock was set ahead", gap.Seconds())
 	}

@@ -31,7 +31,7 @@ func breakLock(t *testing.T, client *Client, name string) {
 	request := map[string]any{"lock": name, "token": holder.Token, "lock_delay_ms": 0}
 	// The error is ignored: if the request is retried after it took effect, the retry fails. If the lock wasn't broken, the
 	// test fails later.
-	_, _ = client.cluster.call(background, "break_lock", request, limits{hedgeDelay: callTimeout})
+	_, _ = client.cluster.call(background, "break_lock", toJSON(request), limits{hedgeDelay: callTimeout})
 }
 
 func TestGoroutinesGetRisingTokensAndNoneLeaks(t *testing.T) {
@@ -99,7 +99,7 @@ func TestLogsHaveNoSecrets(t *testing.T) {
 	must(t, err)
 	defer lock.Unlock()
 	text := fmt.Sprintf("%+v %#v %+v", client, client, lock)
-	for _, secret := range []string{client.cluster.transport.settings.Load().token, lock.key, lock.Sequencer()} {
+	for _, secret := range []string{client.cluster.transport.settings.Load().token, lock.session.key, lock.Sequencer()} {
 		expect(t, "the text has a secret", strings.Contains(text, secret), false)
 	}
 }

@@ -18,12 +18,17 @@ const (
 	// addressTimeout is the time after which a new connection tries the next address of its host.
 	addressTimeout = time.Second
 	// idleConnectionsMax and idleTimeout limit the unused connections to each endpoint.
-	idleConnectionsMax = 32
+	idleConnectionsMax = 4
 	idleTimeout        = time.Minute
 )
 
 type route struct {
-	http *http.Transport
+	endpoint string
+	// tokenBase is set if the cluster has named this address. From here, the address may lead to another cluster, which must
+	// refuse the request.
+	tokenBase string
+	// A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals.
+	calls, polls *http.Transport
 	// firstAddress is the index of the address that a new connection tries first.
 	firstAddress atomic.Uint32
 }
@@ -32,8 +37,8 @@ type route struct {
 type dialError struct{ error }
 
 // newRoute returns a route that calls settings for each new connection.
-func newRoute(settings func() *settings) *route {
-	r := &route{}
+func newRoute(endpoint, tokenBase string, settings func() *settings) *route {
+	r := &route{endpoint: endpoint, tokenBase: tokenBase}
 	dial := func(ctx context.Context, _, endpoint string) (net.Conn, error) {
 		connection, err := r.dial(ctx, endpoint, settings().tls)
 		if err != nil {
@@ -41,17 +46,34 @@ func newRoute(settings func() *settings) *route {
 		}
 		return connection, nil
 	}
-	r.http = &http.Transport{
-		DialContext: dial, DialTLSContext: dial,
-		MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleTimeout,
+	pool := func() *http.Transport {
+		return &http.Transport{
+			DialContext: dial, DialTLSContext: dial, DisableCompression: true, WriteBufferSize: 32 << 10,
+			MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleTimeout,
+		}
 	}
+	r.calls, r.polls = pool(), pool()
 	return r
 }
 
+func (r *route) isLearned() bool { return r.tokenBase != "" }
+
 // avoid makes the next request take another path: a new connection, to the next address.
-func (r *route) avoid() {
+func (r *route) avoid(isPoll bool) {
 	r.firstAddress.Add(1)
-	r.http.CloseIdleConnections()
+	r.pool(isPoll).CloseIdleConnections()
+}
+
+func (r *route) pool(isPoll bool) *http.Transport {
+	if isPoll {
+		return r.polls
+	}
+	return r.calls
+}
+
+func (r *route) closeIdleConnections() {
+	r.calls.CloseIdleConnections()
+	r.polls.CloseIdleConnections()
 }
 
 func (r *route) dial(ctx context.Context, endpoint string, config *tls.Config) (net.Conn, error) {

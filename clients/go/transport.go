@@ -20,22 +20,30 @@ const responseBytesMax = 16 << 20
 
 // A response has the fields that the client reads from the responses of all operations.
 type response struct {
-	Token     int64
-	Slot      int
-	Sequencer string
+	Index           int64
+	Granted, Queued []grant
+	AlsoGranted     []int64 `json:"also_granted"`
+	Failed          []struct {
+		Number int64
+		Status int
+		Error
+	}
+	Active    *struct{ Numbers []int64 }
 	SafeMs    int64 `json:"safe_ms"`
 	RenewMs   int64 `json:"renew_ms"`
-	Lock      struct {
-		Slots []struct {
-			Held      struct{ Holders []Holder }
-			LockDelay *struct{} `json:"lock_delay"`
-		}
-		Queue []struct{}
+	Addresses *addresses
+	Lock      *struct {
+		Slots []struct{ Held struct{ Holders []Holder } }
 	}
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
-	// isQueued is set for status 202: the caller is still waiting, and must repeat the request to stay in the queue.
-	isQueued bool
+}
+
+// A grant says that an acquisition held its lock at a log index. In the list Queued, it says that it waited then.
+type grant struct {
+	Number, Index, Token int64
+	Slot                 int
+	Sequencer            string
 }
 
 func (r *response) lease() lease {
@@ -45,24 +53,15 @@ func (r *response) lease() lease {
 // A transport sends one request to one node. It uses neither proxies nor redirects, so only the nodes see the access token.
 // It uses HTTP/1.1, where canceling a request closes its connection. So a stuck connection is never reused.
 type transport struct {
-	// routes has an entry for each endpoint, and never changes.
-	routes   map[string]*route
+	members  *members
 	settings atomic.Pointer[settings]
 }
 
 func newTransport(initial *settings) *transport {
-	t := &transport{routes: map[string]*route{}}
+	t := &transport{}
 	t.settings.Store(initial)
-	for _, endpoint := range initial.endpoints {
-		t.routes[endpoint] = newRoute(t.reload)
-	}
+	t.members = newMembers(initial.endpoints, t.reload)
 	return t
-}
-
-func (t *transport) closeIdleConnections() {
-	for _, route := range t.routes {
-		route.http.CloseIdleConnections()
-	}
 }
 
 // reload reads the context file again, so that new credentials take effect without a restart. It never turns TLS on or off: it
@@ -81,10 +80,10 @@ func (t *transport) reload() *settings {
 	return current
 }
 
-func (t *transport) post(ctx context.Context, endpoint, operation string, body []byte, timeout time.Duration) (*response, *Error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (t *transport) post(ctx context.Context, to *route, operation string, body []byte, limits limits) (*response, *Error) {
+	ctx, cancel := context.WithTimeout(ctx, limits.hedgeDelay+callTimeout)
 	defer cancel()
-	settings, scheme := t.settings.Load(), "http://"
+	endpoint, settings, scheme := to.endpoint, t.settings.Load(), "http://"
 	if settings.tls != nil {
 		scheme = "https://"
 	}
@@ -96,31 +95,40 @@ func (t *transport) post(ctx context.Context, endpoint, operation string, body [
 	if settings.token != "" {
 		request.Header.Set("Authorization", "Bearer "+settings.token)
 	}
+	if to.isLearned() {
+		request.Header.Set("Palisade-Token-Base", to.tokenBase)
+	}
 	sent := now()
-	reply, err := t.routes[endpoint].http.RoundTrip(request)
+	reply, err := to.pool(limits.isPoll).RoundTrip(request)
 	if err != nil {
 		return nil, explain(endpoint, err)
 	}
 	defer reply.Body.Close()
-	content, err := io.ReadAll(io.LimitReader(reply.Body, responseBytesMax))
-	if err != nil {
+	var content bytes.Buffer
+	if reply.ContentLength > 0 && reply.ContentLength < responseBytesMax {
+		content.Grow(int(reply.ContentLength) + bytes.MinRead)
+	}
+	if _, err := content.ReadFrom(io.LimitReader(reply.Body, responseBytesMax)); err != nil {
 		return nil, explain(endpoint, err)
 	}
 	if reply.StatusCode == http.StatusUnauthorized {
 		t.reload()
 		// A new client certificate only takes effect on a new connection.
-		t.closeIdleConnections()
+		t.members.closeIdleConnections()
 	}
-	return decode(endpoint, reply.StatusCode, content, sent)
+	return decode(endpoint, reply.StatusCode, content.Bytes(), sent)
 }
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
-	reply := &response{sent: sent, isQueued: status == http.StatusAccepted}
-	if (status == http.StatusOK || reply.isQueued) && json.Unmarshal(content, reply) == nil {
+	reply := &response{sent: sent}
+	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil) {
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}
 	if status >= 400 && json.Unmarshal(content, failure) == nil && failure.Name != "" {
+		if failure.Name == "UNKNOWN_CALL" {
+			failure.Advice = "This client needs newer nodes, so upgrade the nodes first."
+		}
 		return nil, failure
 	}
 	failure = unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)

@@ -17,8 +17,9 @@ const ms = time.Millisecond
 // local lease, and "Steady" has readings of the monotonic clock.
 type vector struct {
 	Why, Title, Do    string
+	Page              string
 	Status            int
-	Sent, Renew, Lock time.Duration
+	Sent, Renew, Poll time.Duration
 	Steady, Wall      [2]time.Duration
 	Answers           []vector
 	TTL               time.Duration `json:"ttl_ms"`
@@ -69,17 +70,19 @@ func TestLateResponseKeepsTheLongerLease(t *testing.T) {
 func TestHedgeDelayDependsOnTheTTL(t *testing.T) {
 	for _, v := range vectors(t, "hedge_delay") {
 		expect(t, "renew", renewHedgeDelay(v.TTL*ms)/ms, v.Renew)
-		expect(t, "lock", lockHedgeDelay(v.TTL*ms)/ms, v.Lock)
+		expect(t, "poll", pollHedgeDelay(v.TTL*ms)/ms, v.Poll)
 	}
 }
 
 func TestResponsesAreClassified(t *testing.T) {
 	for _, v := range vectors(t, "answers") {
-		reply, failure := decode("node", v.Status, []byte(fmt.Sprintf(`{"title": %q}`, v.Title)), instant{})
+		body := fmt.Sprintf(`{"title": %q}`, v.Title)
+		if v.Page != "" {
+			body = v.Page
+		}
+		reply, failure := decode("node", v.Status, []byte(body), instant{})
 		action := "error"
 		switch {
-		case reply != nil && reply.isQueued:
-			action = "same call again"
 		case reply != nil:
 			action = "done"
 		case !failure.isFinal():

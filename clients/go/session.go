@@ -1,0 +1,207 @@
+// This file has the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+//
+// batch.go sends the session's requests, and poll.go renews its lease and waits for later grants.
+
+package palisade
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	// lingerTime is how long a busy client keeps an unused session. Other clients close it with their last release.
+	lingerTime = 250 * time.Millisecond
+	// lingerTTLMax is the longest TTL of a session that lingers. If the program exits meanwhile, it stays for its TTL.
+	lingerTTLMax = time.Minute
+)
+
+// An acquisition is one request for a lock, from the call of Lock until the release. The session's mutex guards it.
+type acquisition struct {
+	number int64
+	name   string
+	// request is the JSON of the request, without its number.
+	request []byte
+	waits   bool
+	// isPatient is set if the request may be in the queue, or has been. An outage doesn't end its wait.
+	isPatient bool
+	wasSent   bool
+	// timeout is set once the caller's deadline has passed. It is the result if the cluster says that the lock is busy.
+	timeout error
+	// index is a log entry at which the acquisition waited or held. It is 0 until the cluster has responded.
+	index int64
+	grant *grant
+	lock  *Lock
+	// decided gets nil once lock is set, or the reason why there is none. released gets the result of the release.
+	decided, released chan error
+}
+
+type session struct {
+	cluster     *cluster
+	key, client string
+	ttl         time.Duration
+	lingers     bool
+	// running ends when the session takes no more acquisitions, and is no longer renewed. Releases may still be under way.
+	running context.Context
+	stop    context.CancelFunc
+
+	mutex sync.Mutex
+	// acquisitions has all that wait or hold, by number.
+	acquisitions map[int64]*acquisition
+	lastNumber   int64
+	holds        int
+	// usedAt is when the last acquisition ended.
+	usedAt time.Time
+	// delayed has the grants that wait for a renewal, because too little of the lease is left.
+	delayed []*acquisition
+	isOpen  bool
+	lease   lease
+	// failure is the last error of a node since the last renewal, or nil.
+	failure *Error
+	outbox
+	news
+}
+
+func newSession(client *Client, lingers bool) (*session, error) {
+	var key [16]byte
+	if _, err := rand.Read(key[:]); err != nil {
+		return nil, fmt.Errorf("palisade: could not create a session key: %w", err)
+	}
+	s := &session{
+		cluster: client.cluster, key: hex.EncodeToString(key[:]), client: client.name, ttl: client.ttl,
+		lingers: lingers && client.ttl <= lingerTTLMax, acquisitions: map[int64]*acquisition{},
+		usedAt: time.Now(), news: news{checked: now()},
+	}
+	s.running, s.stop = context.WithCancel(context.Background())
+	return s, nil
+}
+
+// add sends an acquisition. If the session is over, it returns false, and whether it was in use until just now.
+func (s *session) add(a *acquisition) (ok, wasBusy bool) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.isOver() {
+		return false, time.Since(s.usedAt) < lingerTime
+	}
+	if s.lastNumber++; s.lastNumber == 1 {
+		go s.watch()
+	}
+	a.number = s.lastNumber
+	s.acquisitions[a.number] = a
+	s.acquires = append(s.acquires, a)
+	s.flushLocked()
+	return true, false
+}
+
+// timeOut ends a wait with the error timeout, as soon as the cluster has said that the lock is busy.
+func (s *session) timeOut(a *acquisition, timeout error) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if a.timeout = timeout; a.index != 0 && a.grant == nil {
+		s.failLocked(a, timeout)
+	}
+}
+
+// withdraw ends a wait, unless it is already decided. A reason of nil stands for the last failure of a node.
+func (s *session) withdraw(a *acquisition, reason error) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if reason == nil && s.failure != nil {
+		reason = s.failure
+	} else if reason == nil {
+		reason = unreachable("no node answered the request for %s in time", a.name)
+	}
+	s.failLocked(a, reason)
+}
+
+func (s *session) isOver() bool { return s.running.Err() != nil }
+
+func (s *session) isActiveLocked(a *acquisition) bool { return s.acquisitions[a.number] == a }
+
+// failLocked ends an acquisition that has no lock yet, and tells its caller why.
+func (s *session) failLocked(a *acquisition, reason error) {
+	if s.isActiveLocked(a) && a.lock == nil {
+		s.releaseLocked(a)
+		a.decided <- reason
+	}
+}
+
+// releaseLocked releases the lock of an acquisition, or cancels its request.
+func (s *session) releaseLocked(a *acquisition) {
+	s.removeLocked(a)
+	if a.wasSent {
+		s.releases = append(s.releases, a)
+	} else {
+		a.released <- nil
+	}
+	s.flushLocked()
+}
+
+func (s *session) removeLocked(a *acquisition) {
+	delete(s.acquisitions, a.number)
+	delete(s.waiters, a.number)
+	if a.lock != nil {
+		s.holds--
+	}
+	s.usedAt = time.Now()
+}
+
+// loseLocked ends an acquisition that the cluster no longer has, or won't keep. The caller of a wait starts again.
+func (s *session) loseLocked(a *acquisition, reason Error) {
+	if a.lock == nil {
+		s.failLocked(a, &reason)
+		return
+	}
+	s.removeLocked(a)
+	reason.Detail = fmt.Sprintf("lost %v: %s", a.lock, reason.Detail)
+	a.lock.endLocked(&reason)
+}
+
+// abandonLocked ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay.
+func (s *session) abandonLocked(reason Error) {
+	s.stop()
+	for _, a := range s.acquisitions {
+		s.loseLocked(a, reason)
+	}
+}
+
+// updateLocked applies what a response says about one acquisition. Responses can overtake each other.
+func (s *session) updateLocked(state *grant) {
+	a := s.acquisitions[state.Number]
+	if a == nil || a.grant != nil {
+		return
+	}
+	a.index, a.isPatient = state.Index, true
+	switch {
+	case s.isGoneLocked(a):
+		s.loseLocked(a, broken)
+	case state.Token != 0:
+		a.grant = state
+		delete(s.waiters, a.number)
+		s.delayed = append(s.delayed, a)
+	case a.timeout != nil:
+		s.failLocked(a, a.timeout)
+	default:
+		s.awaitGrantLocked(a)
+	}
+}
+
+// deliverLocked gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen. If
+// at most a quarter of the lease is left, the next renewal might not finish in time, so the grant waits for it.
+func (s *session) deliverLocked() {
+	if len(s.delayed) == 0 || s.checkLocked() <= s.lease.safe/4 {
+		return
+	}
+	for _, a := range s.delayed {
+		if s.isActiveLocked(a) {
+			a.lock = &Lock{session: s, acquisition: a, done: make(chan struct{})}
+			s.holds++
+			a.decided <- nil
+		}
+	}
+	s.delayed = nil
+}

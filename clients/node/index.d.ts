@@ -66,7 +66,8 @@ export interface Lock extends AsyncDisposable {
   check(): void;
   /**
    * Releases the lock. The next holder starts without a lock-delay, so wait until all your work has stopped.
-   * Rejects with {@link LockLost} if the lock was lost before. After any other error, the lock expires by itself.
+   * Rejects with {@link LockLost} if the lock was lost before. After any other error, the client keeps trying, or the lock
+   * expires.
    * Further calls do nothing.
    */
   unlock(): Promise<void>;

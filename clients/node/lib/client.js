@@ -3,11 +3,12 @@
 
 import { hostname } from "node:os";
 import { basename } from "node:path";
+import { performance } from "node:perf_hooks";
 import process from "node:process";
-import { CALL_TIMEOUT_MS, Cluster, HEDGE_DELAY_MAX_MS, lockHedgeDelay, renewHedgeDelay } from "./cluster.js";
-import { badArgument, LockLost, LockTimeout, unreachable } from "./errors.js";
-import { Lease } from "./lease.js";
-import { Lock } from "./lock.js";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Acquisition } from "./acquisition.js";
+import { CALL_TIMEOUT_MS, Cluster, renewHedgeDelay } from "./cluster.js";
+import { badArgument, LockLost, LockTimeout } from "./errors.js";
 import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
 
@@ -18,6 +19,13 @@ const TTL_MAX_MS = 86_400_000;
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 /** After the timeout of a wait, the cluster has this long to confirm that the lock is busy. */
 const CONFIRM_MS = 2_000;
+/**
+ * How long a failed lock call waits for the request that takes it out of the queue. Without this wait, the program might exit on
+ * the error before that request is sent.
+ */
+const CLEANUP_WAIT_MS = 500;
+/** Limits the calls of `holder` that are under way, and with them the connections. */
+const READS_MAX = 2;
 
 export function connect(options = {}) {
   checkOptions(options, ["context", "endpoints", "ttl", "clientName"]);
@@ -30,6 +38,10 @@ class Client {
   #cluster;
   #ttl;
   #name;
+  /** The latest session. */
+  #session;
+  /** For each call of `holder` that may be under way, the promise of the last one that has lined up for it. */
+  #reads = Array(READS_MAX).fill(Promise.resolve());
 
   constructor(cluster, ttl, name) {
     this.#cluster = cluster;
@@ -43,20 +55,35 @@ class Client {
     if (timeout !== Infinity) checkTime("timeout", timeout, { min: 0, max: TIMEOUT_MAX_MS });
     signal?.throwIfAborted();
     const mode = shared ? "shared" : "exclusive";
-    const request = { lock: name, client: this.#name, mode, capacity, metadata, lock_delay_ms: lockDelay };
-    if (timeout === 0) return await this.#acquire(request, { hedgeDelay: HEDGE_DELAY_MAX_MS, timeout: CALL_TIMEOUT_MS, signal });
+    const request = { lock: name, wait: timeout !== 0, mode, capacity, metadata, lock_delay_ms: lockDelay };
+    return await this.#acquire(request, timeout, signal);
+  }
 
-    const waiting = new AbortController();
-    let lastFailure = "";
-    const onFailure = (error) => (lastFailure = `; the last error was ${error.message}`);
-    const cancel = () => waiting.abort(signal.reason);
-    const expire = () =>
-      waiting.abort(new LockTimeout("WAIT_TIMED_OUT", `${name} wasn't granted within ${timeout} ms${lastFailure}`));
-    const timer = timeout === Infinity ? undefined : setTimeout(expire, timeout);
+  async #acquire(request, timeout, signal) {
+    let session, acquisition, expired, timer;
+    const cancel = () => session.fail(acquisition, signal.reason);
+    const giveUp = () => session.giveUp(acquisition);
+    // Callers take a LockTimeout to mean that another client does the work, so the cluster must have said that.
+    const expire = () => {
+      expired = new LockTimeout("WAIT_TIMED_OUT", `${request.lock} wasn't granted within ${timeout} ms`);
+      timer = setTimeout(giveUp, CONFIRM_MS);
+      session.timeOut(acquisition, expired);
+    };
+    if (timeout !== Infinity) timer = timeout === 0 ? setTimeout(giveUp, CALL_TIMEOUT_MS) : setTimeout(expire, timeout);
     signal?.addEventListener("abort", cancel);
     try {
-      const limits = { hedgeDelay: lockHedgeDelay(this.#ttl), signal: waiting.signal, onFailure };
-      return await this.#acquire({ ...request, wait: true, poll: true }, limits);
+      for (let isRepeated = false;; isRepeated = true) {
+        acquisition = Object.assign(new Acquisition(request, isRepeated), { timeout: expired });
+        session = this.#currentSession();
+        session.add(acquisition);
+        const { lock, error } = await acquisition.decided;
+        if (lock) return lock;
+        // If the request or its session has ended before the grant, it's safe to start again. But the LockLost may be the
+        // reason of the caller's signal, if that belongs to another lock.
+        if (error instanceof LockLost && !signal?.aborted) continue;
+        await Promise.race([acquisition.released, sleep(CLEANUP_WAIT_MS, undefined, { ref: false })]);
+        throw signal?.aborted ? signal.reason : error;
+      }
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", cancel);
@@ -82,49 +109,22 @@ class Client {
 
   async holder(name, options = {}) {
     checkOptions(options, ["signal"]);
-    const limits = { hedgeDelay: renewHedgeDelay(this.#ttl), timeout: CALL_TIMEOUT_MS, signal: options.signal };
-    const { body } = await this.#cluster.call("get_lock", { lock: name }, limits);
+    const limits = { hedgeDelay: renewHedgeDelay(this.#ttl), signal: options.signal };
+    const [content, deadline] = [JSON.stringify({ lock: name }), performance.now() + CALL_TIMEOUT_MS];
+    const call = () => this.#cluster.call("get_lock", content, { ...limits, timeout: Math.max(1, deadline - performance.now()) });
+    const read = this.#reads.shift().then(call);
+    this.#reads.push(read);
+    const { body, error } = await read;
+    if (!body) throw error;
     const [holder] = body.lock.slots.flatMap((slot) => slot.held?.holders ?? []);
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
   }
 
-  /** Repeats the request until it is granted. Each repeat also renews the session. */
-  async #acquire(request, limits) {
-    let session = new Session(this.#cluster, this.#ttl);
-    // Only the first call gives up if no node is reachable. Once the cluster has responded, an outage doesn't end the wait.
-    for (let outlastsOutages = false;; outlastsOutages = true) {
-      try {
-        const response = await session.lock(request, { ...limits, outlastsOutages });
-        // A grant can arrive late, for example after this process was frozen. If at most a quarter of its lease is left, the
-        // first renewal might not finish in time. Repeating the request then gets a fresh lease.
-        const lease = new Lease(response);
-        if (!response.isQueued && lease.remaining() > lease.safe / 4) return new Lock(request.lock, session, response);
-      } catch (caught) {
-        const isUnconfirmed = request.wait && caught instanceof LockTimeout && !outlastsOutages;
-        const error = isUnconfirmed ? await this.#confirmBusy(request.lock, caught) : caught;
-        await session.abandon();
-        if (!(error instanceof LockLost)) throw error;
-        // The LockLost may not be about this session: the caller can pass the signal of another lock, which was then lost or
-        // unlocked. In that case the wait must end.
-        limits.signal?.throwIfAborted();
-        // The session ended before the caller got the lock, so it's safe to start again.
-        session = new Session(this.#cluster, this.#ttl);
-      }
+  #currentSession() {
+    if (!this.#session || this.#session.isOver) {
+      this.#session = new Session({ cluster: this.#cluster, ttl: this.#ttl, clientName: this.#name }, this.#session);
     }
-  }
-
-  /**
-   * Returns `timeout` if the lock is busy, and otherwise why the cluster didn't grant it. Callers take a LockTimeout to mean that
-   * another client does the work. A wait can end before the first response, which takes a third of the TTL.
-   */
-  async #confirmBusy(name, timeout) {
-    try {
-      const { body } = await this.#cluster.call("get_lock", { lock: name }, { hedgeDelay: CONFIRM_MS / 4, timeout: CONFIRM_MS });
-      const isBusy = body.lock.queue.length > 0 || body.lock.slots.some((slot) => slot.held || slot.lock_delay);
-      return isBusy ? timeout : unreachable(`${name} is free, but no node answered the request before its timeout`);
-    } catch (error) {
-      return error;
-    }
+    return this.#session;
   }
 }
 

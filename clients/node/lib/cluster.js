@@ -1,7 +1,7 @@
 // Chooses the nodes for each call, and decides when a call gives up. Start with `Cluster.call`. All times are milliseconds.
 //
-// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the node that
-// responded last. If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first "final"
+// A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the preferred node
+// (members.js). If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first "final"
 // response wins: a success, or an error that every node would return. Sending several copies is safe, because a request takes
 // effect only once, however often it is sent.
 //
@@ -9,13 +9,14 @@
 // the cluster, such as NO_QUORUM, aren't refusals: the call retries them until it times out or is canceled.
 
 import { setMaxListeners } from "node:events";
-import { isDenial, LockTimeout, UNAVAILABLE, unreachable } from "./errors.js";
+import { isDenial, UNAVAILABLE, unreachable } from "./errors.js";
 import { now } from "./lease.js";
+import { Members } from "./members.js";
 import { Transport } from "./transport.js";
 
 /** The timeout of calls that don't wait in a lock's queue. It leaves time for several elections of a Raft leader. */
 export const CALL_TIMEOUT_MS = 15_000;
-export const HEDGE_DELAY_MAX_MS = 2_000;
+const HEDGE_DELAY_MAX_MS = 2_000;
 /**
  * The maximum number of copies of one call that are open at one node. A second copy uses another connection, which helps if the
  * network has silently dropped the first one.
@@ -32,12 +33,14 @@ export function renewHedgeDelay(ttl) {
   return Math.min(HEDGE_DELAY_MAX_MS, Math.max(250, Math.floor(ttl / 10)));
 }
 
-/**
- * Returns the hedge delay of a lock request that waits. A healthy node keeps such a request open for a third of the TTL before
- * it responds "still queued", so the delay must be longer than that.
- */
-export function lockHedgeDelay(ttl) {
-  return Math.floor(ttl / 3) + 1_000;
+/** Returns how long a node may keep a poll open. A node that hangs delays a grant by this time. */
+export function pollWait(ttl) {
+  return Math.min(Math.floor(ttl / 3), 20_000);
+}
+
+/** Returns the hedge delay of a poll that waits. */
+export function pollHedgeDelay(ttl) {
+  return pollWait(ttl) + 1_000;
 }
 
 /**
@@ -50,59 +53,67 @@ function nextPause(pause, hedgeDelay) {
 }
 
 export class Cluster {
-  #endpoints;
+  #members;
   #transport;
-  /** The endpoint that answered last. */
-  #preferred;
 
   constructor(settings) {
-    this.#endpoints = settings.endpoints;
-    this.#preferred = settings.endpoints[0];
+    this.#members = new Members(settings.endpoints);
     this.#transport = new Transport(settings);
   }
 
   /**
-   * Sends copies of a request to one node after the other, and returns the first success or throws the first final error.
-   * Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
+   * Sends copies of a request to one node after the other. Returns the first success as `{ body, sent }`, or else
+   * `{ error, status, hasTimedOut }`. Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever
+   * finish on a slow network.
    *
    * `hedgeDelay` is how long the call waits for one node before it also asks the next. The other options can be omitted.
    * `outlastsOutages` lets the call continue while no node is reachable. `onFailure` is called for each failed copy.
    */
-  async call(operation, request, { hedgeDelay, timeout, signal, outlastsOutages, onFailure }) {
-    signal?.throwIfAborted();
-    const content = JSON.stringify(request);
-    const attempts = new Attempts(this.#endpoints, this.#preferred, outlastsOutages);
+  async call(operation, content, { hedgeDelay, timeout, signal, outlastsOutages, onFailure, isPoll }) {
+    if (signal?.aborted) return { error: signal.reason };
+    const nodes = this.#members.list();
+    const attempts = new Attempts(nodes, outlastsOutages);
     const done = new AbortController();
-    setMaxListeners(COPIES_MAX * this.#endpoints.length, done.signal);
-    const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS };
+    setMaxListeners(COPIES_MAX * nodes.length, done.signal);
+    const copyLimits = { signal: done.signal, timeout: hedgeDelay + CALL_TIMEOUT_MS, isPoll };
     let pause = 0;
     let nextCopy, deadline, abort;
     try {
-      return await new Promise((resolve, reject) => {
+      return await new Promise((resolve) => {
         const sendCopy = async () => {
-          nextCopy = setTimeout(sendCopy, hedgeDelay);
           const node = attempts.start();
+          const isFallback = node?.endpoint !== nodes[0].endpoint;
+          // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
+          const delay = node?.tokenBase && isFallback ? Math.min(hedgeDelay, HEDGE_DELAY_MAX_MS) / 4 : hedgeDelay;
+          nextCopy = setTimeout(sendCopy, delay);
           if (!node) return;
-          if (node.openCopies > 1) this.#transport.avoid(node.endpoint);
-          const outcome = await this.#transport.post(node.endpoint, operation, content, copyLimits);
+          if (node.openCopies > 1) this.#transport.avoid(node.endpoint, isPoll);
+          const outcome = await this.#transport.post(node, operation, content, copyLimits);
           if (done.signal.aborted) return;
-          if (!outcome.error || outcome.isFinal) this.#preferred = node.endpoint;
-          if (!outcome.error) return resolve(outcome);
+          if (!outcome.error || outcome.isFinal) {
+            if (isFallback) this.#members.preferred = node.endpoint;
+            if (outcome.body?.addresses) this.#members.learn(outcome.body.addresses);
+            return resolve(outcome);
+          }
+          // The context may be meant for a proxy, and not for the nodes behind it.
+          if (node.tokenBase && outcome.error.code === "TLS_FAILED") outcome.error = unreachable(outcome.error.detail);
           onFailure?.(outcome.error);
           // Status 429 comes from a node that works. New handshakes would add to its load.
-          if (!outcome.isFinal && outcome.status !== 429) this.#transport.avoid(node.endpoint);
+          if (outcome.status !== 429) this.#transport.avoid(node.endpoint, isPoll);
           // The first network error of a node adds no pause, so that even a short call tries all nodes.
           if (outcome.status || node.error) pause = nextPause(pause, hedgeDelay);
-          const error = outcome.isFinal ? outcome.error : attempts.fail(node, outcome);
-          if (error) return reject(error);
+          const error = attempts.fail(node, outcome);
+          if (error) return resolve({ error });
           clearTimeout(nextCopy);
           nextCopy = setTimeout(sendCopy, pause);
         };
-        const giveUp = () => reject(attempts.clearestError() ?? unreachable(`no node responded within ${timeout} ms`));
+        const giveUp = () =>
+          resolve({
+            error: attempts.clearestError() ?? unreachable(`no node responded within ${Math.round(timeout)} ms`),
+            hasTimedOut: true,
+          });
         if (timeout) deadline = setTimeout(giveUp, timeout);
-        // If the wait times out while all nodes refuse the call, report their error. From a LockTimeout, the caller would
-        // conclude that another client holds the lock.
-        abort = () => (signal.reason instanceof LockTimeout && attempts.isRefused ? giveUp() : reject(signal.reason));
+        abort = () => resolve({ error: signal.reason });
         signal?.addEventListener("abort", abort);
         sendCopy();
       });
@@ -110,7 +121,7 @@ export class Cluster {
       clearTimeout(nextCopy);
       clearTimeout(deadline);
       signal?.removeEventListener("abort", abort);
-      done.abort();
+      done.abort("the call has ended");
     }
   }
 }
@@ -124,13 +135,9 @@ class Attempts {
   /** How long the call continues in that state, unless most nodes deny access. */
   #outageMax;
 
-  constructor(endpoints, preferred, outlastsOutages) {
-    this.#nodes = [...new Set([preferred, ...endpoints])].map((endpoint) => ({ endpoint, openCopies: 0 }));
+  constructor(nodes, outlastsOutages) {
+    this.#nodes = nodes.map((node) => ({ ...node, openCopies: 0 }));
     this.#outageMax = outlastsOutages ? Infinity : REFUSAL_MAX_MS;
-  }
-
-  get isRefused() {
-    return this.#refusedSince !== undefined;
   }
 
   /**
@@ -150,7 +157,8 @@ class Attempts {
     Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
     // The caller may now be in the lock's queue, and giving up would lose its position.
     if (mayHaveArrived) this.#outageMax = Infinity;
-    const errors = this.#nodes.map((each) => each.error);
+    // A learned address that doesn't respond says nothing about the cluster.
+    const errors = this.#nodes.filter((each) => !each.tokenBase || each.status).map((each) => each.error);
     if (!errors.every((each) => isDenial(each) || each?.code === UNAVAILABLE)) {
       this.#refusedSince = undefined;
       return undefined;

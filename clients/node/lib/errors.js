@@ -21,6 +21,17 @@ export class LockLost extends PalisadeError {
 
 export const UNAVAILABLE = "UNAVAILABLE";
 
+/** The errors which mean that the lock wasn't free in time, and those besides status 410 which mean that it is lost. */
+const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT"];
+const ENDED = ["NOT_HELD", "ALREADY_ENDED", "REQUEST_TOO_OLD"];
+
+/** Returns the error for a problem document. */
+export function errorOf({ status, title, detail, advice }) {
+  if (title === "UNKNOWN_CALL") advice = "This client needs newer nodes, so upgrade the nodes first.";
+  const Kind = status === 410 || ENDED.includes(title) ? LockLost : NOT_FREE.includes(title) ? LockTimeout : PalisadeError;
+  return new Kind(title, detail, advice);
+}
+
 export function badArgument(detail) {
   return new PalisadeError("BAD_ARGUMENT", detail);
 }

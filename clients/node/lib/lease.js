@@ -20,27 +20,38 @@ export function now() {
   // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
   if (process.platform === "linux" && Math.abs(wall - steady - wallAhead) > JUMP_MS) {
     wallAhead = wall - steady;
-    try {
-      bootAhead = uptime() * 1_000 - wall;
-    } catch {
-      // The jump counts as a suspension, which is the safe side.
-    }
+    bootAhead = measureBootAhead() ?? bootAhead;
   }
   return { steady, overall: wall + bootAhead };
 }
 
-function between(before, after) {
+/** Returns undefined if it can't. The jump then counts as a suspension, which is the safe side. */
+function measureBootAhead() {
+  try {
+    for (let tries = 0; tries < 3; tries++) {
+      const [before, boot, after] = [Date.now(), uptime() * 1_000, Date.now()];
+      // A pause between the readings would make the overall clock run ahead.
+      if (Math.abs(after - before) <= JUMP_MS) return boot - before;
+    }
+  } catch {
+    // The process may have run out of files.
+  }
+  return undefined;
+}
+
+export function between(before, after) {
   return Math.max(after.steady - before.steady, after.overall - before.overall);
 }
 
-/** Explains the time between two checks of a lease, which are at most 1 s apart while the program runs. Undefined if it ran. */
-export function describePause(before, after) {
+/** Explains the time between two checks of a lease. Returns undefined if the program was running. */
+export function describePause(before, after, ttl) {
   const gap = between(before, after);
-  if (gap < 1_500) return undefined;
-  const time = `for about ${Math.round(gap / 1_000)} s`;
+  if (gap < ttl / 4) return undefined;
   return after.steady - before.steady > gap / 2
-    ? `this process was paused ${time}, or its event loop was blocked`
-    : `the machine was suspended ${time}, or its clock was set ahead`;
+    ? `this process was paused for about ${(gap / 1_000).toFixed(1)} s, or its event loop was blocked; the TTL is ${
+      ttl / 1_000
+    } s`
+    : `the machine was suspended for about ${Math.round(gap / 1_000)} s, or its clock was set ahead`;
 }
 
 /**

@@ -1,47 +1,140 @@
-// Sends the three calls of docs/use/http.md: lock, renew and unlock. Each hold has its own session, identified by a random key.
+// Implements the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+// outbox.js sends the session's requests, and poller.js renews its lease and waits for later grants.
 
 import { randomBytes } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
-import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
+import { performance } from "node:perf_hooks";
+import { LockLost, unreachable } from "./errors.js";
+import { Lock } from "./lock.js";
+import { Outbox } from "./outbox.js";
+import { Poller } from "./poller.js";
 
-/**
- * How long a failed lock call waits for the unlock request that takes it out of the queue. Without this wait, the program might
- * exit on the error before that request is sent.
- */
-const CLEANUP_WAIT_MS = 500;
+/** How long a busy client keeps an unused session. Other clients close it with their last release. */
+const LINGER_MS = 250;
+/** The longest TTL of a session that lingers. If the program exits meanwhile, it stays for its TTL. */
+const LINGER_TTL_MAX_MS = 60_000;
 
 export class Session {
-  #key = randomBytes(16).toString("hex");
-  #cluster;
-  #ttl;
+  key = randomBytes(16).toString("hex");
+  /** All that wait or hold, by number. */
+  acquisitions = new Map();
+  /** The acquisitions that are in a queue. */
+  waiters = new Set();
+  holds = 0;
+  /** True once the session takes no more acquisitions, and is no longer renewed. Releases may still be under way. */
+  isOver = false;
+  /** The last error of a node since the last renewal. */
+  failure;
+  #lastNumber = 0;
+  #lingers;
+  /** When the last acquisition ended. */
+  #usedAt = performance.now();
+  /** The grants that wait for a renewal, because too little of the lease is left. */
+  #delayed = [];
 
-  constructor(cluster, ttl) {
-    this.#cluster = cluster;
-    this.#ttl = ttl;
+  constructor({ cluster, ttl, clientName }, previous) {
+    Object.assign(this, { cluster, ttl, clientName });
+    this.#lingers = previous !== undefined && previous.#wasJustUsed() && ttl <= LINGER_TTL_MAX_MS;
+    this.outbox = new Outbox(this);
+    this.poller = new Poller(this);
   }
 
-  lock(request, limits) {
-    return this.#cluster.call("lock", { ...request, key: this.#key, ttl_ms: this.#ttl }, limits);
+  get shouldClose() {
+    return this.acquisitions.size === 0 && !this.isOver && !(this.#lingers && this.#wasJustUsed());
   }
 
-  renew(signal, onFailure) {
-    return this.#call("renew", { signal, onFailure, outlastsOutages: true });
+  add(acquisition) {
+    acquisition.number = ++this.#lastNumber;
+    this.acquisitions.set(acquisition.number, acquisition);
+    this.outbox.acquire(acquisition);
   }
 
-  /** Ends the session, and with it the hold or the wait. */
-  unlock() {
-    return this.#call("unlock", { timeout: CALL_TIMEOUT_MS });
+  isActive(acquisition) {
+    return this.acquisitions.has(acquisition.number);
+  }
+
+  /** Ends a wait with the error `timeout`, as soon as the cluster has said that the lock is busy. */
+  timeOut(acquisition, timeout) {
+    acquisition.timeout = timeout;
+    if (this.waiters.has(acquisition)) this.fail(acquisition, timeout);
+  }
+
+  /** Ends a wait to which no node has responded in time. */
+  giveUp(acquisition) {
+    this.fail(acquisition, this.failure ?? unreachable(`no node answered the request for ${acquisition.name} in time`));
+  }
+
+  /** Ends an acquisition that has no lock yet, and tells its caller why. */
+  fail(acquisition, error) {
+    if (!this.isActive(acquisition) || acquisition.isHeld) return;
+    this.release(acquisition);
+    acquisition.decide({ error });
+  }
+
+  /** Releases the lock of an acquisition, or cancels its request. */
+  release(acquisition) {
+    this.#remove(acquisition);
+    this.outbox.release(acquisition);
+  }
+
+  stop() {
+    this.isOver = true;
+    this.poller.stop();
+  }
+
+  /** Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay. */
+  abandon(reason) {
+    this.stop();
+    for (const acquisition of this.acquisitions.values()) this.lose(acquisition, reason);
+  }
+
+  /** Ends an acquisition that the cluster no longer has, or won't keep. The caller of a wait starts again. */
+  lose(acquisition, reason) {
+    if (!acquisition.isHeld) return this.fail(acquisition, reason);
+    this.#remove(acquisition);
+    const { name, grant } = acquisition;
+    acquisition.onLost(new LockLost(reason.code, `lost ${name} (token ${grant.token}): ${reason.detail}`, reason.advice));
+  }
+
+  /** Applies what a response says about one acquisition. Responses can overtake each other. */
+  update(state) {
+    const acquisition = this.acquisitions.get(state.number);
+    if (!acquisition || acquisition.grant) return;
+    acquisition.index = state.index;
+    acquisition.isPatient = true;
+    if (this.poller.loseIfGone(acquisition)) return;
+    if (state.token) {
+      acquisition.grant = state;
+      this.waiters.delete(acquisition);
+      this.#delayed.push(acquisition);
+    } else if (acquisition.timeout) {
+      this.fail(acquisition, acquisition.timeout);
+    } else {
+      this.waiters.add(acquisition);
+      this.poller.awaitGrants();
+    }
   }
 
   /**
-   * Unlocks after a failed lock call, whose request may still be queued or even granted. Returns after at most CLEANUP_WAIT_MS,
-   * and the release then continues in the background. If it fails, the session expires.
+   * Gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen. If at most a
+   * quarter of the lease is left, the next renewal might not finish in time, so the grant waits for it.
    */
-  abandon() {
-    return Promise.race([this.unlock().catch(() => {}), sleep(CLEANUP_WAIT_MS, undefined, { ref: false })]);
+  deliver() {
+    if (this.#delayed.length === 0 || this.poller.check() <= this.poller.lease.safe / 4) return;
+    for (const acquisition of this.#delayed.splice(0).filter((each) => this.isActive(each))) {
+      acquisition.isHeld = true;
+      this.holds++;
+      acquisition.decide({ lock: new Lock(this, acquisition) });
+    }
   }
 
-  #call(operation, limits) {
-    return this.#cluster.call(operation, { key: this.#key }, { hedgeDelay: renewHedgeDelay(this.#ttl), ...limits });
+  #wasJustUsed() {
+    return performance.now() - this.#usedAt < LINGER_MS;
+  }
+
+  #remove(acquisition) {
+    this.acquisitions.delete(acquisition.number);
+    this.waiters.delete(acquisition);
+    if (acquisition.isHeld) this.holds--;
+    this.#usedAt = performance.now();
   }
 }

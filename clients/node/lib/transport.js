@@ -6,7 +6,7 @@ import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
-import { isDenial, LockLost, LockTimeout, PalisadeError, unreachable } from "./errors.js";
+import { errorOf, isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
 import { readSettings } from "./settings.js";
 
@@ -17,52 +17,48 @@ const ADDRESS_TIMEOUT_MS = 1_000;
 /** Limits the body of a response. Even the largest response of a node, that of get_lock, fits. */
 const RESPONSE_BYTES_MAX = 16 << 20;
 /** These limit the unused connections to each node. */
-const IDLE_CONNECTIONS_MAX = 32;
+const IDLE_CONNECTIONS_MAX = 4;
 const IDLE_TIMEOUT_MS = 60_000;
 /** The first byte of a TLS alert. */
 const TLS_ALERT = 0x15;
-/** The errors which mean that the lock wasn't free in time. They become a `LockTimeout`. */
-const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT"];
 
 export class Transport {
   #settings;
-  /** For each endpoint, its `agent`, and `firstAddress`: the index of the address that a new connection tries first. */
+  /**
+   * For each endpoint, two pools of connections, and `firstAddress`: the index of the address that a new connection tries first.
+   * A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals.
+   */
   #routes = new Map();
   /** The sockets that finished connecting. A request that failed on any other socket can't have reached a node. */
   #connected = new WeakSet();
 
   constructor(settings) {
     this.#settings = settings;
-    for (const endpoint of settings.endpoints) {
-      const agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
-      const route = { agent, firstAddress: 0 };
-      // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
-      agent.createConnection = (options) => this.#connect(options, route.firstAddress);
-      this.#routes.set(endpoint, route);
-    }
   }
 
   /** Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses. */
-  avoid(endpoint) {
-    const route = this.#routes.get(endpoint);
+  avoid(endpoint, isPoll) {
+    const route = this.#route(endpoint);
     route.firstAddress++;
-    closeIdle(route);
+    closeIdle(isPoll ? route.polls : route.calls);
   }
 
   /**
-   * Returns `{ body, sent, isQueued }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects.
+   * Returns `{ body, sent }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects.
    *
-   * `sent` is when the request was sent. `isQueued` means that the caller is still waiting, and must repeat the request.
-   * `isFinal` means that every node would return this error. `mayHaveArrived` means that the request may have taken effect.
+   * `sent` is when the request was sent. `isFinal` means that every node would return this error. `mayHaveArrived` means that the
+   * request may have taken effect.
    */
-  async post(endpoint, operation, content, { signal, timeout }) {
+  async post({ endpoint, tokenBase }, operation, content, { signal, timeout, isPoll }) {
     const sent = now();
     let request, socket;
     const abort = () => request.destroy(new Error("it didn't respond in time"));
     const timer = setTimeout(abort, timeout);
     signal.addEventListener("abort", abort);
     try {
-      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent: this.#routes.get(endpoint).agent });
+      const agent = this.#route(endpoint)[isPoll ? "polls" : "calls"];
+      request = http.request(`http://${endpoint}/v1/${operation}`, { method: "POST", agent });
+      if (tokenBase) request.setHeader("Palisade-Token-Base", tokenBase);
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
       request.on("socket", (assigned) => (socket = assigned));
@@ -71,7 +67,7 @@ export class Transport {
       if (response.statusCode === 401) {
         this.#reload();
         // A new client certificate only takes effect on a new connection.
-        this.#routes.forEach(closeIdle);
+        this.#routes.forEach(({ calls, polls }) => [calls, polls].forEach(closeIdle));
       }
       return { sent, ...decode(endpoint, response.statusCode, text) };
     } catch (cause) {
@@ -81,6 +77,19 @@ export class Transport {
       clearTimeout(timer);
       signal.removeEventListener("abort", abort);
     }
+  }
+
+  #route(endpoint) {
+    if (!this.#routes.has(endpoint)) {
+      const pool = () => {
+        const agent = new http.Agent({ keepAlive: true, maxFreeSockets: IDLE_CONNECTIONS_MAX, timeout: IDLE_TIMEOUT_MS });
+        // The agent is only the connection pool. `#connect` adds TLS, so requests use `http://` URLs even with TLS.
+        agent.createConnection = (options) => this.#connect(options, this.#route(endpoint).firstAddress);
+        return agent;
+      };
+      this.#routes.set(endpoint, { calls: pool(), polls: pool(), firstAddress: 0 });
+    }
+    return this.#routes.get(endpoint);
   }
 
   #connect({ host, port }, firstAddress) {
@@ -118,7 +127,7 @@ export class Transport {
   }
 }
 
-function closeIdle({ agent }) {
+function closeIdle(agent) {
   for (const idle of Object.values(agent.freeSockets).flat()) idle.destroy();
 }
 
@@ -149,15 +158,13 @@ export function decode(endpoint, status, text) {
   } catch {
     body = null;
   }
-  if (body && (status === 200 || status === 202)) return { body, isQueued: status === 202 };
+  if (status === 200 && (body?.granted || body?.lock)) return { body };
   if (status < 400 || typeof body?.title !== "string") {
     const error = unreachable(`${endpoint} sent status ${status}, but not the response of a Palisade node`);
     // A proxy may have passed the request on before it gave up.
     return { error, mayHaveArrived: status >= 500 };
   }
-  const isLost = status === 410 || body.title === "NOT_HELD";
-  const Kind = isLost ? LockLost : NOT_FREE.includes(body.title) ? LockTimeout : PalisadeError;
-  const error = new Kind(body.title, body.detail, body.advice);
+  const error = errorOf({ ...body, status });
   return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
 }
 

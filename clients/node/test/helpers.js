@@ -22,7 +22,7 @@ export async function breakLock(lock) {
   const request = { lock, token: (await connect().holder(lock)).token, lock_delay_ms: 0 };
   // The error is ignored: if the request is retried after it took effect, the retry fails. If the lock wasn't broken, the test
   // fails later.
-  await new Cluster(findSettings({})).call("break_lock", request, { hedgeDelay: CALL_TIMEOUT_MS }).catch(() => {});
+  await new Cluster(findSettings({})).call("break_lock", JSON.stringify(request), { hedgeDelay: CALL_TIMEOUT_MS });
 }
 
 /**

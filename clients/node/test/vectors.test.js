@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { lockHedgeDelay, renewHedgeDelay } from "../lib/cluster.js";
+import { pollHedgeDelay, renewHedgeDelay } from "../lib/cluster.js";
 import { Lease, now } from "../lib/lease.js";
 import { decode } from "../lib/transport.js";
 
@@ -41,16 +41,15 @@ test("a late response keeps the longer lease", () => {
 
 // The hedge delay is how long the client waits for a node before it also asks the next one.
 test("the hedge delay depends on the TTL", () => {
-  for (const { ttl_ms, renew, lock } of vectors.hedge_delay.cases) {
-    assert.deepEqual([renewHedgeDelay(ttl_ms), lockHedgeDelay(ttl_ms)], [renew, lock]);
+  for (const { ttl_ms, renew, poll } of vectors.hedge_delay.cases) {
+    assert.deepEqual([renewHedgeDelay(ttl_ms), pollHedgeDelay(ttl_ms)], [renew, poll]);
   }
 });
 
 test("responses are classified", () => {
   const actions = { LockTimeout: "timeout", LockLost: "lost", PalisadeError: "error" };
-  for (const { status, title, do: expected } of vectors.answers.cases) {
-    const { error, isQueued, isFinal } = decode("node", status, JSON.stringify({ title }));
-    if (error) assert.equal(isFinal ? actions[error.name] : "another node", expected, title);
-    else assert.equal(isQueued ? "same call again" : "done", expected);
+  for (const { status, title, page, do: expected } of vectors.answers.cases) {
+    const { error, isFinal } = decode("node", status, page ?? JSON.stringify({ title }));
+    assert.equal(error ? isFinal ? actions[error.name] : "another node" : "done", expected, title ?? page);
   }
 });

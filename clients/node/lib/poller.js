@@ -1,0 +1,132 @@
+// Renews the lease of a session, notices its end, and waits for later grants. Both use the call `poll`.
+
+import { pollHedgeDelay, pollWait, renewHedgeDelay } from "./cluster.js";
+import { LockLost } from "./errors.js";
+import { between, describePause, Lease, now } from "./lease.js";
+
+/** The time between two checks of the lease. A later check shows that the process was paused. */
+const TICK_MS = 100;
+
+export class Poller {
+  /** It is undefined until the session is open. */
+  lease;
+  #session;
+  #stopped = new AbortController();
+  /** This timer also keeps the process alive. */
+  #ticks = setInterval(() => this.#tick(), TICK_MS);
+  #isPolling = false;
+  #isRenewing = false;
+  /** The log entry up to which the session has all news. */
+  #after = 0;
+  /** The numbers that waited or held at the entry `index`. */
+  #active = { index: 0, numbers: new Set() };
+  /** When the lease was last checked. */
+  #checked = now();
+  /** The longest pause of the process that no renewal has reported. Only a long one has a text. */
+  #pause = { time: 0 };
+
+  constructor(session) {
+    this.#session = session;
+  }
+
+  stop() {
+    clearInterval(this.#ticks);
+    this.#stopped.abort("the session is over");
+  }
+
+  extend(lease) {
+    this.lease = this.lease?.extended(lease) ?? lease;
+    this.#session.failure = undefined;
+  }
+
+  /**
+   * Returns the rest of the local lease. If that has run out, all locks are lost. A session that only waits continues, because the
+   * cluster keeps it through an outage.
+   */
+  check() {
+    const [session, at] = [this.#session, now()];
+    const time = between(this.#checked, at) - TICK_MS;
+    if (time > this.#pause.time) this.#pause = { time, text: describePause(this.#checked, at, session.ttl) };
+    this.#checked = at;
+    const remaining = this.lease?.remaining(at) ?? 0;
+    if (remaining === 0 && session.holds > 0 && !session.isOver) {
+      const detail = session.failure && !this.#pause.text
+        ? `it wasn't renewed in time (${session.failure.code}: ${session.failure.detail})`
+        : `it wasn't renewed in time, because ${this.#pause.text ?? "no node responded"}`;
+      session.abandon(new LockLost("LOCK_LOST", detail, "Stop the work, and acquire the lock again."));
+    }
+    return remaining;
+  }
+
+  /** Returns whether the acquisition has ended without a request of this client. Only a break ends a hold in this way. */
+  loseIfGone(acquisition) {
+    const { index, number } = acquisition;
+    if (index === 0 || index > this.#active.index || this.#active.numbers.has(number)) return false;
+    const advice = "Stop the work. Ask the admin before you acquire the lock again.";
+    this.#session.lose(acquisition, new LockLost("LOCK_BROKEN", "an admin has broken the lock", advice));
+    return true;
+  }
+
+  /** Keeps one poll open while the session has waiters. */
+  async awaitGrants() {
+    if (this.#isPolling) return;
+    const { ttl, waiters } = this.#session;
+    for (this.#isPolling = true; waiters.size > 0;) {
+      await this.#poll({ wait_ms: pollWait(ttl) }, { hedgeDelay: pollHedgeDelay(ttl), isPoll: true });
+    }
+    this.#isPolling = false;
+  }
+
+  #tick() {
+    const remaining = this.check();
+    if (!this.#isRenewing && this.lease?.untilRenewal() <= 0) this.#renew(remaining);
+    this.#session.outbox.flush();
+  }
+
+  async #renew(remaining) {
+    const [session, pause] = [this.#session, this.#pause];
+    const report = { pause_ms: Math.round(pause.time), remaining_ms: Math.round(remaining) };
+    const limits = { hedgeDelay: renewHedgeDelay(session.ttl), onFailure: (error) => (session.failure = error) };
+    this.#isRenewing = true;
+    if (await this.#poll(report, limits) && this.#pause === pause) this.#pause = { time: 0 };
+    this.#isRenewing = false;
+  }
+
+  /** Makes one call, applies its result, and returns whether it has succeeded. */
+  async #poll(fields, limits) {
+    const session = this.#session;
+    const content = JSON.stringify({ key: session.key, after: this.#after, ...fields });
+    const outcome = await session.cluster.call("poll", content, {
+      ...limits,
+      outlastsOutages: true,
+      signal: this.#stopped.signal,
+    });
+    // A response that arrives after the end of the local lease must not bring the locks back.
+    this.check();
+    if (session.isOver) return false;
+    if (outcome.error instanceof LockLost) {
+      session.abandon(outcome.error);
+    } else if (outcome.error) {
+      // The nodes refuse this client. Its holders keep their locks for the rest of the lease.
+      for (const acquisition of session.acquisitions.values()) if (acquisition.index) session.fail(acquisition, outcome.error);
+    } else {
+      this.#apply(outcome);
+    }
+    return !outcome.error;
+  }
+
+  #apply(response) {
+    const [session, { index = 0, active, granted = [], also_granted = [], safe_ms }] = [this.#session, response.body];
+    if (active && index > this.#active.index) {
+      this.#active = { index, numbers: new Set(active.numbers) };
+      for (const acquisition of session.acquisitions.values()) this.loseIfGone(acquisition);
+    }
+    for (const grant of granted) session.update(grant);
+    for (const acquisition of also_granted.map((number) => session.acquisitions.get(number))) {
+      if (acquisition && !acquisition.grant) session.outbox.acquire(acquisition);
+    }
+    this.#after = Math.max(this.#after, index);
+    if (safe_ms) this.extend(new Lease(response));
+    session.deliver();
+  }
+}

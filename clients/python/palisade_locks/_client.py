@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from . import _context
+from ._acquisition import Sessions
 from ._engine import engine
 from ._lock import AsyncLock, Lock
 from ._nodes import Nodes
@@ -30,7 +31,7 @@ class BaseClient(Generic[L]):
     def __init__(self, nodes: Nodes, client_name: str | None) -> None:
         if not 2 <= nodes.ttl <= 86_400:
             raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
-        self._nodes, self._client_name = nodes, client_name
+        self._nodes, self._sessions = nodes, Sessions(nodes, client_name)
 
     def lock(
         self,
@@ -53,15 +54,13 @@ class BaseClient(Generic[L]):
         """
         request = {
             "lock": name,
-            "client": self._client_name,
-            "ttl_ms": round(self._nodes.ttl * 1000),
             "capacity": capacity,
             "mode": "shared" if shared else "exclusive",
             "metadata": metadata,
         }
         if lock_delay is not None:
             request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
-        return self._lock_type(self._nodes, request, timeout)
+        return self._lock_type(self._sessions, request, timeout)
 
     async def _holder(self, name: str) -> Holder | None:
         for slot in (await self._nodes.ask("get_lock", {"lock": name}))["lock"]["slots"]:

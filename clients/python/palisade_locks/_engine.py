@@ -10,6 +10,7 @@ import contextlib
 import os
 import selectors
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
@@ -28,15 +29,38 @@ class Engine:
         # With epoll, a forked child would share the list of watched sockets with its parent.
         self.loop = asyncio.SelectorEventLoop(getattr(selectors, "PollSelector", selectors.SelectSelector)())
         self.pool = Pool()
-        # One function for each acquisition that is still waiting. `drain` calls them at exit, so that they leave their queues.
+        # One function for each session. `drain` calls them at exit, so that the waiters leave their queues.
         self.wait_cancelers: set[Callable[[], None]] = set()
         self._unfinished: set[asyncio.Task[None]] = set()
+        self._inbox: deque[Callable[[], None]] = deque()
+        self._is_woken = False
         threading.Thread(target=self.loop.run_forever, name="palisade", daemon=True).start()
 
     @property
     def is_inherited(self) -> bool:
         """Returns whether this engine was inherited through a fork, so that it doesn't run in this process."""
         return self is not _current
+
+    def call(self, work: Callable[[], None]) -> None:
+        """Runs `work` in the loop. Calls from many threads share one wakeup, which is a system call."""
+        self._inbox.append(work)
+        if not self._is_woken:
+            try:
+                self._is_woken = True
+                self.loop.call_soon_threadsafe(self._run_inbox)
+            except BaseException:
+                # Otherwise a KeyboardInterrupt at this moment would leave all later work in the inbox.
+                self.loop.call_soon_threadsafe(self._run_inbox)
+                raise
+
+    def _run_inbox(self) -> None:
+        self._is_woken = False
+        try:
+            for _ in range(len(self._inbox)):
+                self._inbox.popleft()()
+        finally:
+            if self._inbox:
+                self.loop.call_soon(self._run_inbox)
 
     def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         return asyncio.run_coroutine_threadsafe(work, self.loop)

@@ -1,13 +1,13 @@
-"""Defines `Held`, the value of a `with` block. It tracks the local lease, which _acquisition.py extends after each renewal."""
+"""Defines `Held`, the value of a `with` block. It reads the local lease, which _poller.py extends after each renewal."""
 
 import copy
 import threading
 from collections.abc import Callable
 
-from ._engine import engine
+from ._engine import Engine
 from ._errors import LockLost
 from ._http import Document, run_in_thread
-from ._rules import Lease, Moment, describe_pause
+from ._local_lease import LocalLease
 
 STOP_ADVICE = "Stop the work, then acquire the lock again."
 
@@ -29,18 +29,14 @@ class Held:
     sequencer: str
     """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key."""
 
-    def __init__(self, request: Document, grant: Document, lease: Lease) -> None:
-        self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
+    def __init__(self, request: Document, grant: Document, client: str, lease: LocalLease, engine: Engine) -> None:
+        self.name, self.client, self.shared = request["lock"], client, request["mode"] == "shared"
         self.token, self.slot, self.sequencer = grant["token"], grant["slot"], grant["sequencer"]
-        self._engine, self._lease = engine(), lease
+        self._engine, self._local_lease = engine, lease
         self._mutex = threading.RLock()
         self._loss: LockLost | None = None
         self._is_released = False
         self._listeners: list[Callable[[], object]] = []
-        # Why the last renewal failed, as a suffix for the message of `LockLost`. It is empty after a successful renewal.
-        self._renewal_error = ""
-        # When the lease was last checked, and the last pause of the process since the last renewal.
-        self._checked, self._pause = Moment.now(), ""
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
@@ -51,11 +47,8 @@ class Held:
         if self._engine.is_inherited:
             return 0.0
         with self._mutex:
-            now = Moment.now()
-            self._checked, self._pause = now, describe_pause(self._checked, now) or self._pause
-            remaining = self._lease.remaining(now)
-            if not remaining:
-                why = f", because {self._pause}" if self._pause else self._renewal_error
+            if not (remaining := self._local_lease.remaining()):
+                why = self._local_lease.explain_end()
                 self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{why}", STOP_ADVICE))
             return 0.0 if self._loss or self._is_released else remaining
 
@@ -77,12 +70,6 @@ class Held:
                     self._listeners.append(listener)
                     return
         run_in_thread(listener)
-
-    def _extend(self, lease: Lease) -> None:
-        """Applies a renewal. A lock whose local lease has already ended stays lost."""
-        with self._mutex:
-            if self.remaining:
-                self._lease, self._renewal_error, self._pause = self._lease.longer(lease, Moment.now()), "", ""
 
     def _lose(self, loss: LockLost) -> None:
         with self._mutex:

@@ -18,9 +18,9 @@ Document = dict[str, Any]
 
 # The limit is this high because `get_lock` can return a few MiB for a lock with many holders.
 RESPONSE_BYTES_MAX = 16 << 20
-IDLE_CONNECTIONS_MAX = 128
-# Maximum number of concurrent handshakes of a process, per node and operation. Hundreds of them would delay all renewals.
-HANDSHAKES_MAX = 2
+IDLE_CONNECTIONS_MAX = 32
+# Maximum number of concurrent handshakes or reads of a process, per node and purpose. Hundreds would delay all renewals.
+PERMITS_MAX = 2
 # A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
 IDLE_SECONDS_MAX = 30
 # The first byte of a TLS alert, with which a node that uses TLS answers a request in plain text.
@@ -34,15 +34,19 @@ class Connection:
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
     last_used: float = field(default_factory=time.monotonic)
+    # A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals.
+    is_poll: bool = False
 
-    async def post(self, operation: str, body: bytes) -> tuple[int, Document]:
+    async def post(self, operation: str, body: bytes, token_base: int = 0) -> tuple[int, Document]:
         """Returns status and document. Raises `OSError` or `ValueError`, after which the connection must be closed."""
         head = f"POST /v1/{operation} HTTP/1.1\r\nHost: {self.endpoint}\r\n"
         head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+        if token_base:
+            head += f"Palisade-Token-Base: {token_base:d}\r\n"
         # The access token stays out of local variables, because error trackers record them.
         self.writer.write((head + self._authorization() + "\r\n").encode() + body)
         try:
-            return await self._read_response()
+            return await self._read_response(operation)
         except EOFError:
             raise ConnectionError("the connection was closed") from None
         except asyncio.LimitOverrunError:
@@ -59,7 +63,7 @@ class Connection:
     def _authorization(self) -> str:
         return f"Authorization: Bearer {self.context.token}\r\n" if self.context.token else ""
 
-    async def _read_response(self) -> tuple[int, Document]:
+    async def _read_response(self, operation: str) -> tuple[int, Document]:
         if await self.reader.readexactly(1) == TLS_ALERT:
             raise ssl.SSLError(0, "the node uses TLS, but this client has no context with an authority")
         first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower().split("\r\n")
@@ -72,11 +76,7 @@ class Connection:
         if headers.get("connection") == "close":
             self.close()
         self.last_used = time.monotonic()
-        with contextlib.suppress(ValueError, RecursionError):
-            document = json.loads(body)
-            if isinstance(document, dict) and (status < 300 or "title" in document):
-                return status, document
-        raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
+        return status, parse_body(operation, status, body)
 
     async def _read_chunks(self) -> bytes:
         body = bytearray()
@@ -102,19 +102,19 @@ class Pool:
         # For each endpoint, the index of the address of its host that a new connection tries first.
         self._first_addresses: dict[str, int] = {}
         self._lookups: dict[tuple[str, str], asyncio.Future[Any]] = {}
-        self._handshakes: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
+        self._permits: weakref.WeakValueDictionary[tuple[str, str], asyncio.Semaphore] = weakref.WeakValueDictionary()
 
-    def handshake_permit(self, endpoint: str, operation: str) -> asyncio.Semaphore:
-        """Returns the semaphore for opening a connection. Each operation has its own, so `renew` never waits behind `lock`."""
-        return self._handshakes.setdefault((endpoint, operation), asyncio.Semaphore(HANDSHAKES_MAX))
+    def permit(self, endpoint: str, purpose: str) -> asyncio.Semaphore:
+        """Returns the semaphore for using a new connection. Each purpose has its own, so a renewal waits behind nothing else."""
+        return self._permits.setdefault((endpoint, purpose), asyncio.Semaphore(PERMITS_MAX))
 
-    def take(self, endpoint: str, context: Context) -> Connection | None:
+    def take(self, endpoint: str, context: Context, *, is_poll: bool) -> Connection | None:
         """Removes and returns the most recently used idle connection with this endpoint and context, if there is one."""
         for connection in self._idle[::-1]:
             if not connection.is_usable():
                 self._idle.remove(connection)
                 connection.close()
-            elif (connection.endpoint, connection.context) == (endpoint, context):
+            elif (connection.endpoint, connection.context, connection.is_poll) == (endpoint, context, is_poll):
                 self._idle.remove(connection)
                 return connection
         return None
@@ -124,10 +124,10 @@ class Pool:
         if len(self._idle) > IDLE_CONNECTIONS_MAX:
             self._idle.pop(0).close()
 
-    def avoid(self, endpoint: str) -> None:
+    def avoid(self, endpoint: str, *, is_poll: bool) -> None:
         """Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses."""
         self._first_addresses[endpoint] = self._first_addresses.get(endpoint, 0) + 1
-        for connection in [connection for connection in self._idle if connection.endpoint == endpoint]:
+        for connection in [each for each in self._idle if (each.endpoint, each.is_poll) == (endpoint, is_poll)]:
             self._idle.remove(connection)
             connection.close()
 
@@ -189,6 +189,16 @@ class Pool:
         if isinstance(result, OSError):
             raise result
         return result
+
+
+def parse_body(operation: str, status: int, body: bytes) -> Document:
+    with contextlib.suppress(ValueError, RecursionError):
+        document = json.loads(body)
+        if isinstance(document, dict) and status >= 400 and "title" in document:
+            return document
+        if isinstance(document, dict) and status == 200 and ("granted" in document or operation not in ("batch", "poll")):
+            return document
+    raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
 
 
 def run_in_thread(work: Callable[[], object]) -> None:

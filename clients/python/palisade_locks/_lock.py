@@ -8,8 +8,6 @@ import asyncio
 import contextlib
 import functools
 import inspect
-import os
-import socket
 import sys
 import threading
 import traceback
@@ -19,23 +17,21 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
-from ._acquisition import Acquisition
+from ._acquisition import Acquisition, Sessions
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
-from ._nodes import Nodes
 from ._rules import Seconds, seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# If acquiring fails or is interrupted, the caller waits this long for the `unlock` that takes it out of the queue. It can't leave
+# If acquiring fails or is interrupted, the caller waits this long for the request that takes it out of the queue. It can't leave
 # that to the `atexit` handler, because the workers of a process pool don't run such handlers.
 CLEANUP_SECONDS = 0.5
 # If a fence rejects a write, the async block gets `StaleToken` and the lock is lost. The block is canceled only after this time,
 # because an immediate cancellation would interrupt its rollback.
 ROLLBACK_SECONDS = 1
-CLIENT_NAME_BYTES_MAX = 128
 
 
 @dataclass(eq=False)
@@ -43,7 +39,7 @@ class Block:
     """One run of a `with` block. Its owner is a thread or a task."""
 
     owner: object
-    nodes: Nodes
+    sessions: Sessions
     acquisition: Acquisition
     held: Held
     # See `_scope_of`. It is `None` for `acquire`, and after the block, so that the variables of the frame are freed.
@@ -59,8 +55,8 @@ _enclosing: ContextVar[tuple[Block, ...]] = ContextVar("palisade_locks.enclosing
 
 
 class BaseLock:
-    def __init__(self, nodes: Nodes, request: Document, timeout: Seconds | None) -> None:
-        self._nodes, self._request = nodes, request
+    def __init__(self, sessions: Sessions, request: Document, timeout: Seconds | None) -> None:
+        self._sessions, self._request = sessions, request
         self._timeout = None if timeout is None else _checked_timeout(timeout)
         self._blocks: list[Block] = []
         # For each owner, the number of its blocks that have ended although `_leave` couldn't tell which.
@@ -75,10 +71,10 @@ class BaseLock:
         name = self._request["lock"]
         if timeout is None and self._request["capacity"] == 1:
             for block in _enclosing.get():
-                is_mine = block.owner is owner and block.nodes is self._nodes and block.held.name == name
+                is_mine = block.owner is owner and block.sessions is self._sessions and block.held.name == name
                 if is_mine and block.held.remaining and not (block.held.shared and self._request["mode"] == "shared"):
                     raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
-        return Acquisition(self._nodes, self._request | {"client": self._request["client"] or _process_name()}, timeout)
+        return Acquisition(self._sessions, self._request, timeout)
 
     def _prepare_acquire(self, owner: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
         if owner in self._acquired:
@@ -88,7 +84,7 @@ class BaseLock:
 
     def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType | None) -> Block:
         """`frame` is `None` for `acquire`."""
-        block = Block(owner, self._nodes, acquisition, held, frame and _scope_of(frame))
+        block = Block(owner, self._sessions, acquisition, held, frame and _scope_of(frame))
         _enclosing.set((*(other for other in _enclosing.get() if other.is_running), block))
         if frame:
             self._blocks.append(block)
@@ -297,9 +293,3 @@ def _current_task() -> asyncio.Task[Any]:
     if task := asyncio.current_task():
         return task
     raise RuntimeError("`async with` needs a task of asyncio")
-
-
-def _process_name() -> str:
-    program = os.path.basename(sys.argv[0]) if sys.argv else ""
-    name = f"{socket.gethostname()}/{program or 'python'}/{os.getpid()}"
-    return name.encode(errors="replace")[-CLIENT_NAME_BYTES_MAX:].decode(errors="ignore")

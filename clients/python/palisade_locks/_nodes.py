@@ -4,7 +4,7 @@ A response is final unless it says to try elsewhere or again (status 401, 429 or
 next node gets a copy of the request while the earlier copy stays open, and the first final response wins. So a frozen node
 doesn't block a renewal, and a node that is only slow can still answer it.
 
-A poll is a `lock` call that waits in the queue. The node answers it with the grant, or with status 202 after a third of the TTL.
+A poll is a call that waits at the node for grants. The node answers it after a third of the TTL at the latest.
 
 Start reading at `Call.send`. Everything here runs in the client's background event loop (_engine.py).
 """
@@ -14,13 +14,15 @@ import itertools
 import json
 import ssl
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ._context import Context
 from ._engine import engine
-from ._errors import LockTimeout, PalisadeError
+from ._errors import LockLost, LockTimeout, PalisadeError
 from ._http import Connection, Document
 from ._log import log
+from ._members import Members
 from ._rules import Action, Moment, classify, hedge_delay, poll_hedge_delay
 
 # A copy fails if it has no response this long after its hedge delay. This is also the timeout of a handshake, and of a whole call
@@ -47,8 +49,11 @@ class Response:
         return classify(self.status, self.document.get("title"))
 
     def error(self) -> PalisadeError:
-        kind = LockTimeout if self.action == "timeout" else PalisadeError
-        return kind(*(self.document.get(name, "") for name in ("title", "detail", "advice")))
+        kind = {"timeout": LockTimeout, "lost": LockLost}.get(self.action, PalisadeError)
+        name, detail, advice = (self.document.get(name) or "" for name in ("title", "detail", "advice"))
+        if name == "UNKNOWN_CALL":
+            advice = "This client needs newer nodes, so upgrade the nodes first."
+        return kind(name, detail, advice)
 
 
 @dataclass
@@ -57,14 +62,15 @@ class Nodes:
 
     context: Context
     ttl: float
-    # The index of the endpoint that answered last. The next call starts there.
-    preferred: int = 0
+
+    def __post_init__(self) -> None:
+        self.members = Members(self.context.endpoints)
 
     async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True) -> Document:
         """Returns the result of an operation, or raises its error."""
-        call = Call(self, operation, fields, is_idempotent=is_idempotent)
+        call = Call(self, operation, json.dumps(fields), is_idempotent=is_idempotent)
         try:
-            async with asyncio.timeout(RESPONSE_SECONDS):
+            async with asyncio.timeout(RESPONSE_SECONDS), engine().pool.permit(self.context.endpoints[0], "ask"):
                 response = await call.send()
         except TimeoutError:
             raise call.failure() from None
@@ -91,10 +97,22 @@ class Copy:
 class Call:
     """One request. All its copies and repeats have the same body, because the cluster refuses a repeat with other options."""
 
-    def __init__(self, nodes: Nodes, operation: str, fields: Document, *, is_idempotent: bool = True) -> None:
-        self._nodes, self._operation, self._body = nodes, operation, json.dumps(fields).encode()
-        self._is_poll = bool(fields.get("poll"))
+    def __init__(
+        self,
+        nodes: Nodes,
+        operation: str,
+        body: str,
+        *,
+        is_idempotent: bool = True,
+        is_poll: bool = False,
+        outlasts_outages: bool = False,
+        on_failure: Callable[[PalisadeError], None] | None = None,
+    ) -> None:
+        self._nodes, self._operation, self._body = nodes, operation, body.encode()
+        self._is_poll, self._outlasts_outages, self._on_failure = is_poll, outlasts_outages, on_failure
+        self._endpoints, self._learned = nodes.members.in_order(), nodes.members.learned
         self._hedge_delay = poll_hedge_delay(nodes.ttl) if self._is_poll else hedge_delay(nodes.ttl)
+        self._is_idempotent = is_idempotent
         if not is_idempotent:
             # Don't hedge, because each copy would take effect. The call times out before this delay has passed.
             self._hedge_delay = RESPONSE_SECONDS
@@ -105,23 +123,19 @@ class Call:
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
         self._sent_copies = 0
 
-    @property
-    def was_sent(self) -> bool:
-        """Returns whether the request may have taken effect."""
-        return self._sent_copies > 0
-
     async def send(self) -> Response:
         """Returns the first final response. Raises an error if no node accepts the client. The caller limits the time."""
-        endpoints, first = self._nodes.context.endpoints, self._nodes.preferred
-        order = itertools.cycle(endpoints[first:] + endpoints[:first])
+        order = itertools.cycle(self._endpoints)
         failing_since, pause = None, 0.0
         try:
             while True:
                 response = await self._wait(self._start(next(order)))
                 if response:
                     self._errors.clear()
+                    if addresses := response.document.get("addresses"):
+                        self._nodes.members.learn(addresses)
                     return response
-                if self.has_failed_everywhere():
+                if self._has_failed_everywhere():
                     failing_since = failing_since or time.monotonic()
                     if time.monotonic() - failing_since > REFUSED_SECONDS:
                         self._give_up_or_warn()
@@ -134,8 +148,9 @@ class Call:
                 if not copy.is_worth_finishing:
                     task.cancel()
 
-    def has_failed_everywhere(self) -> bool:
-        return len(self._errors) == len(self._nodes.context.endpoints)
+    def _has_failed_everywhere(self) -> bool:
+        # A learned address that doesn't respond says nothing about the cluster.
+        return all(endpoint in self._errors for endpoint in self._nodes.members.configured)
 
     def failure(self) -> PalisadeError:
         """Returns the error that explains best why there is no final response."""
@@ -155,7 +170,8 @@ class Call:
         """Raises the error if the call should give up, now that all nodes fail. Otherwise the call keeps trying."""
         error = self.failure()
         # A node that is down now may have put this request into the queue. Then keep trying, to keep the queue position.
-        may_be_queued = self.was_sent and any(other.name == "UNAVAILABLE" for other in self._errors.values())
+        is_outage = any(self._errors[endpoint].name == "UNAVAILABLE" for endpoint in self._nodes.members.configured)
+        may_be_queued = (self._sent_copies > 0 or self._outlasts_outages) and is_outage
         if error.name == "UNAUTHENTICATED" or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):
             raise error
         if self._is_poll and not self._has_warned:
@@ -168,7 +184,7 @@ class Call:
         running = sum(other.endpoint == endpoint for other in self._copies.values())
         if running < COPIES_PER_NODE_MAX:
             if running:
-                engine().pool.avoid(endpoint)
+                engine().pool.avoid(endpoint, is_poll=self._is_poll)
             self._copies[asyncio.create_task(self._try(copy, may_reuse=not running))] = copy
         return copy
 
@@ -176,17 +192,21 @@ class Call:
         """Returns a final response, or `None` if it is time to ask the next node."""
         while True:
             limit = self._hedge_delay if newest.is_sent else hedge_delay(self._nodes.ttl)
+            # Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
+            if newest.endpoint in self._learned and newest.endpoint != self._endpoints[0] and self._is_idempotent:
+                limit = min(limit, 2) / 4
             left = newest.began + limit - time.monotonic()
             if left <= 0 or not self._copies:
                 return None
-            # A poll gets no response while it waits in the queue. After 1 s without an error, assume that its node works again.
+            # A poll gets no response while it waits. After 1 s without an error, assume that its node works again.
             if self._is_poll and newest.is_sent and time.monotonic() - newest.began >= 1:
                 self._errors.pop(newest.endpoint, None)
             done, _ = await asyncio.wait(self._copies, timeout=min(left, 1), return_when=asyncio.FIRST_COMPLETED)
             ended = [(self._copies.pop(task), task.result()) for task in done]
             for copy, response in ended:
                 if response:
-                    self._nodes.preferred = self._nodes.context.endpoints.index(copy.endpoint)
+                    if copy.endpoint != self._endpoints[0]:
+                        self._nodes.members.preferred = copy.endpoint
                     return response
             if any(copy is newest for copy, _ in ended):
                 return None
@@ -196,7 +216,7 @@ class Call:
         is_busy = False
         try:
             response = await self._exchange(copy, may_reuse=may_reuse)
-            if response.status != 401 and response.action != "another node":
+            if response.action != "another node":
                 return response
             error, is_busy = response.error(), response.status == 429
         except ssl.SSLError as cause:
@@ -209,23 +229,30 @@ class Call:
         except (OSError, ValueError) as cause:
             error = PalisadeError("UNAVAILABLE", str(cause))
         if not copy.is_abandoned:
+            # The context may be meant for a proxy, and not for the nodes behind it.
+            if copy.endpoint in self._learned and error.name == "TLS_FAILED":
+                error = PalisadeError("UNAVAILABLE", error.detail)
             self._errors[copy.endpoint] = error
+            if self._on_failure:
+                self._on_failure(self.failure())
             # Status 429 comes from a node that works. New handshakes would add to its load.
             if not is_busy:
-                engine().pool.avoid(copy.endpoint)
+                engine().pool.avoid(copy.endpoint, is_poll=self._is_poll)
         return None
 
     async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:
         nodes, pool, endpoint = self._nodes, engine().pool, copy.endpoint
-        if may_reuse and (idle := pool.take(endpoint, nodes.context)):
+        if may_reuse and (idle := pool.take(endpoint, nodes.context, is_poll=self._is_poll)):
             return idle
-        async with pool.handshake_permit(endpoint, self._operation):
-            if may_reuse and (idle := pool.take(endpoint, nodes.context)):
+        async with pool.permit(endpoint, "wait" if self._is_poll else self._operation):
+            if may_reuse and (idle := pool.take(endpoint, nodes.context, is_poll=self._is_poll)):
                 return idle
             nodes.context = nodes.context.read_again()
             copy.is_worth_finishing = True
             async with asyncio.timeout(RESPONSE_SECONDS):
-                return await pool.open(endpoint, nodes.context)
+                connection = await pool.open(endpoint, nodes.context)
+            connection.is_poll = self._is_poll
+            return connection
 
     async def _exchange(self, copy: Copy, *, may_reuse: bool) -> Response:
         nodes, pool = self._nodes, engine().pool
@@ -237,7 +264,8 @@ class Call:
         self._sent_copies += 1
         try:
             async with asyncio.timeout(self._hedge_delay + RESPONSE_SECONDS):
-                response = Response(Moment.now(), *await connection.post(self._operation, self._body))
+                token_base = nodes.members.token_base if copy.endpoint in self._learned else 0
+                response = Response(Moment.now(), *await connection.post(self._operation, self._body, token_base))
         except BaseException as error:
             if isinstance(error, ssl.SSLError) and not connection.context.authority:
                 self._sent_copies -= 1

@@ -7,7 +7,7 @@ import time
 from datetime import timedelta
 from typing import Literal, NamedTuple, Self
 
-Action = Literal["done", "same call again", "another node", "timeout", "lost", "error"]
+Action = Literal["done", "another node", "timeout", "lost", "error"]
 Seconds = float | timedelta
 
 
@@ -47,13 +47,13 @@ def seconds(duration: Seconds) -> float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
-def describe_pause(before: Moment, after: Moment) -> str:
-    """Explains the time between two checks of a lease, which are at most 1 s apart while the process runs. Empty if it ran."""
+def describe_pause(before: Moment, after: Moment, ttl: float) -> str:
+    """Explains the time between two checks of a lease. It is empty if the process was running."""
     gap = after.since(before)
-    if gap < 1.5:
+    if gap < ttl / 4:
         return ""
     if after.monotonic - before.monotonic > gap / 2:
-        return f"this process was paused for about {gap:.0f} s"
+        return f"this process was paused for about {gap:.1f} s; the TTL is {ttl:g} s"
     return f"the machine was suspended for about {gap:.0f} s, or its clock was set ahead"
 
 
@@ -72,21 +72,24 @@ def hedge_delay(ttl: float) -> float:
     return min(2.0, max(0.25, ttl / 10))
 
 
+def poll_wait(ttl: float) -> float:
+    """Returns how long a node may keep a poll open. A node that hangs delays a grant by this time."""
+    return min(ttl / 3, 20)
+
+
 def poll_hedge_delay(ttl: float) -> float:
-    """Returns the hedge delay of a `lock` call that waits in the queue. A healthy node answers it within a third of the TTL."""
-    return ttl / 3 + 1
+    """Returns the hedge delay of a poll that waits."""
+    return poll_wait(ttl) + 1
 
 
 def classify(status: int, title: str | None) -> Action:
     """Returns what the client does with a response, given its HTTP status and the name of its error (`title`)."""
     if status == 200:
         return "done"
-    if status == 202:
-        return "same call again"
-    if status == 429 or status >= 500:
+    if status in (401, 429) or status >= 500:
         return "another node"
     if title in ("WAIT_TIMED_OUT", "LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY"):
         return "timeout"
-    if status == 410 or title in ("NOT_HELD", "ALREADY_ENDED"):
+    if status == 410 or title in ("NOT_HELD", "ALREADY_ENDED", "REQUEST_TOO_OLD"):
         return "lost"
     return "error"

@@ -85,7 +85,7 @@ def test_block_that_ignores_a_rejection_is_canceled(client, name):
 def test_lock_is_renewed_while_the_event_loop_is_blocked(cluster, name):
     async def main():
         async with connect_async().lock(name) as held:
-            first = held._lease
-            wait_until(lambda: held._lease != first, "the lease is renewed")
+            first = held._local_lease.lease
+            wait_until(lambda: held._local_lease.lease != first, "the lease is renewed")
 
     asyncio.run(main())

@@ -5,6 +5,7 @@ import json
 import pytest
 from support import ROOT
 
+from palisade_locks._http import parse_body
 from palisade_locks._rules import Lease, Moment, classify, hedge_delay, poll_hedge_delay, renewal_due
 
 VECTORS = json.loads((ROOT.parent / "vectors.json").read_text())
@@ -38,9 +39,14 @@ def test_longest_renewal_counts(case):
 @cases("hedge_delay")
 def test_hedge_delay_depends_on_the_ttl(case):
     ttl = case["ttl_ms"] / 1000
-    assert (int(hedge_delay(ttl) * 1000), int(poll_hedge_delay(ttl) * 1000)) == (case["renew"], case["lock"])
+    assert (int(hedge_delay(ttl) * 1000), int(poll_hedge_delay(ttl) * 1000)) == (case["renew"], case["poll"])
 
 
 @cases("answers")
 def test_each_response_has_its_action(case):
-    assert classify(case["status"], case.get("title")) == case["do"]
+    try:
+        document = parse_body("batch", case["status"], case.get("page") or json.dumps({"title": case.get("title")}))
+    except ValueError:
+        assert case["do"] == "another node"
+    else:
+        assert classify(case["status"], document.get("title")) == case["do"]

@@ -1,0 +1,73 @@
+"""Renews the lease of a session, and waits for its later grants. Both use the call `poll`."""
+
+import asyncio
+import json
+
+from ._errors import LockLost, PalisadeError
+from ._http import Document
+from ._nodes import Call
+from ._request import Owner
+from ._rules import poll_wait
+
+
+class Poller:
+    def __init__(self, session: Owner) -> None:
+        self._session = session
+        # The log entry up to which the session has all news.
+        self._after = 0
+        self._renewing: asyncio.Task[None] | None = None
+        self._waiting: asyncio.Task[None] | None = None
+
+    def renew(self) -> None:
+        """Starts a renewal, unless one is under way."""
+        if not self._renewing or self._renewing.done():
+            self._renewing = asyncio.create_task(self._renew())
+
+    def await_grants(self) -> None:
+        """Keeps one poll open while the session has waiters."""
+        if not self._waiting or self._waiting.done():
+            self._waiting = asyncio.create_task(self._wait())
+
+    def stop(self) -> None:
+        for task in (self._renewing, self._waiting):
+            if task:
+                task.cancel()
+
+    async def _renew(self) -> None:
+        lease = self._session.lease
+        remaining, pause = lease.remaining(), lease.pause
+        if await self._poll({"pause_ms": round(pause * 1000), "remaining_ms": round(remaining * 1000)}):
+            lease.forget_pause(pause)
+
+    async def _wait(self) -> None:
+        while self._session.waiters:
+            await self._poll({"wait_ms": round(poll_wait(self._session.nodes.ttl) * 1000)})
+
+    async def _poll(self, fields: Document) -> bool:
+        """Makes one call, applies its result, and returns whether it has succeeded."""
+        session = self._session
+
+        def note(failure: PalisadeError) -> None:
+            session.lease.failure = failure
+
+        body = json.dumps({"key": session.key, "after": self._after} | fields)
+        try:
+            call = Call(session.nodes, "poll", body, is_poll="wait_ms" in fields, outlasts_outages=True, on_failure=note)
+            response = await call.send()
+            if response.action != "done":
+                raise response.error()
+        except LockLost as loss:
+            session.abandon(loss)
+            return False
+        except PalisadeError as error:
+            # The nodes refuse this client. Its holders keep their locks for the rest of the lease.
+            note(error)
+            for request in [request for request in session.requests.values() if request.index]:
+                session.fail(request, error)
+            return False
+        # A response that arrives after the end of the local lease must not bring the locks back.
+        session.check()
+        if not session.is_over:
+            self._after = max(self._after, response.document.get("index", 0))
+            session.apply(response)
+        return True

@@ -1,0 +1,75 @@
+"""Defines the state of one acquire request in a session, and what the parts of a session need from it."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from ._engine import Engine
+from ._errors import LockLost, LockTimeout, PalisadeError
+from ._held import Held
+from ._http import Document
+from ._local_lease import LocalLease
+from ._nodes import Nodes, Response
+
+
+@dataclass(eq=False, slots=True)
+class Request:
+    options: Document
+    # The request without its number.
+    json: str
+    # Gets the lock, or the reason why there is none. After `LockLost`, it is safe to start again.
+    decide: Callable[["Request", Held | PalisadeError], None]
+    waits: bool
+    # The request may be in the queue, or has been. An outage doesn't end its wait.
+    is_patient: bool = False
+    # It is set once the caller's timeout has passed, and is the result if the cluster says that the lock is busy.
+    timeout: LockTimeout | None = None
+    number: int = 0
+    was_sent: bool = False
+    # A log entry at which the request waited or held. It is 0 until the cluster has responded.
+    index: int = 0
+    grant: Document | None = None
+    held: Held | None = None
+    is_released: bool = False
+    is_finished: bool = False
+    _on_finished: Callable[[LockLost | None], None] | None = None
+
+    @property
+    def name(self) -> str:
+        return str(self.options["lock"])
+
+    def finish(self, loss: LockLost | None = None) -> None:
+        """Reports the result of the release, unless there is one already."""
+        listener, self._on_finished, self.is_finished = self._on_finished, None, True
+        if listener:
+            listener(loss)
+
+    def when_finished(self, listener: Callable[[LockLost | None], None]) -> None:
+        if self.is_finished:
+            listener(None)
+        else:
+            self._on_finished = listener
+
+    def loss(self, reason: PalisadeError) -> LockLost:
+        return LockLost(reason.name, f"lost {self.name}: {reason.detail}", reason.advice)
+
+
+class Owner(Protocol):
+    """What `Outbox` and `Poller` use of their session. _session.py describes the members."""
+
+    engine: Engine
+    nodes: Nodes
+    key: str
+    client_name: str
+    lease: LocalLease
+    requests: dict[int, Request]
+    waiters: set[Request]
+    is_open: bool
+    is_over: bool
+
+    def should_close(self) -> bool: ...
+    def stop(self) -> None: ...
+    def check(self) -> float: ...
+    def abandon(self, reason: LockLost) -> None: ...
+    def fail(self, request: Request, error: PalisadeError) -> None: ...
+    def apply(self, response: Response) -> None: ...

@@ -1,0 +1,185 @@
+"""Implements the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+
+_outbox.py sends the session's requests, and _poller.py renews its lease and waits for later grants. All three run in the engine.
+"""
+
+import secrets
+import time
+
+from ._engine import engine
+from ._errors import LockLost, LockTimeout, PalisadeError
+from ._held import STOP_ADVICE, Held
+from ._http import Document
+from ._local_lease import TICK_SECONDS, LocalLease
+from ._nodes import Nodes, Response
+from ._outbox import Outbox
+from ._poller import Poller
+from ._request import Request
+from ._rules import Lease, Moment, renewal_due
+
+# How long a busy client keeps an unused session. Other clients close it with their last release.
+LINGER_SECONDS = 0.25
+# The longest TTL of a session that lingers. If the program is killed meanwhile, it stays for its TTL.
+LINGER_TTL_MAX = 60
+# A break is the only way in which a session can lose one of its locks.
+BROKEN = ("LOCK_BROKEN", "an admin has broken the lock", "Stop the work. Ask the admin before you acquire the lock again.")
+
+
+class Session:
+    def __init__(self, nodes: Nodes, client_name: str, *, was_busy: bool) -> None:
+        self.engine, self.nodes, self.client_name, self.key = engine(), nodes, client_name, secrets.token_hex(16)
+        self.lease = LocalLease(nodes.ttl)
+        # All that wait or hold, by number, and those of them that are in a queue.
+        self.requests: dict[int, Request] = {}
+        self.waiters: set[Request] = set()
+        # A session that is over takes no more requests, and is no longer renewed. Releases may still be under way.
+        self.is_open = self.is_over = False
+        self._lingers = was_busy and nodes.ttl <= LINGER_TTL_MAX
+        self._last_number = self._holds = 0
+        self._used_at = time.monotonic()
+        # The grants that wait for a renewal, because too little of the lease is left.
+        self._delayed: list[tuple[Request, Document]] = []
+        # The numbers that waited or held at the log entry `_active_at`.
+        self._active: set[int] = set()
+        self._active_at = 0
+        self._renewal = Lease(Moment.now(), 0)
+        self._outbox, self._poller = Outbox(self), Poller(self)
+        self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)
+        self.engine.wait_cancelers.add(self._leave_queues)
+
+    def was_just_used(self) -> bool:
+        return time.monotonic() - self._used_at < LINGER_SECONDS
+
+    def should_close(self) -> bool:
+        return not self.requests and not self.is_over and not (self._lingers and self.was_just_used())
+
+    def add(self, request: Request) -> None:
+        self._last_number = request.number = self._last_number + 1
+        self.requests[request.number] = request
+        self._outbox.acquire(request)
+
+    def is_active(self, request: Request) -> bool:
+        return request.number in self.requests
+
+    def time_out(self, request: Request, timeout: LockTimeout) -> None:
+        """Ends a wait with `timeout`, as soon as the cluster has said that the lock is busy."""
+        request.timeout = timeout
+        if request in self.waiters:
+            self.fail(request, timeout)
+
+    def give_up(self, request: Request) -> None:
+        """Ends a wait to which no node has responded in time."""
+        self.fail(request, self._outbox.failure())
+
+    def fail(self, request: Request, error: PalisadeError) -> None:
+        """Ends a request that has no lock yet, and tells its caller why."""
+        if self.is_active(request) and not request.held:
+            self.release(request)
+            request.decide(request, error)
+
+    def release(self, request: Request) -> None:
+        """Releases the lock of a request, or cancels it."""
+        if not request.is_released:
+            request.is_released = True
+            self._remove(request)
+            self._outbox.release(request)
+
+    def stop(self) -> None:
+        self.is_over = True
+        self._timer.cancel()
+        self._poller.stop()
+        self.engine.wait_cancelers.discard(self._leave_queues)
+
+    def check(self) -> float:
+        """Returns the rest of the local lease. If that has run out, all locks are lost.
+
+        A session that only waits continues, because the cluster keeps it through an outage.
+        """
+        remaining = self.lease.remaining()
+        if not remaining and self._holds and not self.is_over:
+            self.abandon(LockLost("NOT_RENEWED", f"could not renew it in time{self.lease.explain_end()}", STOP_ADVICE))
+        return remaining
+
+    def abandon(self, reason: LockLost) -> None:
+        """Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay."""
+        self.stop()
+        for request in list(self.requests.values()):
+            self._lose(request, reason)
+
+    def apply(self, response: Response) -> None:
+        """Applies what a response to `batch` or `poll` says about the session. Responses can overtake each other."""
+        document = response.document
+        if document.get("active") and document["index"] > self._active_at:
+            self._active, self._active_at = set(document["active"]["numbers"]), document["index"]
+            for gone in [request for request in self.requests.values() if self._is_gone(request)]:
+                self._lose(gone, LockLost(*BROKEN))
+        for state in (*document.get("granted", ()), *document.get("queued", ())):
+            if (request := self.requests.get(state["number"])) and not request.grant:
+                self._update(request, state)
+        for number in document.get("also_granted", ()):
+            if (request := self.requests.get(number)) and not request.grant:
+                self._outbox.acquire(request)
+        if document.get("safe_ms"):
+            self.lease.extend(Lease(response.sent, document["safe_ms"] / 1000), has_locks=self._holds > 0)
+            self.is_open, self._renewal = True, Lease(response.sent, renewal_due(document))
+        self._deliver()
+
+    def _update(self, request: Request, state: Document) -> None:
+        request.index, request.is_patient = state["index"], True
+        if self._is_gone(request):
+            self._lose(request, LockLost(*BROKEN))
+        elif "token" in state:
+            request.grant = state
+            self.waiters.discard(request)
+            self._delayed.append((request, state))
+        elif request.timeout:
+            self.fail(request, request.timeout)
+        else:
+            self.waiters.add(request)
+            self._poller.await_grants()
+
+    def _deliver(self) -> None:
+        """Gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen.
+
+        If at most a quarter of the lease is left, the next renewal might not finish in time, so the grant waits for it.
+        """
+        if self._delayed and self.check() > self.lease.lease.safe / 4:
+            delayed, self._delayed = self._delayed, []
+            for request, grant in delayed:
+                if self.is_active(request):
+                    request.held = Held(request.options, grant, self.client_name, self.lease, self.engine)
+                    self._holds += 1
+                    request.decide(request, request.held)
+
+    def _is_gone(self, request: Request) -> bool:
+        """Returns whether a request has ended without a release of this client."""
+        return 0 < request.index <= self._active_at and request.number not in self._active
+
+    def _lose(self, request: Request, reason: LockLost) -> None:
+        if not request.held:
+            self.fail(request, reason)
+            return
+        self._remove(request)
+        # If the lease has ended, reading `remaining` sets that as the reason.
+        if request.held.remaining:
+            request.held._lose(request.loss(reason))
+
+    def _remove(self, request: Request) -> None:
+        if self.requests.pop(request.number, None):
+            self.waiters.discard(request)
+            self._holds -= request.held is not None
+            self._used_at = time.monotonic()
+
+    def _tick(self) -> None:
+        self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)
+        self.check()
+        if self.is_open and not self.is_over and not self._renewal.remaining(Moment.now()):
+            self._poller.renew()
+        self._outbox.flush()
+
+    def _leave_queues(self) -> None:
+        """Runs when the process exits."""
+        self._lingers = False
+        for request in [request for request in self.requests.values() if not request.held]:
+            self.release(request)
+        self._outbox.flush()

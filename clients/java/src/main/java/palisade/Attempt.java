@@ -1,7 +1,5 @@
 package palisade;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
-
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.InetAddress;
@@ -10,7 +8,6 @@ import java.net.SocketException;
 import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
 import java.util.Optional;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.SSLException;
 
@@ -21,8 +18,8 @@ import javax.net.ssl.SSLException;
 final class Attempt {
     /** An attempt fails if the node is silent for this time plus twice {@link Request#hedgeDelayMillis}. */
     private static final long BASE_TIMEOUT_MILLIS = 20_000;
-    /** While an attempt waits for a permit to open a connection, it checks this often whether an idle one has appeared. */
-    private static final long RECHECK_MILLIS = 50;
+    /** A connection that was used within this time isn't checked before a request, because that takes 1 ms. */
+    private static final long FRESH_MILLIS = 250;
 
     final Endpoint endpoint;
     final Moment started = Moment.now();
@@ -43,21 +40,13 @@ final class Attempt {
     /** Returns the node's response, or throws {@code TLS_FAILED} or {@code UNAVAILABLE}. */
     Response send() {
         try {
-            while (!isCanceled) {
-                Optional<Response> response = sendOnIdleConnection();
-                if (response.isPresent()) {
-                    return response.get();
-                }
-                // The permits limit concurrent TLS handshakes. A keepalive bypasses the limit, because the session could
-                // expire while it waits.
-                Semaphore permits = request.isRenewal() ? new Semaphore(1) : nodes.handshakePermits(endpoint);
-                if (permits.tryAcquire(RECHECK_MILLIS, MILLISECONDS)) {
-                    return exchange(connect(permits));
-                }
+            Optional<Response> response = sendOnIdleConnection();
+            if (response.isPresent()) {
+                return response.get();
             }
-            throw new SocketException("the call has ended");
-        } catch (InterruptedException interrupted) {
-            throw Session.canceled();
+            Connection fresh = connectToAnyAddress();
+            fresh.start(nodes.reloadTls());
+            return exchange(fresh);
         } catch (IOException error) {
             if (error instanceof ProtocolException && !isFromFailedProxy || isTlsFailure(error)) {
                 // TLS failed, or the response isn't from a Palisade node. So assume that no node has the request.
@@ -82,7 +71,7 @@ final class Attempt {
     }
 
     private Optional<Response> sendOnIdleConnection() {
-        Connection idle = nodes.takeIdle(endpoint).orElse(null);
+        Connection idle = nodes.takeIdle(endpoint, request).orElse(null);
         if (idle == null) {
             return Optional.empty();
         }
@@ -91,7 +80,7 @@ final class Attempt {
             // Writing to a connection that the node has closed seems to succeed, and sets mayHaveArrived. Call would then assume
             // that a lock request is in the lock's queue, and keep waiting during an outage instead of failing. So check the
             // connection before sending such a request.
-            if (!request.mayQueue() || !idle.isStale()) {
+            if (!request.mayQueue() || idle.idleMillis() < FRESH_MILLIS || !idle.isStale()) {
                 return Optional.of(exchange(idle));
             }
         } catch (IOException stale) {
@@ -101,17 +90,6 @@ final class Attempt {
         return Optional.empty();
     }
 
-    /** Opens a connection, and then releases the permit that the caller has acquired. */
-    private Connection connect(Semaphore permits) throws IOException {
-        try {
-            Connection fresh = connectToAnyAddress();
-            fresh.start(nodes.reloadTls());
-            return fresh;
-        } finally {
-            permits.release();
-        }
-    }
-
     /** A host name can resolve to several nodes, and some may be down. */
     private Connection connectToAnyAddress() throws IOException {
         AtomicInteger firstAddress = nodes.firstAddress(endpoint);
@@ -119,7 +97,7 @@ final class Attempt {
         InetAddress[] addresses = InetAddress.getAllByName(endpoint.host());
         for (int tried = 0; ; tried++) {
             boolean isLast = tried + 1 == addresses.length;
-            var fresh = new Connection(endpoint);
+            var fresh = new Connection(endpoint, request);
             use(fresh);
             try {
                 fresh.connect(addresses[Math.floorMod(first + tried, addresses.length)], isLast);
@@ -151,12 +129,12 @@ final class Attempt {
     }
 
     private Response exchange(Connection open) throws IOException {
-        String body = Json.write(request.fields());
         Moment sent = Moment.now();
         mayHaveArrived = true;
-        HttpMessage message = open.post(request.operation(), body, 2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
+        HttpMessage message = open.post(request.operation(), nodes.members.headerFor(endpoint), request.body(),
+                2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
         isFromFailedProxy = message.status() >= 500;
-        var response = new Response(sent, message.status(), parseBody(message));
+        var response = Response.parse(sent, message.status(), message.body());
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.
             nodes.closeIdle();
@@ -166,20 +144,9 @@ final class Attempt {
         return response;
     }
 
-    private static Json parseBody(HttpMessage message) throws ProtocolException {
-        try {
-            Json body = Json.parse(message.body());
-            if (message.status() == 200 || message.status() == 202 || !body.text("title").isEmpty()) {
-                return body;
-            }
-        } catch (IllegalArgumentException notJson) {
-            // Fall through. Invalid JSON, like an error without a title, comes from another server, such as a load balancer.
-        }
-        throw new ProtocolException("the response has status " + message.status() + ", and does not come from Palisade");
-    }
-
     private PalisadeException explain(IOException error) {
-        if (!isTlsFailure(error)) {
+        // The context may be meant for a proxy, and not for the nodes behind it.
+        if (!isTlsFailure(error) || nodes.members.isLearned(endpoint)) {
             String reason = error instanceof UnknownHostException ? "the host is unknown" : error.getMessage();
             return new PalisadeException(PalisadeException.UNAVAILABLE, endpoint + ": " + reason, "");
         }

@@ -13,6 +13,7 @@ import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 
 /**
  * Sends a request to one node after another, until one gives a final response.
@@ -23,9 +24,10 @@ import java.util.function.BooleanSupplier;
  * <p>Earlier copies stay open, and the first final response wins. If the call waited for only one node, a frozen node would block
  * a renewal until the lock is lost. If it canceled slow copies, no renewal would finish on a slow machine.
  *
- * <p>Each node has at most one open copy, or two for a renewal that seems stuck.
+ * <p>Each node has at most one open copy, or two if the first seems stuck.
  */
 final class Call {
+    static final String ADVICE = "Check the endpoints, and whether most nodes are running. `palisade dev` starts a test cluster.";
     /**
      * The minimum time from the first failure until a call gives up early. It doesn't give up immediately, because a follower
      * may not know a new access token yet.
@@ -41,9 +43,7 @@ final class Call {
         /** The call ends if no node can be reached, or if TLS or the authentication fails. */
         WHILE_REACHABLE,
         /** The call ends if TLS or the authentication fails, but continues while the nodes are only unreachable. */
-        WHILE_ACCEPTED,
-        /** The call continues until its caller stops it. */
-        ALWAYS
+        WHILE_ACCEPTED
     }
 
     /** The result of one attempt. Either the response or the error is null. */
@@ -54,6 +54,8 @@ final class Call {
     private final Moment started = Moment.now();
     /** The node that is asked next comes first. */
     private final Deque<Endpoint> endpoints;
+    private final Endpoint first;
+    private final Consumer<PalisadeException> onFailure;
     private final List<Attempt> open = new ArrayList<>();
     /** Has at most one entry for each open attempt. */
     private final BlockingQueue<Outcome> outcomes = new LinkedBlockingQueue<>();
@@ -66,11 +68,13 @@ final class Call {
     private long pauseMillis;
     private boolean hasWarned;
 
-    Call(Nodes nodes, Request request, Persistence persistence) {
+    Call(Nodes nodes, Request request, Persistence persistence, Consumer<PalisadeException> onFailure) {
         this.nodes = nodes;
+        this.onFailure = onFailure;
         this.request = request;
         this.persistence = persistence;
-        endpoints = new ArrayDeque<>(nodes.endpoints());
+        endpoints = new ArrayDeque<>(nodes.members.inOrder());
+        first = endpoints.getFirst();
     }
 
     /** Returns the first final response. Returns an empty result if {@code shouldStop} becomes true first. */
@@ -86,7 +90,7 @@ final class Call {
                 }
                 open.remove(outcome.attempt());
                 if (outcome.error() == null) {
-                    nodes.prefer(outcome.attempt().endpoint);
+                    learnFrom(outcome);
                     return Optional.of(outcome.response());
                 }
                 if (!(outcome.error() instanceof PalisadeException failure)) {
@@ -100,6 +104,15 @@ final class Call {
         }
     }
 
+    private void learnFrom(Outcome outcome) {
+        if (!outcome.attempt().endpoint.equals(first)) {
+            nodes.members.prefer(outcome.attempt().endpoint);
+        }
+        if (outcome.response().body().has("addresses")) {
+            nodes.members.learn(outcome.response().body().object("addresses"));
+        }
+    }
+
     /** Returns the most helpful reason why there is no final response. */
     PalisadeException failure() {
         for (String name : List.of(PalisadeException.UNAUTHENTICATED, PalisadeException.TLS_FAILED)) {
@@ -110,13 +123,13 @@ final class Call {
                 }
             }
         }
-        List<String> reasons = nodes.endpoints().stream()
+        List<String> reasons = nodes.members.inOrder().stream()
                 .map(endpoint -> failures.containsKey(endpoint) ? failures.get(endpoint).detail() : endpoint + ": no response")
                 .distinct()
                 .toList();
         return new PalisadeException(PalisadeException.UNAVAILABLE,
                 "could not reach the cluster (" + String.join("; ", reasons) + ")",
-                "Check the endpoints, and whether most nodes are running. `palisade dev` starts a test cluster.");
+                ADVICE);
     }
 
     /** Starts an attempt at the next node that has no open one, or whose only open one seems stuck. */
@@ -126,26 +139,25 @@ final class Call {
             endpoints.addLast(endpoint);
             List<Attempt> copies = open.stream().filter(attempt -> attempt.endpoint.equals(endpoint)).toList();
             if (copies.size() == 1 && needsNewConnection(copies.get(0))) {
-                nodes.closeIdle();
-                nodes.avoid(endpoint);
+                nodes.avoid(endpoint, request);
             } else if (!copies.isEmpty()) {
                 continue;
             }
             var attempt = new Attempt(nodes, endpoint, request);
             open.add(attempt);
             Background.THREADS.execute(() -> outcomes.add(run(attempt)));
-            nextAttemptMillis = started.ageMillis() + request.hedgeDelayMillis();
+            // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
+            boolean isDoubtful = nodes.members.isLearned(endpoint) && !endpoint.equals(first);
+            long delay = request.hedgeDelayMillis();
+            nextAttemptMillis = started.ageMillis() + (isDoubtful ? Math.min(delay, Request.HEDGE_DELAY_MILLIS_MAX) / 4 : delay);
             return;
         }
         nextAttemptMillis = started.ageMillis() + TICK_MILLIS;
     }
 
-    /**
-     * Returns whether the attempt is a renewal that may be stuck, because the network has silently dropped its connection. Only
-     * renewals are urgent enough for a second connection to the same node. Other attempts wait until they time out.
-     */
+    /** Returns whether the attempt may be stuck, because the network has silently dropped its connection. */
     private boolean needsNewConnection(Attempt attempt) {
-        return request.isRenewal() && attempt.mayHaveArrived() && attempt.started.ageMillis() >= 2 * request.hedgeDelayMillis();
+        return attempt.started.ageMillis() >= request.hedgeDelayMillis();
     }
 
     private static Outcome run(Attempt attempt) {
@@ -153,7 +165,7 @@ final class Call {
             Response response = attempt.send();
             return switch (response.kind()) {
                 case TRANSIENT, UNAUTHENTICATED -> new Outcome(attempt, null, response.error());
-                case DONE, QUEUED, BUSY, ENDED, FAILED -> new Outcome(attempt, response, null);
+                case DONE, BUSY, ENDED, FAILED -> new Outcome(attempt, response, null);
             };
         } catch (RuntimeException error) {
             return new Outcome(attempt, null, error);
@@ -162,9 +174,10 @@ final class Call {
 
     private void handleFailure(Attempt attempt, PalisadeException failure) {
         failures.put(attempt.endpoint, failure);
+        onFailure.accept(failure());
         // These errors come from a node that works. New handshakes would add to its load.
         if (!List.of("OVERLOADED", "RATE_LIMITED").contains(failure.name())) {
-            nodes.avoid(attempt.endpoint);
+            nodes.avoid(attempt.endpoint, request);
         }
         nextAttemptMillis = Math.min(nextAttemptMillis, started.ageMillis() + pauseMillis);
         pauseMillis = Math.min(pauseMillis + TICK_MILLIS, PAUSE_MILLIS_MAX);
@@ -176,27 +189,28 @@ final class Call {
         if (firstFailure == null) {
             firstFailure = Moment.now();
         }
-        boolean haveAllFailed = failures.size() == endpoints.size() && open.stream().noneMatch(Attempt::mayHaveArrived);
+        // A learned address that doesn't respond says nothing about the cluster.
+        boolean haveAllFailed = failures.keySet().containsAll(nodes.members.configured)
+                && open.stream().noneMatch(Attempt::mayHaveArrived);
         if (!haveAllFailed || firstFailure.ageMillis() < GIVE_UP_MILLIS_MIN) {
             return;
         }
         if (shouldGiveUp()) {
             throw failure();
         }
-        if (request.mayQueue() && !hasWarned) {
+        if ((request.mayQueue() || request.isPoll()) && !hasWarned) {
             hasWarned = true;
-            Background.log(Level.WARNING, "still waiting for " + request.fields().get("lock") + ": " + failure().detail());
+            Background.log(Level.WARNING, "still waiting for a lock: " + failure().detail());
         }
     }
 
     private boolean shouldGiveUp() {
         long unauthenticated = countFailures(PalisadeException.UNAUTHENTICATED);
         long untrusted = countFailures(PalisadeException.TLS_FAILED);
-        boolean hasNoAccess = unauthenticated + untrusted + countFailures(PalisadeException.UNAVAILABLE) == endpoints.size();
+        boolean hasNoAccess = unauthenticated + untrusted + countFailures(PalisadeException.UNAVAILABLE) == failures.size();
         return switch (persistence) {
             case WHILE_REACHABLE -> hasNoAccess;
-            case WHILE_ACCEPTED -> hasNoAccess && (unauthenticated > 0 || untrusted == endpoints.size());
-            case ALWAYS -> false;
+            case WHILE_ACCEPTED -> hasNoAccess && (unauthenticated > 0 || untrusted == nodes.members.configured.size());
         };
     }
 

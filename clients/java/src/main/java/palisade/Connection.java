@@ -25,7 +25,9 @@ final class Connection {
     /** Replaces that limit for the TCP connection if the host has another address to try. */
     private static final int ADDRESS_MILLIS_MAX = 1_000;
 
-    final Endpoint endpoint;
+    private final Endpoint endpoint;
+    /** A poll that waits has its own connection. If the process runs out of files, it can't take that of the renewals. */
+    private final boolean isForPolls;
     private final Socket socket = new Socket(Proxy.NO_PROXY);
     private InputStream input;
     private OutputStream output;
@@ -33,8 +35,13 @@ final class Connection {
     private String token;
     private Moment lastUsed;
 
-    Connection(Endpoint endpoint) {
+    Connection(Endpoint endpoint, Request request) {
         this.endpoint = endpoint;
+        isForPolls = request.isPoll();
+    }
+
+    boolean fits(Endpoint target, Request request) {
+        return endpoint.equals(target) && isForPolls == request.isPoll();
     }
 
     void connect(InetAddress address, boolean isLast) throws IOException {
@@ -46,15 +53,16 @@ final class Connection {
         socket.setTcpNoDelay(true);
         socket.setSoTimeout(CONNECT_MILLIS_MAX);
         Socket secured = tls.start(socket, endpoint);
-        input = new BufferedInputStream(secured.getInputStream());
+        input = new BufferedInputStream(secured.getInputStream(), 16 << 10);
         output = secured.getOutputStream();
         token = tls.context().token();
     }
 
-    HttpMessage post(String operation, String body, long timeoutMillis) throws IOException {
+    HttpMessage post(String operation, String headers, String body, long timeoutMillis) throws IOException {
         String request = "POST /v1/" + operation + " HTTP/1.1\r\n"
                 + "Host: " + endpoint + "\r\n"
                 + (token.isEmpty() ? "" : "Authorization: Bearer " + token + "\r\n")
+                + headers
                 + "Content-Type: application/json\r\n"
                 + "Content-Length: " + body.getBytes(UTF_8).length + "\r\n\r\n"
                 + body;

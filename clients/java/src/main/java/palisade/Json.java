@@ -42,7 +42,11 @@ record Json(Map<?, ?> fields) {
         return cast(fields.get(name), Json.class, name);
     }
 
+    /** Returns an empty list if the field is missing. */
     <T> List<T> list(String name, Class<T> type) {
+        if (!has(name)) {
+            return List.of();
+        }
         List<?> items = cast(fields.get(name), List.class, name);
         return items.stream().map(item -> cast(item, type, name)).toList();
     }

@@ -75,7 +75,17 @@ final class JsonParser {
 
     /** Reads a string whose opening quote was already skipped. */
     private String readString() {
-        var string = new StringBuilder();
+        int end = position;
+        while (text.charAt(end) != '"' && text.charAt(end) != '\\') {
+            end++;
+        }
+        String plain = text.substring(position, end);
+        position = end;
+        if (text.charAt(end) == '"') {
+            position++;
+            return plain;
+        }
+        var string = new StringBuilder(plain);
         for (char c = text.charAt(position++); c != '"'; c = text.charAt(position++)) {
             string.append(c == '\\' ? readEscape() : c);
         }

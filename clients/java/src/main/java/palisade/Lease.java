@@ -12,10 +12,6 @@ record Lease(Moment sent, long safeMillis, long renewMillis) {
         return Math.max(0, safeMillis - sent.millisUntil(now));
     }
 
-    boolean hasEnded() {
-        return remainingMillis(Moment.now()) == 0;
-    }
-
     long millisUntilRenewal(Moment now) {
         // A renewal is normally due after a third of the TTL. But a session's first lease lasts at most a minute, so with a
         // long TTL it would end before then. So a renewal is due after half of the lease at the latest.

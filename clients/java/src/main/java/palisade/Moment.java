@@ -2,6 +2,7 @@ package palisade;
 
 import java.io.FileInputStream;
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.nio.charset.StandardCharsets;
 
 /**
@@ -15,37 +16,36 @@ record Moment(long steadyMillis, long overallMillis) {
     /** The wall clock minus the steady clock, and the boot clock minus the wall clock, at the last such jump. */
     private record Offsets(long wallAhead, long bootAhead) {}
 
-    private static volatile Offsets offsets = measure(0);
+    private static volatile Offsets offsets = new Offsets(Long.MAX_VALUE / 2, 0);
 
     static Moment now() {
         // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
-        while (true) {
-            Offsets known = offsets;
-            long steady = System.nanoTime() / 1_000_000;
-            long wall = System.currentTimeMillis();
-            if (Math.abs(wall - steady - known.wallAhead) <= JUMP_MILLIS) {
-                return new Moment(steady, wall + known.bootAhead);
-            }
-            offsets = measure(known.bootAhead);
+        long steady = System.nanoTime() / 1_000_000;
+        long wall = System.currentTimeMillis();
+        Offsets known = offsets;
+        if (Math.abs(wall - steady - known.wallAhead) > JUMP_MILLIS) {
+            known = new Offsets(wall - steady, measureBootAhead(known.bootAhead));
+            offsets = known;
         }
+        return new Moment(steady, wall + known.bootAhead);
     }
 
-    /** Without a boot clock, {@code bootAhead} stays as it is. A jump then counts as a suspension, which is the safe side. */
-    private static Offsets measure(long bootAhead) {
-        while (true) {
-            long steady = System.nanoTime() / 1_000_000;
+    /** Returns {@code previous} if it can't. A jump then counts as a suspension, which is the safe side. */
+    private static long measureBootAhead(long previous) {
+        for (int tries = 0; tries < 3; tries++) {
             long wall = System.currentTimeMillis();
             // An interrupt would close a channel of java.nio, but not this stream.
             try (var uptime = new FileInputStream("/proc/uptime")) {
                 double seconds = Double.parseDouble(new String(uptime.readAllBytes(), StandardCharsets.US_ASCII).split(" ")[0]);
                 // A pause between the readings would make the overall clock run ahead.
                 if (Math.abs(System.currentTimeMillis() - wall) <= JUMP_MILLIS) {
-                    return new Offsets(wall - steady, (long) (seconds * 1_000) - wall);
+                    return (long) (seconds * 1_000) - wall;
                 }
             } catch (IOException | NumberFormatException noBootClock) {
-                return new Offsets(wall - steady, bootAhead);
+                break;
             }
         }
+        return previous;
     }
 
     /** Returns the elapsed time on the clock that has advanced more. So a wrong wall clock can only end a lease too early. */
@@ -53,16 +53,16 @@ record Moment(long steadyMillis, long overallMillis) {
         return Math.max(later.steadyMillis - steadyMillis, later.overallMillis - overallMillis);
     }
 
-    /** Explains the time until the next check of a lease, which is at most 1 s while the JVM runs. Returns null if it ran. */
-    String describePause(Moment later) {
+    /** Explains the time until the next check of a lease. Returns null if the JVM was running. */
+    String describePause(Moment later, long ttlMillis) {
         long gap = millisUntil(later);
-        if (gap < 1_500) {
+        if (gap < ttlMillis / 4) {
             return null;
         }
-        String time = "for about " + Math.round(gap / 1_000.0) + " s";
+        String ttl = BigDecimal.valueOf(ttlMillis, 3).stripTrailingZeros().toPlainString();
         return later.steadyMillis - steadyMillis > gap / 2
-                ? "this process was paused " + time
-                : "the machine was suspended " + time + ", or its clock was set ahead";
+                ? "this process was paused for about " + BigDecimal.valueOf(gap / 100, 1) + " s; the TTL is " + ttl + " s"
+                : "the machine was suspended for about " + Math.round(gap / 1_000.0) + " s, or its clock was set ahead";
     }
 
     /** Returns the time since this moment on the monotonic clock. Use it for timeouts, but never for leases. */

@@ -2,59 +2,33 @@ package palisade;
 
 import java.lang.System.Logger.Level;
 import java.util.ArrayDeque;
-import java.util.ArrayList;
-import java.util.Collections;
 import java.util.Deque;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** The endpoints of a client, its pool of idle connections, and the credentials for new connections. */
 final class Nodes {
     /** The maximum number of idle connections, for all nodes together. */
-    private static final int IDLE_CONNECTIONS_MAX = 32;
+    private static final int IDLE_CONNECTIONS_MAX = 6;
     /** A connection that was idle for longer isn't reused, because a firewall may have silently dropped it. */
     private static final long IDLE_MILLIS_MAX = 60_000;
-    /**
-     * The maximum number of connections that are being opened to one node at once. Many TLS handshakes at once make all calls
-     * slow, and slow calls open even more connections.
-     */
-    private static final int HANDSHAKES_MAX = 4;
 
-    private final List<Endpoint> endpoints;
-    private final Map<Endpoint, Semaphore> handshakes = new ConcurrentHashMap<>();
+    final Members members;
     private final Map<Endpoint, AtomicInteger> firstAddresses = new ConcurrentHashMap<>();
     /** The most recently used connection comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
     private boolean isClosed;
-    private volatile Endpoint preferred;
     private volatile Tls tls;
 
     Nodes(Context context, List<String> endpoints) {
-        this.endpoints = Input.parseEndpoints(endpoints, context.usesTls());
-        if (this.endpoints.isEmpty()) {
+        members = new Members(Input.parseEndpoints(endpoints, context.usesTls()));
+        if (members.configured.isEmpty()) {
             throw Context.invalid("the list of endpoints is empty");
         }
-        preferred = this.endpoints.get(0);
         tls = Tls.of(context);
-    }
-
-    /** Returns all endpoints, starting with the one that responded most recently. */
-    List<Endpoint> endpoints() {
-        var ordered = new ArrayList<>(endpoints);
-        Collections.rotate(ordered, -endpoints.indexOf(preferred));
-        return ordered;
-    }
-
-    void prefer(Endpoint endpoint) {
-        preferred = endpoint;
-    }
-
-    Semaphore handshakePermits(Endpoint endpoint) {
-        return handshakes.computeIfAbsent(endpoint, unused -> new Semaphore(HANDSHAKES_MAX, true));
     }
 
     /** Returns the index of the address that a new connection tries first. */
@@ -63,9 +37,9 @@ final class Nodes {
     }
 
     /** Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses. */
-    synchronized void avoid(Endpoint endpoint) {
+    synchronized void avoid(Endpoint endpoint, Request request) {
         firstAddress(endpoint).incrementAndGet();
-        List<Connection> avoided = idle.stream().filter(connection -> connection.endpoint.equals(endpoint)).toList();
+        List<Connection> avoided = idle.stream().filter(connection -> connection.fits(endpoint, request)).toList();
         avoided.forEach(Connection::close);
         idle.removeAll(avoided);
     }
@@ -90,11 +64,11 @@ final class Nodes {
         return tls;
     }
 
-    synchronized Optional<Connection> takeIdle(Endpoint endpoint) {
+    synchronized Optional<Connection> takeIdle(Endpoint endpoint, Request request) {
         while (!idle.isEmpty() && idle.getLast().idleMillis() > IDLE_MILLIS_MAX) {
             idle.removeLast().close();
         }
-        var found = idle.stream().filter(connection -> connection.endpoint.equals(endpoint)).findFirst();
+        var found = idle.stream().filter(connection -> connection.fits(endpoint, request)).findFirst();
         found.ifPresent(idle::remove);
         return found;
     }

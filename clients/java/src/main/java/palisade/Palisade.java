@@ -13,6 +13,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 
 /**
  * A client of a Palisade cluster. Create one for your program, and share it between threads.
@@ -27,8 +28,8 @@ import java.util.concurrent.ConcurrentHashMap;
  * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself.
  */
 public final class Palisade implements AutoCloseable {
-    /** Limits the locks that are held, requested or being released. Each needs a thread, and usually a connection. */
-    private static final int SESSIONS_MAX = 1_000;
+    /** Limits the calls of {@link #holder} that are under way, and with them the connections. */
+    private static final int READS_MAX = 2;
     /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
     /** How long closing the client, or shutting down the JVM, waits for canceled waiters to leave their queues. */
@@ -39,8 +40,13 @@ public final class Palisade implements AutoCloseable {
     private final Nodes nodes;
     private final long ttlMillis;
     private final String clientName;
-    /** Adding a session and setting {@code isClosed} both synchronize on this set, so a closed client gets no new session. */
+    private final Semaphore reads = new Semaphore(READS_MAX, true);
+    /**
+     * The sessions that haven't finished. Adding an acquisition and setting {@code isClosed} both synchronize on this set, so a
+     * closed client sends none. It also guards {@code latest}.
+     */
     private final Set<Session> sessions = ConcurrentHashMap.newKeySet();
+    private Session latest;
     /** Cancels all waits when the JVM exits. It releases no held lock, because the application's threads may still be working. */
     private final Thread shutdownHook = new Thread(this::leaveQueues, "palisade-shutdown");
     private volatile boolean isClosed;
@@ -111,9 +117,16 @@ public final class Palisade implements AutoCloseable {
      */
     public Optional<Holder> holder(String name) throws InterruptedException {
         Moment started = Moment.now();
-        var call = new Call(nodes, Request.immediate("get_lock", Map.of("lock", name), ttlMillis), Call.Persistence.WHILE_REACHABLE);
-        Response response = call.sendUntil(() -> isClosed || started.ageMillis() >= CALL_MILLIS_MAX)
-                .orElseThrow(() -> isClosed ? Session.canceled() : call.failure());
+        var request = Request.of("get_lock", Json.write(Map.of("lock", name)), ttlMillis, Request.Kind.IMMEDIATE);
+        var call = new Call(nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> {});
+        Response response;
+        reads.acquire();
+        try {
+            response = call.sendUntil(() -> isClosed || started.ageMillis() >= CALL_MILLIS_MAX)
+                    .orElseThrow(() -> isClosed ? Session.canceled() : call.failure());
+        } finally {
+            reads.release();
+        }
         if (response.kind() != Response.Kind.DONE) {
             throw response.error();
         }
@@ -134,8 +147,15 @@ public final class Palisade implements AutoCloseable {
         synchronized (sessions) {
             isClosed = true;
         }
-        sessions.forEach(session -> session.cancel().ifPresent(lock -> lock.lose("its client was closed")));
-        leaveQueues();
+        for (Session session : sessions) {
+            synchronized (session) {
+                session.leaveQueues();
+                if (session.holds > 0) {
+                    session.abandon("its client was closed");
+                }
+            }
+        }
+        awaitReleases();
         nodes.close();
         try {
             Runtime.getRuntime().removeShutdownHook(shutdownHook);
@@ -149,26 +169,35 @@ public final class Palisade implements AutoCloseable {
             throw new InterruptedException();
         }
         var fields = new HashMap<>(options.fields);
-        fields.put("client", clientName);
-        var session = new Session(nodes, Objects.requireNonNull(name, "name"), ttlMillis, sessions::remove);
+        fields.putAll(Map.of("lock", Objects.requireNonNull(name, "name"), "wait", timeoutMillis > 0));
+        return new Wait(name, Json.write(fields), timeoutMillis, Moment.now()).run(this::send);
+    }
+
+    /** Sends an acquisition in the client's session, and begins a new session if necessary. */
+    private Session send(Acquisition acquisition) {
         synchronized (sessions) {
             if (isClosed) {
                 throw Session.canceled();
             }
-            if (sessions.size() >= SESSIONS_MAX) {
-                throw new PalisadeException("LIMIT_REACHED", "this client already holds or waits for " + SESSIONS_MAX + " locks",
-                        "Close each lock after its work, also if it was lost.");
+            while (latest == null || !latest.add(acquisition)) {
+                var session = new Session(nodes, ttlMillis, clientName, latest);
+                sessions.add(session);
+                session.finished.thenRun(() -> sessions.remove(session));
+                latest = session;
             }
-            sessions.add(session);
+            return latest;
         }
-        return session.acquire(fields, timeoutMillis);
     }
 
-    /** Cancels all waits, and gives the releases in the background some time to finish. */
     private void leaveQueues() {
+        sessions.forEach(Session::leaveQueues);
+        awaitReleases();
+    }
+
+    /** Gives the requests in the background some time to finish. */
+    private void awaitReleases() {
         Moment started = Moment.now();
-        List<Session> ending = sessions.stream().filter(session -> session.cancel().isEmpty()).toList();
-        ending.forEach(session -> session.awaitEnd(CLOSE_MILLIS_MAX - started.ageMillis()));
+        sessions.forEach(session -> Background.await(session.outbox.whenIdle(), CLOSE_MILLIS_MAX - started.ageMillis()));
     }
 
     /** Avoids {@code InetAddress.getLocalHost}, which can wait for DNS. */

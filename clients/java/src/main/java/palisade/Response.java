@@ -1,15 +1,15 @@
 package palisade;
 
+import java.net.ProtocolException;
 import java.util.Set;
 
 /** The response of a node, and the moment before its request was sent. */
 record Response(Moment sent, int status, Json body) {
     private static final Set<String> BUSY_NAMES = Set.of("LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT");
+    private static final Set<String> ENDED_NAMES = Set.of("NOT_HELD", "ALREADY_ENDED", "REQUEST_TOO_OLD");
 
     enum Kind {
         DONE,
-        /** The caller waits in the queue, and must repeat the request to stay there. */
-        QUEUED,
         /** The lock wasn't free in time. */
         BUSY,
         /** The session or the hold has ended. */
@@ -22,13 +22,28 @@ record Response(Moment sent, int status, Json body) {
         FAILED
     }
 
+    /** Throws if the message comes from another server, such as a load balancer. */
+    static Response parse(Moment sent, int status, String text) throws ProtocolException {
+        try {
+            Json body = Json.parse(text);
+            if (status == 200 && (body.has("granted") || body.has("lock")) || status >= 400 && !body.text("title").isEmpty()) {
+                return new Response(sent, status, body);
+            }
+        } catch (IllegalArgumentException notJson) {
+            // This gets the same error as a document without a title.
+        }
+        throw new ProtocolException("the response has status " + status + ", and does not come from Palisade");
+    }
+
     Kind kind() {
         if (status == 429 || status >= 500) {
             return Kind.TRANSIENT;
         }
+        if (ENDED_NAMES.contains(body.text("title"))) {
+            return Kind.ENDED;
+        }
         return switch (status) {
             case 200 -> Kind.DONE;
-            case 202 -> Kind.QUEUED;
             case 401 -> Kind.UNAUTHENTICATED;
             case 410 -> Kind.ENDED;
             default -> BUSY_NAMES.contains(body.text("title")) ? Kind.BUSY : Kind.FAILED;
@@ -44,6 +59,8 @@ record Response(Moment sent, int status, Json body) {
     }
 
     PalisadeException error() {
-        return new PalisadeException(body.text("title"), body.text("detail"), body.text("advice"));
+        boolean isTooOld = body.text("title").equals("UNKNOWN_CALL");
+        String advice = isTooOld ? "This client needs newer nodes, so upgrade the nodes first." : body.text("advice");
+        return new PalisadeException(body.text("title"), body.text("detail"), advice);
     }
 }

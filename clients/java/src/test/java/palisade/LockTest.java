@@ -1,6 +1,7 @@
 package palisade;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertFalse;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
@@ -9,15 +10,15 @@ import static org.junit.Assume.assumeTrue;
 import java.io.File;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.Test;
 
 /**
- * Simulates the moment after a long pause of the JVM: the lease has ended, but the renewing thread hasn't noticed yet. The
- * tests use a lock with a lease of 0 ms and without that thread.
+ * Simulates the moment after a long pause of the JVM: the lease has ended, but no thread of the session has noticed yet. The tests
+ * use a session with a lease of 0 ms and without these threads.
  */
 public class LockTest {
-    private final Lock expired = new Lock(new Session(null, "orders", 10_000, session -> {}), respond(0));
+    private final Session session = new Session(null, 10_000, "test", null);
+    private final Lock expired = holdWithoutALease();
 
     @Test
     public void checkFailsWithoutTheRenewingThread() {
@@ -26,7 +27,7 @@ public class LockTest {
 
     @Test
     public void lockStaysLostAfterALateRenewal() {
-        expired.applyRenewal(respond(60_000));
+        session.poller.apply(respond(60_000));
         assertFalse(expired.isHeld());
     }
 
@@ -38,19 +39,26 @@ public class LockTest {
 
     @Test
     public void interruptDoesNotEndTheWaitForARelease() {
-        var hasEnded = new AtomicBoolean();
-        var session = new Session(null, "orders", 10_000, ended -> hasEnded.set(true));
-        CompletableFuture.delayedExecutor(200, MILLISECONDS).execute(session::forget);
+        var released = new CompletableFuture<String>().completeOnTimeout("released", 200, MILLISECONDS);
         Thread.currentThread().interrupt();
-        session.awaitEnd(60_000);
+        assertEquals("released", Background.await(released, 60_000));
         assertTrue(Thread.interrupted());
-        assertTrue(hasEnded.get());
     }
 
     @Test
     public void leasesCountOnTheBootClock() {
         assumeTrue(new File("/proc/uptime").exists());
         assertTrue(Moment.now().overallMillis() < System.currentTimeMillis() / 2);
+    }
+
+    private Lock holdWithoutALease() {
+        var acquisition = new Acquisition("orders", "{}", false);
+        acquisition.grant = respond(0).body();
+        acquisition.lock = new Lock(session, acquisition);
+        session.poller.apply(respond(0));
+        session.acquisitions.put(acquisition.number, acquisition);
+        session.holds++;
+        return acquisition.lock;
     }
 
     private static Response respond(long safeMillis) {

@@ -40,7 +40,8 @@ final class TestCluster {
 
     private static Response call(String operation, Map<String, Object> fields) throws InterruptedException {
         Moment started = Moment.now();
-        var call = new Call(NODES, new Request(operation, fields, 5_000), Call.Persistence.ALWAYS);
+        var call = new Call(NODES, new Request(operation, Json.write(fields), 5_000, Request.Kind.IMMEDIATE),
+                Call.Persistence.WHILE_ACCEPTED, failure -> {});
         return call.sendUntil(() -> started.ageMillis() > WAIT_MILLIS_MAX).orElseThrow(call::failure);
     }
 }

@@ -5,6 +5,7 @@ import static org.junit.Assert.assertFalse;
 import static org.junit.Assert.assertTrue;
 
 import java.io.IOException;
+import java.net.ProtocolException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -50,23 +51,30 @@ public class VectorsTest {
     public void hedgeDelayDependsOnTheTtl() throws IOException {
         for (Json vector : read("hedge_delay")) {
             long ttl = vector.number("ttl_ms");
-            assertEquals(vector.number("renew"), Request.immediate("renew", Map.of(), ttl).hedgeDelayMillis());
-            assertEquals(vector.number("lock"), Request.lock(Map.of(), ttl, Long.MAX_VALUE).hedgeDelayMillis());
+            assertEquals(vector.number("renew"), Request.of("poll", "", ttl, Request.Kind.IMMEDIATE).hedgeDelayMillis());
+            assertEquals(vector.number("poll"), Request.of("poll", "", ttl, Request.Kind.POLL).hedgeDelayMillis());
         }
     }
 
     @Test
     public void responsesAreClassified() throws IOException {
         for (Json vector : read("answers")) {
-            String action = switch (new Response(at(0), (int) vector.number("status"), vector).kind()) {
+            assertEquals(vector.toString(), vector.text("do"), classify(vector));
+        }
+    }
+
+    private static String classify(Json vector) {
+        String body = vector.has("page") ? vector.text("page") : Json.write(Map.of("title", vector.text("title")));
+        try {
+            return switch (Response.parse(at(0), (int) vector.number("status"), body).kind()) {
                 case DONE -> "done";
-                case QUEUED -> "same call again";
                 case TRANSIENT, UNAUTHENTICATED -> "another node";
                 case BUSY -> "timeout";
                 case ENDED -> "lost";
                 case FAILED -> "error";
             };
-            assertEquals(vector.toString(), vector.text("do"), action);
+        } catch (ProtocolException foreign) {
+            return "another node";
         }
     }
 

@@ -105,7 +105,7 @@ impl Actor {
     fn check(&self, call: &Call) -> Answer {
         let guards = self.guards.lock();
         let guard = guards.get(&call.lock).ok_or_else(|| failure("lost", "the lock was released"))?;
-        guard.check().map_err(|error| failure("lost", error))?;
+        guard.ensure_held().map_err(|error| failure("lost", error))?;
         Ok(json!({ "ok": true }))
     }
 

@@ -62,9 +62,12 @@ impl Client {
         let (commands, incoming) = mpsc::channel(COMMANDS_MAX);
         let dropped = Arc::new(DropQueue::default());
         let driver = Driver::new(settings.clone(), host.clone(), dropped.clone());
+        let pauses = driver.pauses.clone();
         runtime.spawn(driver.run(incoming));
         let state_file = state_file.map(Mutex::new);
-        Ok(Self { handle: Arc::new(ClientHandle { commands, dropped, runtime, host, settings, state_file }) })
+        Ok(Self {
+            handle: Arc::new(ClientHandle { commands, dropped, runtime, host, settings, pauses, state_file }),
+        })
     }
 
     /// Opens a session. It is kept alive until it is closed, dropped or lost.

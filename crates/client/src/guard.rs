@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{HeldPart, SessionState};
 use crate::error::{CallError, LostReason, ReleaseError};
+use crate::pause::LockLost;
 use crate::wire;
 
 /// How often `LockGuard::suspended` checks the maximum hold time and the progress timeout. One long sleep until the deadline
@@ -116,6 +117,19 @@ impl LockGuard {
             }
             None => Ok(()),
         }
+    }
+
+    /// Does the same as [`LockGuard::check`]. If a pause of this process has cost the lock, the error also says how long it was.
+    ///
+    /// # Errors
+    ///
+    /// As [`LockGuard::check`].
+    pub fn ensure_held(&self) -> Result<(), LockLost> {
+        self.check().map_err(|reason| {
+            let session = &self.held.acquisition.session;
+            let pause = session.client.pauses.during_lease(session.shared.deadline(), session.shared.now());
+            LockLost { reason, pause }
+        })
     }
 
     /// Waits until the lock is lost or released, and returns the reason.

@@ -246,6 +246,26 @@ mod tests {
         }
     }
 
+    /// A stream has no pages of proxies, and status 401 ends the whole stream. So this skips those cases.
+    #[test]
+    fn errors_are_classified_as_in_the_other_clients() {
+        let vectors: serde_json::Value =
+            serde_json::from_str(include_str!("../../../clients/vectors.json")).expect("JSON");
+        let cases = vectors["answers"]["cases"].as_array().expect("a list");
+        for case in cases.iter().filter(|case| case["page"].is_null() && case["status"] != 401) {
+            let name = case["title"].as_str().expect("a title");
+            assert_eq!(case["status"], palisade_proto::convert::error_code(name).1, "{name}");
+            let action = match (classify(&named(name)), acquire_error(orders(), named(name))) {
+                (ErrorClass::Repeat { .. }, _) => "another node",
+                (ErrorClass::SessionEnded(_), _) | (_, AcquireError::Ended { .. }) => "lost",
+                (_, error) if error.is_timeout() => "timeout",
+                _ if matches!(release_error(named(name)), ReleaseError::NotHeld { .. }) => "lost",
+                _ => "error",
+            };
+            assert_eq!(action, case["do"], "{name}");
+        }
+    }
+
     #[test]
     fn an_ended_session_has_an_end_reason() {
         let error = v1::Error { ended: v1::EndReason::Admin.into(), ..named("SESSION_ENDED") };

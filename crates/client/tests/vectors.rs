@@ -1,7 +1,7 @@
 //! Checks that this client calculates the local lease (how long it relies on a session) like the clients of the other
 //! languages. They all test against the expected values in `clients/vectors.json`.
 //!
-//! Only the section `lease` of that file applies here. The other sections are for the clients that use HTTP.
+//! A test in `src/wire.rs` checks the section `answers`. The other sections are for the clients that use HTTP.
 
 use std::time::Duration;
 

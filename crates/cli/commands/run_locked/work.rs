@@ -171,7 +171,7 @@ async fn wait_until_lost(session: &Session, guards: &GuardSet) -> String {
                 () = tokio::time::sleep(remaining.min(CHECK_INTERVAL_MAX)) => continue,
             },
         };
-        return match state {
+        let reason = match state {
             SessionState::Lost(reason) => reason.to_string(),
             // The session's lease is still valid, so the limit of `--hold-max` or `--progress-timeout` must have been reached.
             _ if session.remaining().is_some() => "its own deadline has passed".to_owned(),
@@ -179,6 +179,8 @@ async fn wait_until_lost(session: &Session, guards: &GuardSet) -> String {
                 "no node renewed its lease in time".to_owned()
             }
         };
+        let pause = guards.guards().find_map(|guard| guard.ensure_held().err()?.pause);
+        return pause.map_or_else(|| reason.clone(), |pause| format!("{reason} ({pause})"));
     }
 }
 

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{Command, SessionShared};
 use crate::config::Settings;
 use crate::error::CallError;
+use crate::pause::Pauses;
 use crate::state_file::StateFile;
 
 /// The state file of `Client::replace_session`, and the session that this process last opened with it.
@@ -76,6 +77,7 @@ pub(crate) struct ClientHandle {
     pub(crate) runtime: Handle,
     pub(crate) host: Host,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) pauses: Arc<Pauses>,
     /// `None` if no state file is configured.
     pub(crate) state_file: Option<tokio::sync::Mutex<FileSession>>,
 }

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::AcquisitionId;
-use palisade_host::{Host, Moment, PauseMeter};
+use palisade_host::{Host, Moment};
 use palisade_proto::v1;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -47,6 +47,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::Settings;
 use crate::connector::Denials;
 use crate::error::{AcquireError, CallError, LostReason, OpenError};
+use crate::pause::Pauses;
 use crate::spec::AcquireSpec;
 
 use self::leader_probe::LeaderProbe;
@@ -156,7 +157,7 @@ pub(crate) struct Driver {
     /// The last error of the connection or the cluster. Callers get it if their request times out.
     last_error: String,
     /// Detects that this process was frozen, because a tick came late.
-    pauses: PauseMeter,
+    pub(crate) pauses: Arc<Pauses>,
     health: ProcessHealth,
     /// Set if the client has to leave the current stream.
     reconnect: Option<Reconnect>,
@@ -193,6 +194,7 @@ impl Driver {
         let jitter = random(&host);
         Self {
             denials: Denials::default(),
+            pauses: Arc::new(Pauses::new(settings.ttl, TICK)),
             settings,
             host,
             dropped,
@@ -213,7 +215,6 @@ impl Driver {
             no_quorum_at: None,
             jitter,
             last_error: "the client has not reached a node yet".to_owned(),
-            pauses: PauseMeter::default(),
             health,
             reconnect: None,
             end_at: None,
@@ -230,7 +231,7 @@ impl Driver {
         let mut outbound: Option<mpsc::Sender<v1::ClientFrame>> = None;
         let mut has_handles = true;
         // Start measuring now. Otherwise a pause before the first tick would go unnoticed.
-        self.pauses.tick(self.host.clock.now(), TICK);
+        self.pauses.tick(self.host.clock.now());
         let timer = sleep(TICK);
         tokio::pin!(timer);
         while !self.has_ended() {

@@ -19,8 +19,6 @@ use crate::error::{AcquireError, CallError, LostReason};
 
 /// A session is renewed early, by up to its TTL divided by this number, if it can share the keepalive of another session.
 const BATCH_FRACTION: u32 = 12;
-/// The client logs a warning if the process was paused for longer than the TTL divided by this number.
-const PAUSE_FRACTION: u32 = 4;
 /// Shortest and longest time to wait for the response to a keepalive. After it, the client moves to another node.
 const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
@@ -38,9 +36,9 @@ impl Driver {
     /// Does all periodic work once. `is_up` says whether the client has an open stream.
     pub(super) fn tick(&mut self, is_up: bool) {
         let (now, instant) = (self.host.clock.now(), Instant::now());
-        let pause = self.pauses.tick(now, TICK);
+        let pause = self.pauses.tick(now);
         self.health.record_pause(pause);
-        if pause > self.settings.ttl / PAUSE_FRACTION {
+        if pause > self.settings.ttl / crate::pause::LONG_FRACTION {
             tracing::warn!(
                 pause_ms = pause.as_millis(),
                 ttl_ms = self.settings.ttl.as_millis(),

@@ -1,11 +1,14 @@
 """Starts an actor, which is a small program around a client, and sends calls to it. README.md has the protocol."""
 
+import contextlib
 import itertools
 import json
+import os
 import subprocess
 import threading
 import time
 from concurrent.futures import Future
+from pathlib import Path
 
 # This limit only ends a scenario that hangs. It is far above the time that any call needs.
 ANSWER_SECONDS = 40
@@ -85,6 +88,15 @@ class Actor:
             time.sleep(0.25)
             self.check(held).result()
         assert not held.loss.done(), "the client has reported a loss"
+
+    def count_connections(self):
+        """Returns the number of the process's open TCP sockets."""
+        process, files = Path(f"/proc/{self.process.pid}"), set()
+        for file in (process / "fd").iterdir():
+            with contextlib.suppress(OSError):
+                files.add(os.readlink(file))
+        sockets = [line.split() for table in (process / "net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
+        return len({f"socket:[{fields[9]}]" for fields in sockets} & files)
 
     def kill(self):
         self.process.kill()

@@ -42,8 +42,8 @@ def holder_and_waiter_survive_a_restart_of_all_nodes(test):
     held = a.hold(test.name)
     waiting = b.lock(test.name)
     test.wait_for_queue(1)
-    # An HTTP client gets its first response (status 202) after a third of its TTL. Wait until `b` knows that it is in the queue.
-    a.assert_keeps(held, MEDIUM_TTL * 2 / 3)
+    # Wait until `b` knows that it is in the queue.
+    a.assert_keeps(held, 2)
     with test.cluster.killed(*NODES):
         a.assert_keeps(held, 1)
     a.unlock(held).result()
@@ -100,8 +100,7 @@ def frozen_holder_detects_the_loss_when_it_resumes(test):
     check = a.check(held)
     a.process.send_signal(signal.SIGCONT)
     message = check.fails_with("lost")
-    # The Rust client logs its pause instead.
-    assert a.uses_grpc() or re.search(r"paused for about \d", message), message
+    assert re.search(r"paused for about \d.*the TTL is 4 s", message), message
     a.unlock(held).fails_with("lost")
     state = test.state()
     assert state["held"] and state["token"] == following.token > held.token
@@ -188,6 +187,16 @@ def unresponsive_node_is_skipped(test):
 
 
 @scenario
+def client_learns_the_other_members(test):
+    node = (test.cluster.leader() + 1) % len(NODES)
+    actor = test.actor(test.cluster.write_context(endpoints=[test.cluster.endpoints[node]]), MEDIUM_TTL)
+    held = actor.hold(test.name)
+    with test.cluster.killed(node):
+        actor.assert_keeps(held, MEDIUM_TTL)
+        actor.unlock(held).result()
+
+
+@scenario
 def missing_cluster_is_an_error_with_the_address(test):
     endpoint = f"127.0.0.1:{free_port()}"
     message = test.actor(test.cluster.write_context(endpoints=[endpoint]), SHORT_TTL).lock(test.name).fails_with()
@@ -212,7 +221,7 @@ def connections_are_reused_and_replaced(test):
 def delayed_lock_request_acquires_nothing_after_unlock(test):
     """A `lock` call waits unread at a frozen node, while the caller sends `unlock` with the same session key to another node.
 
-    When the node continues, the `lock` call must fail. This tests the cluster, because all HTTP clients rely on it.
+    When the node continues, the `lock` call must fail. This tests the cluster, because scripts rely on it.
     """
     cluster, key = test.cluster, secrets.token_hex(16)
     node = (cluster.leader() + 1) % len(NODES)

@@ -9,9 +9,9 @@ import re
 from pathlib import Path
 from string import Template
 
-from cluster import Cluster, free_port
+from cluster import free_port
 from scenario import scenario
-from security import create_authority, issue_certificate
+from security import use_client_certificates
 
 CASES = json.loads((Path(__file__).parents[1] / "inputs.json").read_text())
 PRIVATE_KEY = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
@@ -40,13 +40,8 @@ def contexts_are_read_as_people_save_them(test):
 
 @scenario
 def files_of_a_context_are_read_as_people_save_them(test):
-    folder, principal = test.cluster.folder / test.name, "spiffe://example.org/worker"
-    authority = create_authority(folder)
-    issue_certificate(folder, "tls", "IP:127.0.0.1")
-    issue_certificate(folder, "worker", f"URI:{principal}")
-    test.use(Cluster("--tls", folder, authority=authority))
-    cluster = test.cluster
-    cluster.run("access", "add", "--certificate", principal, "acquire *")
+    folder = use_client_certificates(test)
+    cluster, authority = test.cluster, folder / "ca.crt"
 
     (folder / "token").write_text(cluster.root["token"] + "\r\n", "utf-16")
     with_extras = f"# Zürich\n{PRIVATE_KEY}{authority.read_text()}".replace("\n", "\r\n")

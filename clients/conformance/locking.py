@@ -40,9 +40,9 @@ def timed_out_waiter_leaves_the_queue(test):
     a, b = test.actor(), test.actor()
     a.hold(test.name)
     began = time.monotonic()
-    # The timeout is long, because a client reports UNAVAILABLE instead if a slow cluster doesn't respond within it.
-    b.lock(test.name, timeout_ms=8000).fails_with("timeout")
-    assert time.monotonic() - began > 7.9
+    # The timeout is long, because a client reports UNAVAILABLE instead if a slow cluster doesn't respond soon after it.
+    b.lock(test.name, timeout_ms=5000).fails_with("timeout")
+    assert time.monotonic() - began > 4.9
     test.wait_for_queue(0)
 
 
@@ -129,16 +129,3 @@ def sequencer_is_current_until_release(test):
 @scenario
 def invalid_name_is_a_final_error(test):
     test.actor().lock("x" * 5000).fails_with("BAD_ARGUMENT")
-
-
-@scenario
-def many_waiters_do_not_delay_renewals(test):
-    """`b` holds one lock and has 40 calls waiting for another. The open calls must not keep `b` from renewing its lock."""
-    a, b = test.actor(), test.actor(ttl=MEDIUM_TTL)
-    a.hold(test.name)
-    held = b.hold(f"{test.name}/other")
-    for count in range(1, 41):
-        b.lock(test.name)
-        if count % 5 == 0:
-            test.wait_for_queue(count)
-    b.assert_keeps(held, MEDIUM_TTL)

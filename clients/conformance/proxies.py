@@ -2,11 +2,15 @@
 
 import contextlib
 import json
+import socket
+import subprocess
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from scenario import MEDIUM_TTL, Skipped, scenario
+from cluster import PROGRAM, free_port, wait_until
+from relay import Relay
+from scenario import LONG_TTL, MEDIUM_TTL, Skipped, scenario
 
 
 class Proxy(ThreadingHTTPServer):
@@ -15,6 +19,8 @@ class Proxy(ThreadingHTTPServer):
     def __init__(self, cluster):
         super().__init__(("127.0.0.1", 0), Handler)
         self.cluster, self.connections, self.refusal = cluster, set(), lambda connection: None
+        # Fields that the proxy replaces in each response.
+        self.changes = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
@@ -24,9 +30,10 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         self.server.connections.add(self)
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self.fields = fields
         if not (answer := self.server.refusal(self)):
             status, document = self.server.cluster.request(0, self.path, fields)
-            answer = status, json.dumps(document)
+            answer = status, json.dumps(document | self.server.changes)
         with contextlib.suppress(OSError):
             self.send_response(answer[0])
             self.send_header("Content-Length", str(len(answer[1].encode())))
@@ -37,11 +44,11 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-def actor_behind_a_proxy(test):
+def actor_behind_a_proxy(test, ttl=MEDIUM_TTL):
     proxy = test.enter_context(Proxy(test.cluster))
     test.callback(proxy.shutdown)
     plain = {"authority": None, "server_name": None, "token": None}
-    actor = test.actor(test.cluster.write_context(endpoints=[f"127.0.0.1:{proxy.server_port}"], **plain), MEDIUM_TTL)
+    actor = test.actor(test.cluster.write_context(endpoints=[f"127.0.0.1:{proxy.server_port}"], **plain), ttl)
     if actor.uses_grpc():
         raise Skipped("the proxy speaks only HTTP/1.1")
     return proxy, actor
@@ -65,3 +72,81 @@ def error_page_of_a_proxy_does_not_end_a_wait(test):
     time.sleep(5)
     proxy.refusal = lambda connection: None
     assert waiting.token == test.state()["token"]
+
+
+@scenario
+def silent_addresses_of_the_members_cost_no_lock(test):
+    """The balancer fails for a moment, and a firewall drops everything that goes to the nodes directly."""
+    proxy, actor = actor_behind_a_proxy(test)
+    silent = [f"127.0.0.1:{test.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}" for _ in range(7)]
+    proxy.changes = {"addresses": {"leader": silent[0], "members": silent, "token_base": 1}}
+    held = actor.hold(test.name)
+    refusals = [(502, "<html>bad gateway</html>")]
+    proxy.refusal = lambda connection: refusals and refusals.pop()
+    actor.assert_keeps(held, MEDIUM_TTL)
+    assert not refusals
+
+
+@scenario
+def address_of_a_member_that_leads_to_another_cluster_is_refused(test):
+    proxy, actor = actor_behind_a_proxy(test)
+    port, peer = free_port(), f"127.0.0.1:{free_port()}"
+    options = ["--name", "x", "--members", f"x={peer}", "--peer-listen", peer, "--listen", f"127.0.0.1:{port}", "--insecure"]
+    command = [PROGRAM, "serve", *options, "--data-dir", test.cluster.data / test.name]
+    other = test.enter_context(subprocess.Popen(command, env=test.cluster.environment, stderr=subprocess.DEVNULL))
+    test.callback(other.kill)
+    status = [PROGRAM, "status", "--endpoints", f"127.0.0.1:{port}"]
+    wait_until(lambda: subprocess.run(status, env={}, capture_output=True).returncode == 0, "the other cluster serves")
+    proxy.changes = {"addresses": {"leader": "", "members": [f"127.0.0.1:{port}"], "token_base": test.state()["token_base"]}}
+    actor.unlock(actor.hold(test.name)).result()
+    refusals = [(502, "<html>bad gateway</html>")] * 3
+    proxy.refusal = lambda connection: refusals and refusals.pop()
+    assert actor.hold(test.name).token == test.state()["token"]
+
+
+@scenario
+def release_that_failed_is_sent_again(test):
+    """The session continues for another lock, so the first one would never expire."""
+    proxy, actor = actor_behind_a_proxy(test, LONG_TTL)
+    held = actor.hold(test.name)
+    actor.hold(f"{test.name}/other")
+    denial = json.dumps({"title": "PERMISSION_DENIED", "detail": "not now"})
+    proxy.refusal = lambda connection: (403, denial) if connection.fields.get("release") else None
+    actor.unlock(held).answer.result(40)
+    assert test.state()["held"]
+    proxy.refusal = lambda connection: None
+    wait_until(lambda: not test.state()["held"], "the lock is released", 15)
+
+
+@scenario
+def nodes_that_are_too_old_are_named(test):
+    proxy, actor = actor_behind_a_proxy(test)
+    proxy.refusal = lambda connection: (404, json.dumps({"title": "UNKNOWN_CALL", "detail": f"there is no {connection.path}"}))
+    assert "upgrade the nodes first" in actor.lock(test.name).fails_with("UNKNOWN_CALL")
+
+
+@scenario
+def holder_and_waiter_survive_dropped_connections(test):
+    relay = Relay(test.cluster.endpoints[:1])
+    context = test.cluster.write_context(endpoints=relay.endpoints)
+    a, b = test.actor(context, MEDIUM_TTL), test.actor(context, MEDIUM_TTL)
+    held = a.hold(test.name)
+    waiting = b.lock(test.name)
+    test.wait_for_queue(1)
+    relay.drop_connections()
+    a.assert_keeps(held, MEDIUM_TTL)
+    relay.drop_connections()
+    a.unlock(held).result()
+    assert waiting.token > held.token
+
+
+@scenario
+def next_address_of_a_name_is_tried(test):
+    """The resolver decides the order of the addresses, so each of them is the one that works once."""
+    addresses, hosts = ["127.0.7.1", "127.0.7.2"], test.cluster.folder / "hosts"
+    # A node on loopback accepts only a few host names.
+    hosts.write_text("".join(f"{address} palisade\n" for address in addresses))
+    wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    for address in addresses:
+        port = Relay(test.cluster.endpoints[:1], address).endpoints[0].rpartition(":")[2]
+        test.actor(test.cluster.write_context(endpoints=[f"palisade:{port}"]), wrapper=wrapper).hold(f"{test.name}/{address}")

@@ -8,15 +8,16 @@ import threading
 class Relay:
     """Listens on one port for each target ("host:port"). `endpoints` has these addresses, in the order of the targets."""
 
-    def __init__(self, targets):
+    def __init__(self, targets, host="127.0.0.1"):
         # All connections that clients have ever opened, including closed ones.
         self.connections = []
+        self._dropped = set()
         self._passes_responses = threading.Event()
         self._passes_responses.set()
         self.endpoints = []
         for target in targets:
-            listener = socket.create_server(("127.0.0.1", 0))
-            self.endpoints.append(f"127.0.0.1:{listener.getsockname()[1]}")
+            listener = socket.create_server((host, 0))
+            self.endpoints.append(f"{host}:{listener.getsockname()[1]}")
             threading.Thread(target=self._accept, args=(listener, target), daemon=True).start()
 
     @contextlib.contextmanager
@@ -33,6 +34,10 @@ class Relay:
             with contextlib.suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
 
+    def drop_connections(self):
+        """Silently drops all data on the present connections, like a NAT that has lost its table."""
+        self._dropped.update(self.connections)
+
     def _accept(self, listener, target):
         while True:
             client, _ = listener.accept()
@@ -41,18 +46,25 @@ class Relay:
 
     def _forward(self, client, target):
         with contextlib.suppress(OSError), client, socket.create_connection(tuple(target.split(":"))) as node:
-            responses = threading.Thread(target=_copy, args=(node, client, self._passes_responses.wait), daemon=True)
+
+            def is_open():
+                return client not in self._dropped
+
+            responses = threading.Thread(
+                target=_copy, args=(node, client, lambda: self._passes_responses.wait() and is_open()), daemon=True
+            )
             responses.start()
-            _copy(client, node, lambda: None)
+            _copy(client, node, is_open)
             responses.join()
 
 
-def _copy(source, destination, wait):
-    """Forwards data until one side closes. It calls `wait` before each write, which can hold the data back."""
+def _copy(source, destination, passes):
+    """Forwards data until one side closes. It calls `passes` before each write, which can hold the data back or drop it."""
     with contextlib.suppress(OSError):
         destination.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         while data := source.recv(65536):
-            wait()
-            destination.sendall(data)
+            if passes():
+                destination.sendall(data)
     with contextlib.suppress(OSError):
-        destination.shutdown(socket.SHUT_RDWR)
+        if passes():
+            destination.shutdown(socket.SHUT_RDWR)

@@ -18,6 +18,7 @@ import failures  # noqa: F401
 import security  # noqa: F401
 import inputs  # noqa: F401
 import proxies  # noqa: F401
+import many_locks  # noqa: F401
 from cluster import Cluster
 from scenario import SCENARIOS, Skipped, Test
 

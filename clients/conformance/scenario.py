@@ -30,9 +30,9 @@ class Test(contextlib.ExitStack):
         super().__init__()
         self.name, self.cluster, self._command = name, cluster, command
 
-    def actor(self, context=None, ttl=LONG_TTL):
+    def actor(self, context=None, ttl=LONG_TTL, wrapper=()):
         """Starts a process with a client. `context` is the path of a context file, and the default is that of root."""
-        actor = Actor(self._command, self.cluster.environment, context or self.cluster.context, ttl)
+        actor = Actor([*wrapper, *self._command], self.cluster.environment, context or self.cluster.context, ttl)
         self.callback(actor.kill)
         return actor
 

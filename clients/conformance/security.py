@@ -105,13 +105,19 @@ def replaced_token_file_keeps_the_lock(test):
     actor.assert_keeps(held, MEDIUM_TTL)
 
 
-@scenario
-def client_certificate_replaces_the_access_token(test):
+def use_client_certificates(test):
+    """Starts a cluster with its own authority. Returns the folder with that, and with the certificate of a worker."""
     folder, principal = test.cluster.folder / test.name, "spiffe://example.org/worker"
     authority = create_authority(folder)
     issue_certificate(folder, "tls", "IP:127.0.0.1")
     issue_certificate(folder, "worker", f"URI:{principal}")
     test.use(Cluster("--tls", folder, authority=authority))
     test.cluster.run("access", "add", "--certificate", principal, "acquire *")
+    return folder
+
+
+@scenario
+def client_certificate_replaces_the_access_token(test):
+    folder = use_client_certificates(test)
     files = {"certificate_file": str(folder / "worker.crt"), "key_file": str(folder / "worker.key")}
     test.actor(test.cluster.write_context(token=None, **files)).hold(test.name)

@@ -19,6 +19,17 @@ import statistics
 from collections import defaultdict
 
 PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
+# The rows of the table of clients: label, backend, the backend that it is compared with, its label, and the numbers of tasks.
+CLIENTS = [
+    ("Rust", "palisade", "etcd-lock", "etcd's Rust client", [1, 64, 256]),
+    ("Go", "go", "go-etcd", "etcd's Go client", [1, 64, 256]),
+    ("Python", "python", "python-etcd", "python-etcd3", [64]),
+    ("Python", "python", "python-redis", "redis-py, one Redis", [64]),
+    ("Python", "python", "python-54ec172", "the client of 54ec172", [64]),
+    ("Java", "java", "java-54ec172", "the client of 54ec172", [64]),
+    ("Node.js", "node", "node-54ec172", "the client of 54ec172", [64]),
+]
+DRIVERS = {backend for _, *backends, _, _ in CLIENTS[1:] for backend in backends}
 # A measurement is void if more than this fraction of its requests failed.
 ERRORS_MAX = 0.01
 # With fewer rounds, the table of targets says that it is preliminary.
@@ -77,21 +88,20 @@ MEASURES = {
 # the peer's, or to Palisade's value itself if the peer is `None`. "At least" and "at most" apply to the median of the rounds,
 # "never above" to every round.
 TARGETS = [
-    ("palisade", "cycles", 1, "floor", "at least", 0.8),
-    ("palisade", "cycles", 64, "etcd-lock", "at least", 10),
-    ("palisade", "cycles", 64, "floor", "at least", 0.7),
-    ("palisade", "cycles", 256, "etcd-lock", "at least", 10),
-    ("palisade", "cycles", 256, "floor", "at least", 0.6),
-    ("palisade", "cycles", 1024, "etcd-lock", "at least", 8),
-    ("palisade", "cycles", 1024, "floor", "at least", 0.6),
-    ("palisade-unary", "cycles", 64, "etcd-lock", "at least", 5),
-    ("palisade-unary", "cycles", 256, "etcd-lock", "at least", 5),
+    ("palisade", "cycles", 64, "etcd-lock", "at least", 6.5),
+    ("palisade", "cycles", 256, "etcd-lock", "at least", 7),
+    ("go", "cycles", 1, "go-etcd", "at least", 1.4),
+    ("go", "cycles", 64, "go-etcd", "at least", 3),
+    ("go", "cycles", 256, "go-etcd", "at least", 4),
+    ("python", "cycles", 64, "python-54ec172", "at least", 2.5),
+    ("java", "cycles", 64, "java-54ec172", "at least", 2.5),
+    ("node", "cycles", 64, "node-54ec172", "at least", 2.5),
     ("palisade", "cycle_p99", 64, "etcd-lock", "at most", 0.2),
     ("palisade", "cycle_p99", 1, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 64, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 256, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 1024, "etcd-lock", "never above", 1),
-    ("palisade", "cycle_cpu", 64, "etcd-lock", "at most", 0.15),
+    ("palisade", "cycle_cpu", 64, "etcd-lock", "at most", 0.13),
     ("palisade", "cycle_flushes", 1, None, "at most", 6.1),
     ("palisade", "cycle_flushes", 64, None, "at most", 0.3),
     ("palisade", "handoffs", 32, "etcd-lock", "at least", 5),
@@ -105,7 +115,7 @@ TARGETS = [
     ("palisade-stay", "killed", 24, None, "at most", 0.7),
     ("palisade", "stopped", 24, None, "at most", 0.7),
     ("palisade-stay", "stopped", 24, None, "at most", 0.7),
-    ("palisade", "memory", 0, "etcd-lock", "at most", 0.2),
+    ("palisade", "memory", 0, "etcd-lock", "at most", 0.3),
 ]
 
 # The rows of the summary: backend, measure, tasks, label.
@@ -256,13 +266,23 @@ def targets(results):
             f"taken within a round.{few}\n\n" + markdown(["row", "target", "measured", ""], rows))
 
 
+def clients(results):
+    """Returns the table that compares each client library with the one that its users would pick instead."""
+    rows = [[label, str(tasks), results.of("cycles", tasks, own).median_text(), called,
+             results.ratio("cycles", tasks, own, peer).range(count=False), results.of("client_cpu", tasks, own).median_text(),
+             results.of("cycle_cpu", tasks, own).median_text()]
+            for label, own, peer, called, counts in CLIENTS for tasks in counts if results.of("cycles", tasks, own)]
+    head = ["client", "tasks", "cycles/s", "compared with", "times as many", "client CPU, ms", "nodes' CPU, ms"]
+    return markdown(head, rows) if rows else ""
+
+
 def tables(results, published=False):
     """Returns all tables. A published page has no targets, and names the machine only in its summary."""
-    backends = sorted({backend for *_, backend in results.tried})
+    backends = sorted({backend for *_, backend in results.tried} - DRIVERS)
     ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
     rows = [(measure, tasks) for measure, definition in MEASURES.items()
             for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
-    sections = [] if published else [describe_machine(results), targets(results)]
+    sections = [] if published else [describe_machine(results), targets(results), clients(results)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
         ratios = [[title(*row), MEASURES[row[0]][3], *(cell.range() for cell in cells)] for row, cells in ratios if any(cells)]
@@ -293,7 +313,8 @@ def summary(results, picture):
         if ahead:
             behind[ahead].append(label)
     sections = [
-        f"How many times better Palisade is than each peer: the median of {len(results.rounds)} rounds, with the lowest and the "
+        clients(results),
+        f"How many times better Palisade with its Rust client is than each peer: the median of {len(results.rounds)} rounds, with the lowest and the "
         "highest. Below 1, the peer is better.\n\n"
         + markdown(["", "Palisade", *(f"than {name}" for name in PEERS.values())], rows),
         picture and f"![How many times better Palisade is than its peers]({picture})\n"]
@@ -384,12 +405,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("results", nargs="+", type=argparse.FileType(encoding="utf8"))
     parser.add_argument("--into", metavar="PAGE", help="write the summary and the tables into this page instead of printing the tables")
+    parser.add_argument("--tables", metavar="PAGE", help="with --into: write the detailed tables into this page")
     parser.add_argument("--plot", metavar="FILE", help="write the picture of the summary to this file")
     options = parser.parse_args()
     results = Results(json.loads(line) for file in options.results for line in file)
     if options.into:
         picture = options.plot and os.path.relpath(options.plot, os.path.dirname(options.into) or ".")
-        fill(options.into, {"summary": summary(results, picture), "tables": tables(results, published=True)})
+        fill(options.into, {"summary": summary(results, picture)})
+        fill(options.tables or options.into, {"tables": tables(results, published=True)})
     else:
         print(tables(results), end="")
     if options.plot:

@@ -38,9 +38,9 @@ class Report(unittest.TestCase):
     def test_targets_are_reached_or_not(self):
         def row(own):
             text = report.targets(report.Results([line("palisade", own), line("etcd-lock", 10)]))
-            return next(row for row in text.splitlines() if row.startswith("| palisade: W1 cycles, 64 tasks | at least 10 × etcd"))
+            return next(row for row in text.splitlines() if row.startswith("| palisade: W1 cycles, 64 tasks | at least 6.5 × etcd"))
         self.assertTrue(row(100).endswith("| 10.0 (10.0–10.0; 1) | reached |"), row(100))
-        self.assertTrue(row(99).endswith("| **not reached** |"))
+        self.assertTrue(row(64).endswith("| **not reached** |"))
 
     def test_published_tables_have_no_targets(self):
         results = report.Results([line("palisade", 100), line("etcd-lock", 10)])
@@ -55,6 +55,10 @@ class Report(unittest.TestCase):
         self.assertIn("| 100 /s | 10.0 (10.0–10.0) | – | 0.99 (0.99–0.99) | 0.50 (0.50–0.50) |", text)
         # The scale goes from about 0.1 to about 10, so etcd's bar starts in the middle (at 1) and ends at 10.
         self.assertIn('<rect class="etcd-lock" x="550.0" y="84" width="241.8" height="10"/>', report.plot(results))
+
+    def test_each_client_is_compared_with_its_own_peer(self):
+        results = report.Results([line("go", 90), line("go-etcd", 30), line("etcd-lock", 10)])
+        self.assertIn("| Go | 64 | 90.0 | etcd's Go client | 3.00 (3.00–3.00) |", report.clients(results))
 
     def test_blocks_of_a_page_are_replaced(self):
         text = "a\n<!-- compare summary: begin -->\nold\n<!-- compare summary: end -->\nb\n"

@@ -4,6 +4,7 @@
 //! even if it fails. `report.py` makes tables from these lines.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,19 +71,20 @@ impl BackendName {
         }
     }
 
-    fn backend(self) -> Arc<dyn Backend> {
+    fn backend(self, cluster: &Cluster) -> Result<Arc<dyn Backend>> {
         let (endpoints, ttl) = (self.service().endpoints(), TTL);
         let first = endpoints[0].clone();
-        match self {
+        let context = || palisade_client::Context::read(cluster.context());
+        Ok(match self {
             Self::Palisade | Self::PalisadeStay => {
-                Arc::new(palisade::Palisade { endpoints, ttl, stay: self == Self::PalisadeStay })
+                Arc::new(palisade::Palisade { context: context()?, ttl, stay: self == Self::PalisadeStay })
             }
-            Self::PalisadeUnary => Arc::new(palisade::Unary { endpoints, ttl }),
+            Self::PalisadeUnary => Arc::new(palisade::Unary { context: context()?, ttl }),
             Self::EtcdLock => Arc::new(etcd::Etcd { endpoints, ttl }),
             Self::Zk => Arc::new(zookeeper::ZooKeeper { endpoints, ttl }),
             Self::RedisAlways => Arc::new(redis::Redis { endpoint: first, ttl }),
             Self::BareLog => Arc::new(bare_log::BareLog { endpoint: first }),
-        }
+        })
     }
 }
 
@@ -136,6 +138,9 @@ pub(crate) struct SuiteArgs {
     /// Name in the results [default: the name of the backend]
     #[arg(long)]
     label: Option<String>,
+    /// Program that runs W1 with another client library (see the folder `drivers`)
+    #[arg(long)]
+    driver: Option<PathBuf>,
     #[arg(long, value_delimiter = ',', default_value = "w1,w2,w5,w3,w4")]
     workloads: Vec<Workload>,
     /// Numbers of concurrent tasks for W1, one measurement for each
@@ -166,7 +171,8 @@ impl SuiteArgs {
     fn plan(&self) -> Vec<Measurement> {
         let mut plan: Vec<Measurement> =
             self.workloads.iter().flat_map(|&workload| self.measurements(workload)).collect();
-        if plan.iter().any(|measurement| matches!(measurement.kind, Kind::Cycles(_))) {
+        if self.driver.is_none() && plan.iter().any(|measurement| matches!(measurement.kind, Kind::Cycles(_)))
+        {
             plan.extend(per_task_count(Kind::Memory, "memory", &[0]));
         }
         plan
@@ -231,7 +237,7 @@ async fn suite(arguments: &SuiteArgs, left: &mut VecDeque<Measurement>) -> Resul
     let service = arguments.backend.service();
     let cluster = Cluster::start(service, &arguments.paths.data, arguments.programs.programs()).await?;
     let run_id = format!("{:x}", rand::random::<u32>());
-    let mut suite = Suite { arguments, backend: arguments.backend.backend(), cluster, run_id };
+    let mut suite = Suite { arguments, backend: arguments.backend.backend(&cluster)?, cluster, run_id };
     let measured = suite.measure(left).await;
     suite.cluster.stop();
     measured
@@ -273,9 +279,10 @@ impl Suite<'_> {
         let tag = format!("{}-{name}-{tasks}", self.run_id);
         let backend = &self.backend;
         match kind {
-            Kind::Cycles(connect_to) => {
-                work::grant(backend, &self.cluster, tasks, duration, connect_to, &tag).await
-            }
+            Kind::Cycles(connect_to) => match &self.arguments.driver {
+                Some(driver) => work::drive(driver, backend.as_ref(), &self.cluster, tasks, duration).await,
+                None => work::grant(backend, &self.cluster, tasks, duration, connect_to, &tag).await,
+            },
             Kind::Handoffs => work::handoff(backend, &self.cluster, tasks, duration, &tag).await,
             Kind::Keepalives => work::keepalive(backend, &self.cluster, tasks, TTL).await,
             Kind::Failover(signal) => work::failover(backend, &mut self.cluster, signal, &tag).await,

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use palisade_testkit::process::serve;
 
-use super::{NODES, Service, StartKind};
+use super::{CONTEXT, NODES, Service, StartKind};
 
 /// The paths of etcd and Palisade, so that you can measure any version. ZooKeeper and Redis come from the system's packages.
 #[derive(Clone, Debug)]
@@ -46,6 +46,11 @@ fn port(service: Service, node: usize) -> usize {
 /// Returns the address of a node's client port, as `host:port`.
 pub(super) fn endpoint(service: Service, node: usize) -> String {
     format!("127.0.0.1:{}", port(service, node))
+}
+
+/// Returns the address at which a node of Palisade serves its metrics without TLS.
+pub(crate) fn metrics_endpoint(node: usize) -> String {
+    format!("127.0.0.1:{}", port(Service::Palisade, node) + 2)
 }
 
 /// Fails if another program uses the client port of a node. Otherwise the benchmark would measure that program.
@@ -89,15 +94,23 @@ pub(super) fn command(
             let peer = |node| format!("127.0.0.1:{}", PALISADE + 1 + PORT_STEP * node);
             let addresses: Vec<_> = (0..NODES).map(|node| (endpoint(service, node), peer(node))).collect();
             let program = programs.palisade.canonicalize()?;
-            // Palisade runs without TLS (`--insecure`), like the other services. The nodes still share a cluster key, with
-            // which they sign sequencers.
             let key = folder.with_file_name("cluster.key").display().to_string();
-            let created = Command::new(&program).args(["key", "new", "--if-missing", &key]).output()?;
-            ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+            run(&program, &["key", "new", "--if-missing", &key])?;
+            let context = folder.with_file_name(CONTEXT);
+            if !context.exists() {
+                let (context, endpoints) = (context.display().to_string(), service.endpoints().join(","));
+                run(&program, &["context", "new", &context, "--key", &key, "--endpoints", &endpoints])?;
+            }
             let serve = serve(&program, &addresses, node, &folder.join("data"));
-            Ok([serve, words(["--insecure", "--key", &key])].concat())
+            Ok([serve, words(["--key", &key, "--metrics-listen", &metrics_endpoint(node)])].concat())
         }
     }
+}
+
+fn run(program: &Path, arguments: &[&str]) -> Result<()> {
+    let output = Command::new(program).args(arguments).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 fn etcd(node: usize, folder: &Path, program: &str, kind: StartKind) -> Vec<String> {

@@ -1,5 +1,5 @@
 //! Starts and stops the services on 127.0.0.1. They have their default settings, but Redis syncs each write to disk, as
-//! the others do.
+//! the others do. Only Palisade has TLS and access tokens by default.
 
 mod commands;
 
@@ -13,10 +13,12 @@ use rustix::process::Signal;
 
 use crate::{etcd, palisade, zookeeper};
 
-pub(crate) use commands::Programs;
+pub(crate) use commands::{Programs, metrics_endpoint};
 
 /// Number of nodes, except for Redis, which has one.
 pub(crate) const NODES: usize = 3;
+/// The file with root's context, in the folder of a Palisade cluster.
+const CONTEXT: &str = "root.json";
 /// A cluster must serve within this time after its start.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that doesn't end within this time after SIGTERM gets SIGKILL.
@@ -78,6 +80,15 @@ impl Cluster {
         &self.folder
     }
 
+    pub(crate) fn service(&self) -> Service {
+        self.service
+    }
+
+    /// Returns the path of the context file, which only Palisade has.
+    pub(crate) fn context(&self) -> PathBuf {
+        self.folder.join(CONTEXT)
+    }
+
     fn spawn(&mut self, node: usize, kind: StartKind) -> Result<()> {
         let folder = self.folder.join(format!("n{node}"));
         fs::create_dir_all(&folder)?;
@@ -123,7 +134,7 @@ impl Cluster {
             Service::ZooKeeper => {
                 zookeeper::serving(&endpoints).await == NODES && zookeeper::leader(&endpoints).await.is_ok()
             }
-            Service::Palisade => palisade::leader(&endpoints).await.is_ok(),
+            Service::Palisade => palisade::leader(&self.context()).await.is_ok(),
             // Connect only to the first node. A follower of the bare log accepts only the connection of the leader.
             Service::BareLog | Service::Redis => tokio::net::TcpStream::connect(&endpoints[0]).await.is_ok(),
         }
@@ -139,7 +150,7 @@ impl Cluster {
         match self.service {
             Service::Etcd => etcd::leader(&endpoints).await,
             Service::ZooKeeper => zookeeper::leader(&endpoints).await,
-            Service::Palisade => palisade::leader(&endpoints).await,
+            Service::Palisade => palisade::leader(&self.context()).await,
             Service::Redis | Service::BareLog => Ok(0),
         }
     }

@@ -5,6 +5,7 @@
 
 mod unary;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use palisade_proto::v1::node::Role;
 pub(crate) use unary::Unary;
 
 use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session, add_to_counter};
+use crate::cluster::{NODES, metrics_endpoint};
 use crate::http;
 
 /// Number of sessions that are opened at the same time.
@@ -29,7 +31,7 @@ const OPENINGS: usize = 64;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Palisade {
-    pub(crate) endpoints: Vec<String>,
+    pub(crate) context: palisade_client::Context,
     pub(crate) ttl: Duration,
     /// Stay connected to the node instead of connecting to the leader.
     pub(crate) stay: bool,
@@ -45,7 +47,8 @@ fn rotated(endpoints: &[String], node: usize) -> Vec<String> {
 
 impl Palisade {
     fn client(&self, node: usize, ttl: Duration) -> Result<Client> {
-        let mut config = ClientConfig::new(rotated(&self.endpoints, node));
+        let mut config = ClientConfig::from_context(self.context.clone());
+        config.endpoints = rotated(&self.context.endpoints, node);
         config.follow_leader = !self.stay;
         config.ttl = ttl;
         Ok(Client::new(config)?)
@@ -73,15 +76,15 @@ impl Backend for Palisade {
     }
 
     async fn counters(&self) -> Vec<(String, f64)> {
-        counters(&self.endpoints).await
+        counters().await
     }
 }
 
 /// Returns the number of requests for each operation, summed over all nodes.
-async fn counters(endpoints: &[String]) -> Vec<(String, f64)> {
+async fn counters() -> Vec<(String, f64)> {
     let mut counters = Vec::new();
-    for endpoint in endpoints {
-        let body = http::get(endpoint, "/metrics").await.unwrap_or_default();
+    for endpoint in (0..NODES).map(metrics_endpoint) {
+        let body = http::get(&endpoint, "/metrics").await.unwrap_or_default();
         for line in body.lines() {
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
             let Some(op) = name.strip_prefix("palisade_requests_total{op=\"") else { continue };
@@ -178,10 +181,10 @@ impl LeaseGroup for Sessions {
     }
 }
 
-/// Returns the index of the leader in `endpoints`. Fails if a node is unreachable, because measurements need a complete
+/// Returns the index of the leader. Fails if a node is unreachable, because measurements need a complete
 /// cluster. The nodes are called `n1`, `n2` and `n3`.
-pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
-    let mut config = ClientConfig::new(endpoints.to_vec());
+pub(crate) async fn leader(context: &Path) -> Result<usize> {
+    let mut config = ClientConfig::from_context(palisade_client::Context::read(context)?);
     config.request_timeout = STATUS_TIMEOUT;
     let client = Client::new(config)?;
     let status = client.status(false).await;
@@ -189,10 +192,7 @@ pub(crate) async fn leader(endpoints: &[String]) -> Result<usize> {
     let status = status?;
     let missing = status.nodes.iter().filter(|node| node.role() == Role::Unreachable).count();
     ensure!(status.serving && missing == 0, "the cluster is not ready; {missing} nodes are unreachable");
-    endpoints
-        .iter()
-        .enumerate()
-        .map(|(node, _)| node)
+    (0..NODES)
         .find(|node| status.leader == format!("n{}", node + 1))
         .context("none of the endpoints is the leader")
 }

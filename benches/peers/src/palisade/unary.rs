@@ -5,10 +5,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use async_trait::async_trait;
+use palisade_host::tls::ClientTls;
 use palisade_host::{TcpNet, channel};
 use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
 use super::counters;
 use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session};
@@ -17,16 +22,31 @@ use crate::backend::{Backend, Grant, IfHeld, LeaseGroup, Session};
 const CONNECTION_KEEPALIVE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Unary {
-    pub(crate) endpoints: Vec<String>,
+    pub(crate) context: palisade_client::Context,
     pub(crate) ttl: Duration,
+}
+
+/// Adds the access token to each call.
+#[derive(Clone)]
+struct Bearer(AsciiMetadataValue);
+
+impl Interceptor for Bearer {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert("authorization", self.0.clone());
+        Ok(request)
+    }
 }
 
 #[async_trait]
 impl Backend for Unary {
     async fn open(&self, node: usize) -> Result<Arc<dyn Session>> {
-        let endpoint = &self.endpoints[node % self.endpoints.len()];
-        let channel = channel(Arc::new(TcpNet), endpoint, CONNECTION_KEEPALIVE)?;
-        let mut service = LockServiceClient::new(channel);
+        let endpoint = &self.context.endpoints[node % self.context.endpoints.len()];
+        let authority = self.context.authority.as_deref().context("the context has no authority")?;
+        let tls = ClientTls::new(authority, self.context.server_name.as_deref(), None)?;
+        let channel = channel(tls.over(Arc::new(TcpNet)), endpoint, CONNECTION_KEEPALIVE)?;
+        let token = self.context.token.as_deref().context("the context has no access token")?;
+        let mut service =
+            LockServiceClient::with_interceptor(channel, Bearer(format!("Bearer {token}").parse()?));
         // The client chooses the secret key of its session.
         let key = format!("{:032x}", rand::random::<u128>());
         let ttl_ms = u64::try_from(self.ttl.as_millis())?;
@@ -48,12 +68,12 @@ impl Backend for Unary {
     }
 
     async fn counters(&self) -> Vec<(String, f64)> {
-        counters(&self.endpoints).await
+        counters().await
     }
 }
 
 struct UnarySession {
-    service: LockServiceClient<Channel>,
+    service: LockServiceClient<InterceptedService<Channel, Bearer>>,
     key: String,
 }
 

@@ -2,6 +2,7 @@
 //! `check` (W5). Each returns its results as a JSON object, which `report.py` reads.
 
 mod check;
+mod driver;
 mod failover;
 mod grant;
 mod handoff;
@@ -9,6 +10,7 @@ mod keepalive;
 mod tasks;
 
 pub(crate) use check::check;
+pub(crate) use driver::drive;
 pub(crate) use failover::failover;
 pub(crate) use grant::{ConnectTo, grant};
 pub(crate) use handoff::handoff;

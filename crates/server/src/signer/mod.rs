@@ -6,7 +6,6 @@ mod verifier;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ed25519_dalek::{Signer as _, SigningKey};
 use palisade_core::ids::{AcquisitionId, KeyId};
 use palisade_core::lock::SlotState;
 use palisade_core::sequencer::{
@@ -15,27 +14,30 @@ use palisade_core::sequencer::{
 use palisade_core::sequencer_text;
 use palisade_core::signed_floor::{FloorClaims, FloorStatement};
 use palisade_core::table::LockTable;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::verifier::{KeySet, SequencerError, SequencerVerifier, Verified};
 
-/// One Ed25519 signing key.
+/// One Ed25519 signing key. ring signs faster than ed25519-dalek, which verifies more strictly.
 pub(crate) struct Signer {
-    key: SigningKey,
+    key: Ed25519KeyPair,
+    public: [u8; 32],
     /// The thumbprint of the public key (RFC 7638). It is the `kid` in the header of each JWT.
     id: KeyId,
 }
 
 impl Signer {
     pub(crate) fn new(secret: &[u8; 32]) -> Self {
-        let key = SigningKey::from_bytes(secret);
-        let digest = Sha256::digest(sequencer_text::thumbprint_input(key.verifying_key().as_bytes()));
+        let key = Ed25519KeyPair::from_seed_unchecked(secret).expect("any 32 bytes are a valid seed");
+        let public = key.public_key().as_ref().try_into().expect("a public key has 32 bytes");
+        let digest = Sha256::digest(sequencer_text::thumbprint_input(&public));
         let id = KeyId::new(&URL_SAFE_NO_PAD.encode(digest)).expect("43 base64 characters are a valid ID");
-        Self { key, id }
+        Self { key, public, id }
     }
 
     fn public(&self) -> [u8; 32] {
-        self.key.verifying_key().to_bytes()
+        self.public
     }
 
     /// Returns a signed sequencer, as a compact JWS.
@@ -56,7 +58,8 @@ impl Signer {
     }
 
     fn append_signature(&self, input: &str) -> String {
-        sequencer_text::attach(input, &self.key.sign(input.as_bytes()).to_bytes())
+        let signature = self.key.sign(input.as_bytes());
+        sequencer_text::attach(input, signature.as_ref().try_into().expect("a signature has 64 bytes"))
     }
 }
 

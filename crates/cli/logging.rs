@@ -37,6 +37,10 @@ pub(crate) fn start(cli: &Cli) {
         .with_writer(|| stderr::Lines::Messages)
         .with_target(false)
         .with_ansi(ansi);
+    // The filters of single layers don't stop `tracing::enabled!`. Without this one, a node would prepare an audit line for each
+    // log entry, only to drop it.
+    let wanted =
+        targets.clone().with_target("audit", if audit { LevelFilter::INFO } else { LevelFilter::OFF });
     let audit = audit.then(|| {
         let json = tracing_subscriber::fmt::layer().json().flatten_event(true).with_level(false);
         json.with_writer(|| stderr::Lines::Audit)
@@ -45,5 +49,6 @@ pub(crate) fn start(cli: &Cli) {
     tracing_subscriber::registry()
         .with(lines.with_filter(targets.and(log_limit::LogLimit::default())))
         .with(audit)
+        .with(wanted)
         .init();
 }

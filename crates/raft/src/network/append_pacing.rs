@@ -7,6 +7,9 @@
 //! A request that contains only a new commit index waits a moment for entries, because the next entries carry the
 //! commit index as well.
 //!
+//! Under load, the commit index in these requests advances only every few milliseconds. So the follower applies its entries in
+//! larger groups, and its CPU caches are warm for all but the first.
+//!
 //! A request with a gap is never sent. It occurs if the log is purged while openraft reads entries for it. Messages contain
 //! no indexes, so the follower would store the entries under wrong ones.
 
@@ -21,13 +24,16 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
-use crate::types::AppendRequest;
+use crate::types::{AppendRequest, LogId};
 
 /// Maximum number of pending requests: one that the follower writes to its disk, and one on the way.
 const PENDING_MAX: usize = 2;
 /// A request with only a new commit index waits this long for entries. Under load, new entries arrive sooner. The wait
 /// delays when followers apply entries. Clients don't notice that, because the leader answers their requests.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
+
+/// While entries follow each other, the commit index that a follower learns is at most this old.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The send times of all pending requests. Clones share their state.
 #[derive(Clone, Default)]
@@ -81,14 +87,25 @@ pub(crate) struct PacedAppends<S> {
     pending: PendingRequests,
     /// A delayed request without entries, and the end of its delay.
     delayed_commit: Option<(AppendRequest, Pin<Box<Sleep>>)>,
+    /// The commit index that the follower has got, and when.
+    told: Option<(Option<LogId>, Instant)>,
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> PacedAppends<S> {
     pub(crate) fn new(input: S, pending: PendingRequests) -> Self {
-        Self { input: input.fuse(), had_gap: false, pending, delayed_commit: None }
+        Self { input: input.fuse(), had_gap: false, pending, delayed_commit: None, told: None }
     }
 
-    fn send(&mut self, request: AppendRequest) -> Poll<Option<AppendRequest>> {
+    fn send(&mut self, mut request: AppendRequest) -> Poll<Option<AppendRequest>> {
+        // If an entry of this request isn't committed yet, its commit causes another request, which can have the newer index.
+        let has_successor =
+            request.entries.last().is_some_and(|last| Some(last.log_id) > request.leader_commit);
+        match self.told {
+            Some((commit, at)) if has_successor && at.elapsed() < COMMIT_INTERVAL => {
+                request.leader_commit = commit
+            }
+            Some(_) | None => self.told = Some((request.leader_commit, Instant::now())),
+        }
         self.pending.record_sent();
         Poll::Ready(Some(request))
     }
@@ -215,6 +232,21 @@ mod tests {
             assert!(outbound.next().await.is_none() && outbound.next().await.is_none());
             assert!(pending.oldest().is_some(), "openraft must get an error");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_load_the_commit_index_advances_in_steps() {
+        let pending = PendingRequests::default();
+        // No request follows the commit of the last entry, so the last one must not hold it back.
+        let requests = [request(9, 1), request(9, 2), request(9, 3), request(9, 9)];
+        let mut outbound = PacedAppends::new(stream::iter(requests), pending.clone());
+        let mut told = Vec::new();
+        while let Some(sent) = outbound.next().await {
+            told.extend(committed(Poll::Ready(Some(sent))));
+            pending.completed();
+            tokio::time::advance(COMMIT_INTERVAL * 3 / 5).await;
+        }
+        assert_eq!(told, [1, 1, 3, 9]);
     }
 
     #[tokio::test(start_paused = true)]

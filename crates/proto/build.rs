@@ -57,7 +57,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn with_default_methods(mut code: String) -> Result<String, String> {
     for rpc in OPTIONAL_RPCS {
         let argument = format!("request: tonic::Request<super::{rpc}Request>,");
-        let result = format!(") -> std::result::Result<tonic::Response<super::{rpc}Response>, tonic::Status>");
+        let result =
+            format!(") -> std::result::Result<tonic::Response<super::{rpc}Response>, tonic::Status>");
         let declaration = format!("{argument}\n        {result};");
         if !code.contains(&declaration) {
             return Err(format!("the generated code doesn't declare the method for {rpc}"));

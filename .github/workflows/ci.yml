@@ -17,6 +17,10 @@ jobs:
         # The compatibility checks read earlier releases from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
+      # .ci/run needs micromamba for the tools that Ubuntu lacks.
+      - run: |
+          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
+          echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
       - run: .ci/run
 
   # docs/install.md calls macOS untested until this job has passed. Then remove `continue-on-error`.

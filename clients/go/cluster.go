@@ -1,4 +1,4 @@
-// This file chooses the nodes for each call, and decides when a call gives up. Start with cluster.call.
+// This file chooses the nodes for each call, and decides when a call gives up. Start with cluster.hedge.
 //
 // A call can send the same request to several nodes; each such HTTP request is a "copy". The call starts with the preferred node
 // (members.go). If that node fails, or stays silent for the "hedge delay", the next node gets a copy too. The first final
@@ -69,9 +69,16 @@ type outcome struct {
 	failure *Error
 }
 
-// call sends copies of a request to one node after the other, and returns the first success or final error.
+// call runs an operation of Palisade's own API.
+func (c *cluster) call(ctx context.Context, operation string, body []byte, limits limits) (*response, *Error) {
+	return c.hedge(ctx, limits, func(ctx context.Context, to *route) (*response, *Error) {
+		return c.transport.post(ctx, to, operation, body, limits)
+	})
+}
+
+// hedge sends copies of a request to one node after the other, and returns the first success or final error.
 // Earlier copies stay open. If they were canceled after the hedge delay, no copy would ever finish on a slow network.
-func (c *cluster) call(parent context.Context, operation string, body []byte, limits limits) (*response, *Error) {
+func (c *cluster) hedge(parent context.Context, limits limits, try func(context.Context, *route) (*response, *Error)) (*response, *Error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	if limits.timeout > 0 {
@@ -94,7 +101,7 @@ func (c *cluster) call(parent context.Context, operation string, body []byte, li
 			routes[node].avoid(limits.isPoll)
 		}
 		go func() {
-			reply, failure := c.transport.post(ctx, routes[node], operation, body, limits)
+			reply, failure := try(ctx, routes[node])
 			if ctx.Err() == nil {
 				outcomes <- outcome{node, reply, failure}
 			}

@@ -27,7 +27,6 @@ func must(err error) { if err != nil { panic(err) } }
 func main() {
 	client, err := palisade.Connect(palisade.Config{})
 	must(err)
-	must(lead(context.Background(), save))
 	%s
 }`
 

@@ -37,6 +37,8 @@ type response struct {
 	}
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
+	// raw is only set for Kubernetes' API.
+	raw rawResponse
 }
 
 // A grant says that an acquisition held its lock at a log index. In the list Queued, it says that it waited then.
@@ -81,18 +83,41 @@ func (t *transport) reload() *settings {
 }
 
 func (t *transport) post(ctx context.Context, to *route, operation string, body []byte, limits limits) (*response, *Error) {
+	header := http.Header{"Content-Type": {"application/json"}}
+	reply, failure := t.exchange(ctx, to, message{http.MethodPost, "/v1/" + operation, header, body}, limits)
+	if failure != nil {
+		return nil, failure
+	}
+	return decode(to.endpoint, reply.StatusCode, reply.content, reply.sent)
+}
+
+// A message is an HTTP request that can go to any node. Each copy needs its own header.
+type message struct {
+	method, path string
+	header       http.Header
+	body         []byte
+}
+
+// A rawResponse has been read to its end.
+type rawResponse struct {
+	*http.Response
+	content []byte
+	sent    instant
+}
+
+// exchange adds the credentials to a message, and sends it.
+func (t *transport) exchange(ctx context.Context, to *route, m message, limits limits) (rawResponse, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, limits.hedgeDelay+callTimeout)
 	defer cancel()
 	endpoint, settings, scheme := to.endpoint, t.settings.Load(), "http://"
 	if settings.tls != nil {
 		scheme = "https://"
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, scheme+endpoint+"/v1/"+operation, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, m.method, scheme+endpoint+m.path, bytes.NewReader(m.body))
 	if err != nil {
-		return nil, explain(endpoint, dialError{err})
+		return rawResponse{}, explain(endpoint, dialError{err})
 	}
-	request.Header.Set("Content-Type", "application/json")
-	if settings.token != "" {
+	if request.Header = m.header; settings.token != "" {
 		request.Header.Set("Authorization", "Bearer "+settings.token)
 	}
 	if to.isLearned() {
@@ -101,7 +126,7 @@ func (t *transport) post(ctx context.Context, to *route, operation string, body 
 	sent := now()
 	reply, err := to.pool(limits.isPoll).RoundTrip(request)
 	if err != nil {
-		return nil, explain(endpoint, err)
+		return rawResponse{}, explain(endpoint, err)
 	}
 	defer reply.Body.Close()
 	var content bytes.Buffer
@@ -109,14 +134,14 @@ func (t *transport) post(ctx context.Context, to *route, operation string, body 
 		content.Grow(int(reply.ContentLength) + bytes.MinRead)
 	}
 	if _, err := content.ReadFrom(io.LimitReader(reply.Body, responseBytesMax)); err != nil {
-		return nil, explain(endpoint, err)
+		return rawResponse{}, explain(endpoint, err)
 	}
 	if reply.StatusCode == http.StatusUnauthorized {
 		t.reload()
 		// A new client certificate only takes effect on a new connection.
 		t.members.closeIdleConnections()
 	}
-	return decode(endpoint, reply.StatusCode, content.Bytes(), sent)
+	return rawResponse{reply, content.Bytes(), sent}, nil
 }
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {

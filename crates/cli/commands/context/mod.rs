@@ -1,5 +1,6 @@
 //! `palisade context`: creates, selects and shows contexts. It needs no running cluster.
 
+mod kubeconfig;
 pub(super) mod show;
 pub(super) mod store;
 
@@ -60,6 +61,8 @@ enum ContextCommand {
     Token,
     /// Print options for `curl -K`, with the access token, and store the authority next to the context
     Curl,
+    /// Print a kubeconfig with the access token, so that Kubernetes clients keep their Leases in Palisade
+    Kubeconfig(kubeconfig::KubeconfigArgs),
 }
 
 #[derive(Debug, Args)]
@@ -95,6 +98,7 @@ pub(crate) fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Fa
         Some(ContextCommand::Authority) => show::authority(globals),
         Some(ContextCommand::Token) => show::token(globals),
         Some(ContextCommand::Curl) => show::curl(globals),
+        Some(ContextCommand::Kubeconfig(arguments)) => kubeconfig::print(globals, arguments),
     };
     result.map(|()| Exit::OK).map_err(|error| Failure::new(Exit::USAGE, error))
 }

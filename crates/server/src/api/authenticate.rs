@@ -37,13 +37,11 @@ pub(super) async fn layer(State(api): State<Api>, mut request: Request, next: Ne
     if operations::PUBLIC_PATHS.contains(&path) || path.starts_with("/grpc.health.v1.Health/") {
         return next.run(request).await;
     }
-    let content_type = request.headers().get(header::CONTENT_TYPE);
-    let is_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let admitted =
         api.authenticate(request.headers(), request.extensions()).await.and_then(|authenticated| {
             port::admit(&api.coordinator, &authenticated, &request).map(|()| authenticated)
         });
-    let refuse = |error| if is_grpc { error::status(&error).into_http() } else { http::problem(&error) };
+    let refuse = http::error_format(&request);
     match admitted {
         // The credential is genuine, but the request is refused. One cause is a cluster that was bootstrapped again: it knows
         // no principals until an admin restores a backup. Clients that held locks in the old cluster must still learn that

@@ -6,7 +6,7 @@
 use std::any::Any;
 
 use axum::Router as Routes;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
@@ -17,14 +17,14 @@ use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
 use serde_json::json;
 
-use super::input::Input;
-use super::{Api, authenticate, client_of, console, openapi, operations, sse, unread_body};
+use super::document::{JSON, add_error_headers, document};
+use super::input::{self, Input};
+use super::{Api, authenticate, client_of, console, kubernetes, openapi, operations, sse, unread_body};
 use crate::coordinator::Authenticated;
 use crate::{error, metrics};
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
 
 /// All paths of the client port.
@@ -32,6 +32,7 @@ pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
     let calls = Routes::new()
         .route("/v1/watch", get(sse::watch))
         .route("/v1/{operation}", any(call))
+        .merge(kubernetes::routes())
         .with_state(api.clone());
     let checked = grpc.merge(calls).layer(axum::middleware::from_fn_with_state(api.clone(), check_request));
     let metrics = Routes::new().route("/metrics", get(show_metrics)).with_state(api.clone());
@@ -91,8 +92,7 @@ async fn check_request(State(api): State<Api>, request: Request, next: Next) -> 
         .and_then(|()| check_cluster(&api, request.headers()));
     match admitted {
         Ok(()) => api.with_token_base(next.run(request).await),
-        Err(error) if is_grpc => error::status(&error).into_http(),
-        Err(error) => problem(&error),
+        Err(error) => error_format(&request)(error),
     }
 }
 
@@ -160,42 +160,31 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
 }
 
 async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::body::Bytes, v1::Error> {
-    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
-    if !media_type.eq_ignore_ascii_case("application/json") {
+    if !input::media_type(headers).eq_ignore_ascii_case("application/json") {
         return Err(error::bad_argument(
             "the body must be JSON; send the header Content-Type: application/json",
         ));
     }
-    let max = api.coordinator.config.api_limits.body_bytes_max;
-    to_bytes(body, max).await.map_err(|why| match tonic::Status::try_from_error(why.into()) {
-        Ok(incomplete) => error::bad_argument(incomplete.message()),
-        Err(_) => error::too_large(max),
-    })
-}
-
-/// Returns a response with a JSON body.
-fn document(status: StatusCode, content_type: HeaderValue, document: &impl Serialize) -> Response {
-    let Ok(text) = serde_json::to_string(document) else {
-        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-    };
-    // Forbid caching. Otherwise a browser could store on its disk what the console has read.
-    let no_store = (header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    (status, [(header::CONTENT_TYPE, content_type), no_store], text + "\n").into_response()
+    input::read_body(api, headers, body).await
 }
 
 /// Returns an error as a problem document (RFC 9457).
 pub(super) fn problem(error: &v1::Error) -> Response {
     let (_, status) = error_code(&error.name);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = document(status, PROBLEM, &proto_json::problem(error));
-    if status == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    add_error_headers(document(status, PROBLEM, &proto_json::problem(error)), error.retry_after_ms)
+}
+
+/// Returns a function that reports an error in the form that the sender of this request understands.
+pub(super) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    if kubernetes::has_path(request.uri().path()) {
+        |error| kubernetes::Status::from(error).into_response()
+    } else if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        |error| error::status(&error).into_http()
+    } else {
+        |error| problem(&error)
     }
-    if error.retry_after_ms > 0 {
-        response.headers_mut().insert(header::RETRY_AFTER, error.retry_after_ms.div_ceil(1_000).into());
-    }
-    response
 }
 
 async fn health(State(api): State<Api>) -> Response {

@@ -1,15 +1,39 @@
 //! Reads the request of an HTTP call from its body or its query.
 
+use axum::body::{Body, Bytes, to_bytes};
+use axum::http::{HeaderMap, header};
 use palisade_host::input::decode_text;
 use palisade_proto::{json as proto_json, v1};
 use serde::de::{DeserializeOwned, Deserializer};
 use serde_json::Value;
 
+use super::Api;
 use super::access::Access;
 use crate::error;
 
 /// Above this number, a number with a decimal point may have been rounded.
 const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
+
+/// Returns the content type without its parameters, or an empty text.
+pub(super) fn media_type(headers: &HeaderMap) -> &str {
+    let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.to_str().unwrap_or("?"));
+    content_type.and_then(|value| value.split(';').next()).unwrap_or_default().trim()
+}
+
+/// Reads a whole body. If its announced length is far above the limit, this fails without waiting for it.
+pub(super) async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<Bytes, v1::Error> {
+    let max = api.coordinator.config.api_limits.body_bytes_max;
+    let length =
+        headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    // A client that is still sending its body can miss the response, so one that is only a little too large is read.
+    if length.is_some_and(|length| length / 2 > max as u64) {
+        return Err(error::too_large(max));
+    }
+    to_bytes(body, max).await.map_err(|why| match tonic::Status::try_from_error(why.into()) {
+        Ok(incomplete) => error::bad_argument(incomplete.message()),
+        Err(_) => error::too_large(max),
+    })
+}
 
 /// The request of an operation, as it was received.
 #[derive(Clone, Copy)]

@@ -7,16 +7,18 @@
 //! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
 //! stream, with any number of requests. A unary call becomes a frame with one request ([`call`]), so both take the same path to
 //! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
-//! The client libraries that use HTTP call [`batch`] and [`poll`].
+//! The client libraries that use HTTP call [`batch`] and [`poll`], and [`kubernetes`] serves locks as Leases.
 
 mod access;
 mod authenticate;
 mod batch;
 mod call;
 mod console;
+mod document;
 mod health;
 pub(crate) mod http;
 mod input;
+mod kubernetes;
 mod openapi;
 mod openapi_schemas;
 pub(crate) mod operations;

@@ -26,7 +26,7 @@ use crate::error;
 
 const TTL_DEFAULT_MS: u64 = 30_000;
 /// The request number of the caller's acquisition. Its session has only this one.
-const NUMBER: u64 = 1;
+pub(super) const NUMBER: u64 = 1;
 /// How many times a call opens its session before it gives up. It must open the session again whenever another copy of the call
 /// was refused the lock and has closed the session.
 const ATTEMPTS_MAX: u32 = 8;

@@ -71,9 +71,9 @@ macro_rules! operations {
         )* }
         streams { $($stream:ident),* $(,)? }
     ) => {
-        /// The names of all operations, for metrics.
+        /// The names of all operations, for metrics. The last one is a write to Kubernetes' API.
         pub(crate) const NAMES: &[&str] =
-            &[$(stringify!($name),)* $(stringify!($node_name),)* $(stringify!($public_name),)* $(stringify!($stream)),*];
+            &[$(stringify!($name),)* $(stringify!($node_name),)* $(stringify!($public_name),)* $(stringify!($stream),)* "write_lease"];
 
         /// The paths of the methods that need no credential, in HTTP and in gRPC.
         pub(super) const PUBLIC_PATHS: &[&str] = &[$(

@@ -102,6 +102,8 @@ fn classify(path: &str) -> Counted {
         // Keepalives have their own limit, so that calls that wait for locks can't crowd them out. Scrapes of the metrics need
         // the same protection.
         "/metrics" => Counted::Keepalive,
+        // Requests for Kubernetes' Leases never wait for a lock, and most of them are renewals.
+        _ if path.starts_with("/apis/") => Counted::Keepalive,
         _ => Counted::Call,
     }
 }

@@ -133,7 +133,8 @@ impl Group {
 
     /// Waits until all processes have ended. Returns false if some are alive at the deadline.
     async fn ends_by(&mut self, deadline: Instant, signals: &mut Signals) -> io::Result<bool> {
-        while self.alive()? > 0 {
+        // Counting reads all of `/proc`, so it waits until the first process has ended.
+        while self.leader_state()? != LeaderState::Ended || self.alive()? > 0 {
             if Instant::now() >= deadline {
                 return Ok(false);
             }

@@ -31,8 +31,8 @@ pub(crate) struct LockEnv {
     pub(crate) held: String,
     /// Token and end reason of the previous hold. `None` if the cluster doesn't remember it.
     pub(crate) previous: Option<(u64, &'static str)>,
-    /// Variable names and paths of the checkpoint file and the progress file, if the command has them.
-    pub(crate) files: Vec<(&'static str, OsString)>,
+    /// The variables that only some commands get, such as the path of the checkpoint file.
+    pub(crate) optional: Vec<(&'static str, OsString)>,
     pub(crate) session: u64,
     /// Empty if the cluster has no key.
     pub(crate) sequencer: String,
@@ -78,7 +78,7 @@ impl LockEnv {
             slot: guard.slot().0,
             held: Value::from(held).to_string(),
             previous: guard.previous().map(|previous| (previous.token.get(), previous.ended.words())),
-            files: Vec::new(),
+            optional: Vec::new(),
             session: session.0,
             sequencer,
             endpoints: in_use.context.endpoints.clone(),
@@ -95,7 +95,7 @@ impl LockEnv {
             slot: 0,
             held: "[]".into(),
             previous: Some((5, "expired")),
-            files: Vec::new(),
+            optional: Vec::new(),
             session: 800,
             sequencer: "a.b.c".into(),
             endpoints: vec!["127.0.0.1:7170".into()],
@@ -125,6 +125,12 @@ impl ExposedLock {
         Ok(Self { values, file, reader, _writer: writer })
     }
 
+    /// Keeps further commands of this process from inheriting the pipe.
+    pub(super) fn hide_from_later_commands(&self) {
+        // This can't fail for an open pipe.
+        let _ = fcntl_setfd(&self.reader, FdFlags::CLOEXEC);
+    }
+
     /// Returns why the command gets no file with the sequencer.
     pub(crate) fn file_error(&self) -> Option<&io::Error> {
         self.file.as_ref().err()
@@ -150,7 +156,7 @@ impl ExposedLock {
         }
         environment.extend(self.file.iter().map(|file| ("PALISADE_SEQUENCER_FILE", file.path().into())));
         environment.extend(values.context.iter().map(|path| ("PALISADE_CONTEXT", path.into())));
-        environment.extend(values.files.iter().cloned());
+        environment.extend(values.optional.iter().cloned());
         environment
     }
 }
@@ -191,7 +197,7 @@ mod tests {
     #[test]
     fn every_variable_is_documented() {
         let files = super::super::CommandFiles::new(Some(""), true).unwrap();
-        let values = LockEnv { files: files.environment(), ..LockEnv::example() };
+        let values = LockEnv { optional: files.environment(), ..LockEnv::example() };
         let page = include_str!("../../../docs/use/holder.md");
         for (variable, _) in ExposedLock::new(values).unwrap().environment() {
             assert!(page.contains(&format!("| `{variable}` |")), "{variable}");

@@ -21,7 +21,7 @@ use std::future::Future;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::pin::pin;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
@@ -34,7 +34,7 @@ pub(crate) use self::command_files::CommandFiles;
 pub(crate) use self::exec::{ExecChildArgs, die_of_sigint, exec};
 pub(crate) use self::group::all_stopped;
 pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, inherited_locks};
-pub(crate) use self::signals::{Signals, stop_self};
+pub(crate) use self::signals::{Signals, asks_to_end, stop_self};
 pub(crate) use self::terminal::Terminal;
 
 /// The command to run, and how to terminate it.
@@ -67,24 +67,47 @@ pub(crate) struct Ended {
     pub(crate) interrupted: bool,
 }
 
-/// Waits until the command has ended, or until `lost` returns the reason why the lock was lost. Then it ends all processes
-/// of the command.
-///
-/// `held` returns whether the lease is still valid. It is called before SIGCONT is forwarded to the command, because this
-/// process may have been suspended past its lease. It is also called after the command has ended.
+impl Ended {
+    /// Returns whether all processes have ended while the lock was held.
+    pub(crate) fn is_within_hold(&self) -> bool {
+        self.survivors == 0 && self.exit != Exit::LOST
+    }
+
+    /// Reports a failure that came after the command. If the command has failed too, its own exit code says more.
+    pub(crate) fn fail(&mut self, message: std::fmt::Arguments<'_>) {
+        say!("palisade: {message}");
+        if self.exit == Exit::OK {
+            self.exit = Exit::FAILED;
+        }
+    }
+}
+
+/// What [`watch`] needs to know about the lock.
+pub(crate) struct Hold<Lost, IsHeld, Stop> {
+    /// Returns the reason when the lock is lost.
+    pub(crate) lost: Lost,
+    /// Returns whether the lease is still valid. It is called before SIGCONT is forwarded to the command, because this process
+    /// may have been suspended past its lease. It is also called after the command has ended.
+    pub(crate) is_held: IsHeld,
+    /// Returns when the command must end, although the lock is still held.
+    pub(crate) stop: Stop,
+}
+
+/// Waits until the command has ended, or the lock is lost. Then it ends all processes of the command.
 pub(crate) async fn watch(
     mut child: Child,
     program: &Program<'_>,
     exposed: ExposedLock,
     signals: &mut Signals,
     mut terminal: Option<Terminal>,
-    lost: impl Future<Output = String>,
-    held: impl Fn() -> bool,
+    hold: Hold<impl Future<Output = String>, impl Fn() -> bool, impl Future<Output = ()>>,
 ) -> io::Result<Ended> {
+    let Hold { lost, is_held: held, stop } = hold;
     let mut child_changed = signal(SignalKind::child())?;
     let mut group = Group::new(pid(&child)?, program.process_group);
-    let mut lost = pin!(lost);
-    let mut interrupted = false;
+    let (mut lost, mut stop) = (pin!(lost), pin!(stop));
+    let mut kill = pin!(tokio::time::sleep(Duration::ZERO));
+    let (mut interrupted, mut is_stopping) = (false, false);
     if let Some(terminal) = &mut terminal {
         terminal.lend_if_interactive(&group);
     }
@@ -110,8 +133,17 @@ pub(crate) async fn watch(
                         terminal.handle_continued(&group);
                     }
                 }
-                interrupted |= signals::asks_to_end(caught);
+                interrupted |= asks_to_end(caught);
                 group.forward(caught);
+            }
+            () = &mut stop, if !is_stopping => {
+                (interrupted, is_stopping) = (true, true);
+                group.forward(Signal::TERM);
+                kill.set(tokio::time::sleep(program.kill_after));
+            }
+            () = &mut kill, if is_stopping => {
+                group.send(Signal::KILL);
+                break (!held()).then(|| "its lease had ended".to_owned());
             }
             _ = child_changed.recv() => {}
         }
@@ -183,6 +215,13 @@ pub(crate) fn spawn(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<
     build_command(program, exposed)?.spawn()
 }
 
+/// Like [`spawn`], for a command that must leave the standard input to others.
+pub(crate) fn spawn_without_input(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Child> {
+    let child = build_command(program, exposed)?.stdin(Stdio::null()).spawn()?;
+    exposed.hide_from_later_commands();
+    Ok(child)
+}
+
 /// Returns the command that [`spawn`] starts, for callers that want to change it first.
 pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
     let mut command = Command::new(own_path()?);
@@ -249,7 +288,8 @@ mod tests {
             process_group: ProcessGroup::OwnGroup,
         };
         let mut signals = Signals::catch().unwrap();
-        watch(script.child, &program, script.exposed, &mut signals, None, lost, || held).await.unwrap()
+        let hold = Hold { lost, is_held: || held, stop: pending() };
+        watch(script.child, &program, script.exposed, &mut signals, None, hold).await.unwrap()
     }
 
     #[tokio::test]

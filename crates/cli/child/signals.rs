@@ -32,12 +32,22 @@ impl Signals {
     /// Catches all forwarded signals, except for those that this process inherited as ignored, for example from `nohup`. The
     /// command inherits these as ignored, too.
     pub(crate) fn catch() -> io::Result<Self> {
+        Self::catch_those(|_| true)
+    }
+
+    /// Catches the signals that neither end nor stop a process. Each of several commands has such a value, and their parent
+    /// handles the other signals for all of them.
+    pub(crate) fn catch_harmless() -> io::Result<Self> {
+        Self::catch_those(|signal| !asks_to_end(signal) && signal != Signal::TSTP)
+    }
+
+    fn catch_those(is_wanted: fn(Signal) -> bool) -> io::Result<Self> {
         let ignored = ignored();
         if ignored & bit(Signal::XFSZ) == 0 {
             // With a handler, a write beyond `ulimit -f` fails instead of killing this process. The handler stays after the drop.
             drop(unix::signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?);
         }
-        let wanted = FORWARDED.into_iter().filter(|signal| ignored & bit(*signal) == 0);
+        let wanted = FORWARDED.into_iter().filter(|signal| is_wanted(*signal) && ignored & bit(*signal) == 0);
         let caught = wanted.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
         Ok(Self { caught: caught.collect::<io::Result<_>>()? })
     }
@@ -70,7 +80,7 @@ impl Signals {
 }
 
 /// Returns whether the sender of this signal wants the process to end.
-pub(super) fn asks_to_end(signal: Signal) -> bool {
+pub(crate) fn asks_to_end(signal: Signal) -> bool {
     matches!(signal, Signal::TERM | Signal::INT | Signal::HUP | Signal::QUIT)
 }
 

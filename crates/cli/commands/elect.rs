@@ -53,6 +53,7 @@ const ELECT_HELP: &str = "\
 Examples:
   palisade elect scheduler --value 10.0.0.7:8080 ./scheduler
   palisade elect scheduler --restart ./scheduler
+  palisade elect primary --client-name \"$(hostname)\" --fence-command ./power-off.sh ./serve
   palisade elect scheduler --observe
   palisade elect scheduler --observe -o json
 
@@ -82,6 +83,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
         semaphore: false,
         metadata: &arguments.value,
         checkpoint: false,
+        once: None,
         command: &arguments.command,
         grant_verb: "leads",
         restart: arguments.restart,

@@ -10,7 +10,7 @@ use palisade_client::Part;
 use palisade_core::ids::LockName;
 
 use super::Failure;
-use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
+use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
 use crate::args::Globals;
 use crate::exit::Exit;
 
@@ -45,12 +45,21 @@ pub(crate) struct LockArgs {
     /// Give the command the previous holder's checkpoint, and save its new checkpoint for the next holder (up to 4 KiB)
     #[arg(
         long,
-        conflicts_with = "slots",
+        conflicts_with_all = ["slots", "fence_command"],
         requires = "job",
         hide_short_help = true,
         help_heading = "Command"
     )]
     pub(crate) checkpoint: bool,
+    /// Skip the command if it has already succeeded with this key, for example today's date (up to 100 bytes)
+    #[arg(
+        long,
+        value_name = "KEY",
+        value_parser = once_key,
+        conflicts_with_all = ["checkpoint", "fence_command"],
+        requires = "job"
+    )]
+    once: Option<String>,
     /// Text that others can read about this holder, for example its address (up to 4 KiB)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) metadata: String,
@@ -78,6 +87,7 @@ const LOCK_HELP: &str = "\
 Examples:
   palisade lock nightly ./report.sh
   palisade lock nightly --nonblock ./report.sh
+  palisade lock nightly --once \"$(date -u +%F)\" ./report.sh
   palisade lock orders/shard-7 --wait 30s --ttl 5s ./compact --shard 7
   palisade lock catalog --shared ./read-all.sh
   palisade lock gpu --capacity 4 ./train.sh
@@ -119,6 +129,8 @@ Environment of the command:
   PALISADE_PREVIOUS_ENDED          how the previous hold ended: released, expired, ...
   PALISADE_CHECKPOINT_FILE         with --checkpoint: the previous holder's checkpoint; write a new one to this file
   PALISADE_PROGRESS_FILE           with --progress-timeout: touch this file to report progress
+  PALISADE_IDEMPOTENCY_KEY         with --once: NAME:KEY, which is the same if the job has to be repeated
+  PALISADE_FENCE_CLIENT            for the --fence-command: the earlier holder to stop, or empty if it is unknown
   PALISADE_LOST_FD                 descriptor of a pipe that closes when the lock is lost;
                                    in a shell: cat /dev/fd/$PALISADE_LOST_FD
 
@@ -146,6 +158,11 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
     if arguments.checkpoint && count > 1 {
         return Err(usage(anyhow!("--checkpoint works with one lock, but {count} are named")));
     }
+    let is_single = count == 1 && !arguments.shared && arguments.capacity.is_none_or(|slots| slots == 1);
+    if !is_single && (arguments.once.is_some() || arguments.run.fence_command.is_some()) {
+        let option = if arguments.once.is_some() { "--once" } else { "--fence-command" };
+        return Err(usage(anyhow!("{option} works only with one exclusive lock that has one slot")));
+    }
     let parts = arguments.names.iter().map(|text| {
         let name = LockName::new(text).map_err(|error| usage(error.into()))?;
         let mut part = Part::new(name.clone());
@@ -171,6 +188,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         semaphore: arguments.capacity.is_some_and(|slots| slots > 1),
         metadata: &arguments.metadata,
         checkpoint: arguments.checkpoint,
+        once: arguments.once.as_deref(),
         command: &command,
         grant_verb: "acquired",
         restart: false,

@@ -1,9 +1,11 @@
 //! Acquires locks, runs a command while holding them, and releases them. Used by `palisade lock` and `palisade elect`.
 //!
 //! [`run`] is the entry point. `work.rs` runs the command, `nested.rs` detects a lock that a parent process holds, and
-//! `waiting.rs` shows on the terminal what the process is waiting for.
+//! `waiting.rs` shows on the terminal what the process is waiting for. `once.rs` and `fencing.rs` decide whether the command starts.
 
+mod fencing;
 mod nested;
+mod once;
 mod options;
 mod waiting;
 mod work;
@@ -26,6 +28,7 @@ use crate::child::{Ended, Signals};
 use crate::exit::Exit;
 use crate::output::span;
 
+pub(super) use self::once::once_key;
 pub(super) use self::options::{EXIT_CODES, RunLockedArgs};
 
 /// Maximum time for releasing the locks and closing the session after a signal or a lost lock. Without this limit, an unreachable
@@ -56,6 +59,8 @@ pub(super) struct LockPlan<'a> {
     pub(super) metadata: &'a str,
     /// If set, the command gets the checkpoint, and can save a new one.
     pub(super) checkpoint: bool,
+    /// If set, the command is skipped if it has already succeeded with this key.
+    pub(super) once: Option<&'a str>,
     /// The command and its arguments. If empty, the locks are held until a signal.
     pub(super) command: &'a [OsString],
     /// The verb for the message after the grant, for example "acquired".
@@ -146,7 +151,12 @@ async fn run_once(
     crate::stderr::flushed().await;
 
     let work = Work { globals, context: &context, plan, options, session: &session, guards: &guards };
-    let ended = match work.run(signals).await {
+    let ended = match (plan.once, &options.fence_command) {
+        (Some(key), _) => once::run(&work, key, signals).await,
+        (None, Some(script)) => fencing::run(&work, script, signals).await,
+        (None, None) => work.run(signals).await,
+    };
+    let ended = match ended {
         Ok(ended) if ended.survivors == 0 => ended,
         // Processes of the command may still be running. Dropping the guards would release the lock, so leak them instead. Then
         // nobody else gets the lock before the lease and the lock-delay have passed.
@@ -242,9 +252,11 @@ fn first_token(guards: &GuardSet) -> u64 {
 ///
 /// When the lease ends, the command gets SIGTERM and can run on for `--kill-after`. During that time, only the lock-delay
 /// keeps the next holder waiting. With `--fenced-by`, there is no warning, because the resources reject the old command's writes.
+/// With `--fence-command`, the next holder stops the old command.
 fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &GuardSet) {
     let shortest = guards.guards().map(|guard| guard.lock_delay()).min().unwrap_or_default();
-    if shortest < options.kill_after && options.fenced_by.is_empty() && !plan.command.is_empty() {
+    let is_fenced = !options.fenced_by.is_empty() || options.fence_command.is_some();
+    if shortest < options.kill_after && !is_fenced && !plan.command.is_empty() {
         say!(
             "palisade: warning: if the lease is lost, the next holder can start while this command is still ending, because the lock-delay ({}) is shorter than --kill-after ({})",
             span(shortest),

@@ -1,8 +1,10 @@
 //! Options that `palisade lock` and `palisade elect` have in common.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use crate::args::duration;
 use crate::exit::Exit;
@@ -37,6 +39,22 @@ pub(crate) struct RunLockedArgs {
     /// Name all resources that the lock protects, separated by commas.
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) fenced_by: Vec<String>,
+    /// Shell command that stops an earlier holder, whose name is in $PALISADE_FENCE_CLIENT; if it fails, the command doesn't start
+    ///
+    /// It runs once for each earlier holder that may still be running. At the first use of the lock, it runs with an empty name.
+    #[arg(
+        long,
+        value_name = "TEXT",
+        value_parser = OsStringValueParser::new().try_map(script),
+        requires = "job",
+        conflicts_with = "foreground",
+        hide_short_help = true,
+        help_heading = "Command"
+    )]
+    pub(crate) fence_command: Option<OsString>,
+    /// Time after which a fencing command counts as failed
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s", requires = "fence_command", hide_short_help = true, help_heading = "Command")]
+    pub(crate) fence_timeout: Duration,
     /// Stop the command after this time (1s to 30d) [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true, help_heading = "Command")]
     pub(crate) hold_max: Option<Duration>,
@@ -57,4 +75,9 @@ pub(crate) struct RunLockedArgs {
 /// Parses a duration. A plain number means seconds, as in `flock -w 30`.
 fn seconds_or_duration(text: &str) -> Result<Duration, String> {
     if text.parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
+}
+
+/// An empty script would succeed without stopping anybody.
+fn script(text: OsString) -> Result<OsString, &'static str> {
+    if text.as_encoded_bytes().trim_ascii().is_empty() { Err("the command is empty") } else { Ok(text) }
 }

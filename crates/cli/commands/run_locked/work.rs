@@ -1,16 +1,18 @@
 //! Runs the command under its locks, and reports its progress and checkpoint to the cluster.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
-use palisade_client::{ContextInUse, GuardSet, Session, SessionState};
+use palisade_client::{ContextInUse, GuardSet, LockGuard, Session, SessionState};
 use palisade_host::{Clock, SystemClock};
 use rustix::process::Signal;
 
 use super::{LockPlan, RunLockedArgs};
 use crate::args::Globals;
 use crate::child::{
-    self, CommandFiles, Ended, ExposedLock, LockEnv, ProcessGroup, Program, Signals, Terminal, stop_self,
+    self, CommandFiles, Ended, ExposedLock, Hold, LockEnv, ProcessGroup, Program, Signals, Terminal,
+    stop_self,
 };
 use crate::commands::Failure;
 use crate::exit::Exit;
@@ -37,13 +39,9 @@ impl Work<'_> {
         if self.plan.command.is_empty() {
             return Ok(self.hold(signals).await);
         }
-        let not_started = |error: &dyn std::fmt::Display| {
-            say!("palisade: could not start the command: {error}");
-            Ok(Ended { exit: Exit::FAILED, survivors: 0, interrupted: false })
-        };
         let (environment, files) = match self.environment().await {
             Ok(prepared) => prepared,
-            Err(error) => return not_started(&error),
+            Err(error) => return Ok(not_started(error)),
         };
         let program = Program {
             lock: &self.plan.display_names,
@@ -59,30 +57,51 @@ impl Work<'_> {
             .and_then(|exposed| Ok((child::spawn(&program, &exposed)?, exposed)));
         let (child, exposed) = match started {
             Ok(started) => started,
-            Err(error) => return not_started(&error),
+            Err(error) => return Ok(not_started(error)),
         };
         if let Some(error) = exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet) {
             say!("palisade: warning: PALISADE_SEQUENCER_FILE isn't set: {error}");
         }
-        let held = || self.guards.check().is_ok();
-        let lost = wait_until_lost(self.session, self.guards);
         let mut ended = tokio::select! {
-            ended = child::watch(child, &program, exposed, signals, Terminal::open(), lost, held) => ended?,
+            ended = child::watch(child, &program, exposed, signals, Terminal::open(), self.hold_until(pending())) => ended?,
             never = self.report_progress(&files) => match never {},
         };
-        if ended.survivors == 0
-            && ended.exit != Exit::LOST
-            && let Err(error) = self.save_checkpoint(&files).await
+        if ended.is_within_hold()
+            && let Err(error) = self.save_command_checkpoint(&files).await
         {
-            say!(
-                "palisade: could not save the checkpoint, so the next holder may get the previous one: {error}"
-            );
-            // If the command has failed, its own exit code says more.
-            if ended.exit == Exit::OK {
-                ended.exit = Exit::FAILED;
-            }
+            ended.fail(format_args!(
+                "could not save the checkpoint, so the next holder may get the previous one: {error}"
+            ));
         }
         Ok(ended)
+    }
+
+    /// Returns what `child::watch` needs to end a command if a lock is lost, or when `stop` returns.
+    pub(super) fn hold_until<Stop>(
+        &self,
+        stop: Stop,
+    ) -> Hold<impl Future<Output = String>, impl Fn() -> bool, Stop> {
+        Hold {
+            lost: wait_until_lost(self.session, self.guards),
+            is_held: || self.guards.check().is_ok(),
+            stop,
+        }
+    }
+
+    /// Returns the first lock. The options that use the checkpoint allow only one.
+    pub(super) fn guard(&self) -> &LockGuard {
+        self.guards.guards().next().expect("a grant has at least one lock")
+    }
+
+    pub(super) async fn save_checkpoint(&self, checkpoint: &str) -> anyhow::Result<()> {
+        self.guard().ensure_held()?;
+        Ok(self.guard().save_checkpoint(checkpoint).await?)
+    }
+
+    /// Returns the `PALISADE_*` variables that every command gets.
+    pub(super) async fn lock_environment(&self) -> anyhow::Result<LockEnv> {
+        let safe_until = SystemClock.now() + self.guards.remaining().unwrap_or_default();
+        LockEnv::of(self.guards.guards(), self.session.id(), self.context, safe_until).await
     }
 
     /// Holds the locks without a command until a signal ends this process.
@@ -115,14 +134,12 @@ impl Work<'_> {
 
     /// Prepares the `PALISADE_*` variables of the command, and the files for its checkpoint and its progress.
     async fn environment(&self) -> anyhow::Result<(LockEnv, CommandFiles)> {
-        let safe_until = SystemClock.now() + self.guards.remaining().unwrap_or_default();
-        let mut environment =
-            LockEnv::of(self.guards.guards(), self.session.id(), self.context, safe_until).await?;
-        let guard = self.guards.guards().next();
-        let checkpoint =
-            self.plan.checkpoint.then(|| guard.and_then(|guard| guard.checkpoint()).unwrap_or_default());
+        let mut environment = self.lock_environment().await?;
+        let checkpoint = self.plan.checkpoint.then(|| self.guard().checkpoint().unwrap_or_default());
         let files = CommandFiles::new(checkpoint, self.options.progress_timeout.is_some())?;
-        environment.files = files.environment();
+        environment.optional = files.environment();
+        let key = self.plan.once.map(|key| format!("{}:{key}", self.guard().lock()));
+        environment.optional.extend(key.map(|key| ("PALISADE_IDEMPOTENCY_KEY", key.into())));
         Ok((environment, files))
     }
 
@@ -140,8 +157,7 @@ impl Work<'_> {
                 continue;
             }
             // One report counts for all locks of the request.
-            let Some(guard) = self.guards.guards().next() else { continue };
-            match guard.report_progress().await {
+            match self.guard().report_progress().await {
                 Ok(()) => reported = touched,
                 // Try again after the next interval. If the lock is lost, `wait_until_lost` notices it.
                 Err(error) => say!("palisade: could not report progress: {error}"),
@@ -150,14 +166,18 @@ impl Work<'_> {
     }
 
     /// Saves the command's checkpoint for the next holder.
-    async fn save_checkpoint(&self, files: &CommandFiles) -> anyhow::Result<()> {
-        // `--checkpoint` can't be used with several locks or slots, so there is only one guard.
-        let (Some(checkpoint), Some(guard)) = (files.new_checkpoint()?, self.guards.guards().next()) else {
-            return Ok(());
-        };
-        guard.check()?;
-        Ok(guard.save_checkpoint(&checkpoint).await?)
+    async fn save_command_checkpoint(&self, files: &CommandFiles) -> anyhow::Result<()> {
+        match files.new_checkpoint()? {
+            Some(checkpoint) => self.save_checkpoint(&checkpoint).await,
+            None => Ok(()),
+        }
     }
+}
+
+/// Reports why the command doesn't start.
+pub(super) fn not_started(error: impl std::fmt::Display) -> Ended {
+    say!("palisade: could not start the command: {error:#}");
+    Ended { exit: Exit::FAILED, survivors: 0, interrupted: false }
 }
 
 /// Waits until the command must stop, and returns the reason: the cluster ended a hold, or the local lease has ended.

@@ -1,0 +1,4 @@
+# shellcheck shell=bash
+# Provides the reader's job for docs/use/cron.md.
+start_dev_cluster
+write_script report.sh 'echo writing the report'

@@ -90,9 +90,11 @@ type lockRequest struct {
 	Mode        string `json:"mode,omitempty"`
 	Metadata    string `json:"metadata,omitempty"`
 	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
+	// handoverTimeout is only for OwnShards, and isn't sent.
+	handoverTimeout time.Duration
 }
 
-// An Option changes the request of [Client.Lock] or [Client.TryLock].
+// An Option changes the request of [Client.Lock], [Client.TryLock] or [Client.OwnShards].
 type Option func(*lockRequest)
 
 // Capacity makes the lock a semaphore with this number of slots. All its users must give the same number.
@@ -209,6 +211,14 @@ type Holder struct {
 // Holder returns the holder of a lock, or nil if there is none. If there are several, it returns the first one.
 // The holder can change at any moment, so use the result to find a leader, and never to permit a write.
 func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
+	holders, err := c.holders(ctx, name)
+	if len(holders) == 0 {
+		return nil, err
+	}
+	return &holders[0], nil
+}
+
+func (c *Client) holders(ctx context.Context, name string) (holders []Holder, _ error) {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	select {
@@ -227,9 +237,7 @@ func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
 		return nil, unreachable("the response doesn't describe %s", name)
 	}
 	for _, slot := range reply.Lock.Slots {
-		if len(slot.Held.Holders) > 0 {
-			return &slot.Held.Holders[0], nil
-		}
+		holders = append(holders, slot.Held.Holders...)
 	}
-	return nil, nil
+	return holders, nil
 }

@@ -18,7 +18,8 @@ const ms = time.Millisecond
 type vector struct {
 	Why, Title, Do    string
 	Page              string
-	Status            int
+	Status, Count     int
+	Shares            []int
 	Sent, Renew, Poll time.Duration
 	Steady, Wall      [2]time.Duration
 	Answers           []vector
@@ -114,4 +115,12 @@ func readFile(t *testing.T, path string) string {
 	content, err := os.ReadFile(path)
 	must(t, err)
 	return string(content)
+}
+
+func TestSharesAreThoseOfTheOtherClients(t *testing.T) {
+	for _, v := range vectors(t, "shares") {
+		for rank, want := range v.Shares {
+			expect(t, "the share", share(v.Count, len(v.Shares), rank), want)
+		}
+	}
 }

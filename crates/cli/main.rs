@@ -59,6 +59,7 @@ use commands::man::ManArgs;
 use commands::restore::RestoreArgs;
 use commands::serve::ServeArgs;
 use commands::sessions::SessionsArgs;
+use commands::shards::ShardsArgs;
 use commands::status::StatusArgs;
 use commands::top::TopArgs;
 use commands::watch::WatchArgs;
@@ -102,6 +103,8 @@ enum Command {
     Lock(LockArgs),
     /// Run a command as the elected leader, or show the current leader
     Elect(ElectArgs),
+    /// Share shards with other machines, and run a command for each of yours
+    Shards(ShardsArgs),
     /// Check whether a sequencer is still current
     Check(CheckArgs),
     /// Show the health of the cluster and its nodes
@@ -178,7 +181,12 @@ impl Command {
         runs_nodes
             || matches!(
                 self,
-                Self::Lock(_) | Self::Elect(_) | Self::Drill(_) | Self::Conform(_) | Self::Bench(_)
+                Self::Lock(_)
+                    | Self::Elect(_)
+                    | Self::Shards(_)
+                    | Self::Drill(_)
+                    | Self::Conform(_)
+                    | Self::Bench(_)
             )
     }
 }
@@ -214,7 +222,7 @@ fn main() -> ExitCode {
     }
     let result = run(&cli);
     let runs_command = match &cli.command {
-        Command::Lock(_) => true,
+        Command::Lock(_) | Command::Shards(_) => true,
         Command::Elect(arguments) => !arguments.observe,
         _ => false,
     };
@@ -263,6 +271,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
             Command::Dev(arguments) => commands::dev::run(arguments).await,
             Command::Lock(arguments) => commands::lock::run(&cli.globals, arguments).await,
             Command::Elect(arguments) => commands::elect::run(&cli.globals, arguments).await,
+            Command::Shards(arguments) => commands::shards::run(&cli.globals, arguments).await,
             Command::Access(arguments) => commands::access::run(&cli.globals, arguments).await,
             Command::Admin(command) => commands::admin::run(&cli.globals, command).await,
             Command::Check(arguments) => commands::check::run(&cli.globals, arguments).await,
@@ -298,8 +307,8 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
     })
 }
 
-/// Prints a usage error or the help, and returns the exit code. `lock` and `elect` exit with 125, because 2 could be
-/// mistaken for the exit code of their command.
+/// Prints a usage error or the help, and returns the exit code. `lock`, `elect` and `shards` exit with 125, because 2
+/// could be mistaken for the exit code of their command.
 fn usage(error: &clap::Error) -> Exit {
     // There is nobody to report to if the output is closed.
     let _ = error.print();
@@ -307,7 +316,9 @@ fn usage(error: &clap::Error) -> Exit {
     let subcommand = std::env::args_os().skip(1).find(|word| program.find_subcommand(word).is_some());
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Exit::OK,
-        _ if subcommand.is_some_and(|name| name == "lock" || name == "elect") => Exit::FAILED,
+        _ if subcommand.is_some_and(|name| name == "lock" || name == "elect" || name == "shards") => {
+            Exit::FAILED
+        }
         _ => Exit::USAGE,
     }
 }

@@ -12,7 +12,7 @@ holder. `palisade_locks.fence` does this in databases, and `palisade_locks.web` 
 
 from ._client import AsyncClient, Client, Holder, connect, connect_async
 from ._errors import LockLost, LockTimeout, PalisadeError
-from ._held import Held
+from ._held import Held, Shard
 from ._lock import AsyncLock, Lock
 
 __all__ = [
@@ -25,6 +25,7 @@ __all__ = [
     "LockLost",
     "LockTimeout",
     "PalisadeError",
+    "Shard",
     "connect",
     "connect_async",
 ]

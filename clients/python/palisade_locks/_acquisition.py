@@ -26,16 +26,22 @@ CLIENT_NAME_BYTES_MAX = 128
 class Sessions:
     """Has the latest session of a client. Only the engine uses it."""
 
-    def __init__(self, nodes: Nodes, client_name: str | None) -> None:
-        self._nodes, self._client_name = nodes, client_name
+    def __init__(self, nodes: Nodes, client_name: str | None, held_type: type[Held] = Held) -> None:
+        self._nodes, self._client_name, self._held_type = nodes, client_name, held_type
         self._latest: Session | None = None
 
     def current(self) -> Session:
         latest = self._latest
         if latest is None or latest.is_over or latest.engine.is_inherited:
             was_busy = latest is not None and latest.was_just_used()
-            latest = self._latest = Session(self._nodes, self._client_name or _process_name(), was_busy=was_busy)
+            name = self._client_name or _process_name()
+            latest = self._latest = Session(self._nodes, name, was_busy=was_busy, held_type=self._held_type)
         return latest
+
+    def abandon(self, reason: LockLost) -> None:
+        """Stops renewing all locks without releasing them."""
+        if self._latest and not self._latest.is_over:
+            self._latest.abandon(reason)
 
 
 class Acquisition:

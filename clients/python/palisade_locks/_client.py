@@ -1,17 +1,23 @@
 """Defines `Client` for threads, `AsyncClient` for asyncio, and the functions that create them."""
 
 import asyncio
+import functools
+import inspect
 import os
-from collections.abc import Sequence
+import threading
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from . import _context
 from ._acquisition import Sessions
 from ._engine import engine
+from ._held import Shard
 from ._lock import AsyncLock, Lock
+from ._member import Group, Member, Starter
 from ._nodes import Nodes
 from ._rules import Seconds, seconds
+from ._shard_work import run_in_tasks, run_in_threads
 
 L = TypeVar("L", Lock, AsyncLock)
 
@@ -31,7 +37,7 @@ class BaseClient(Generic[L]):
     def __init__(self, nodes: Nodes, client_name: str | None) -> None:
         if not 2 <= nodes.ttl <= 86_400:
             raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
-        self._nodes, self._sessions = nodes, Sessions(nodes, client_name)
+        self._nodes, self._client_name, self._sessions = nodes, client_name, Sessions(nodes, client_name)
 
     def lock(
         self,
@@ -62,6 +68,10 @@ class BaseClient(Generic[L]):
             request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
         return self._lock_type(self._sessions, request, timeout)
 
+    def _member(self, name: str, count: int, lock_delay: Seconds | None, handover: Seconds) -> Callable[[Starter], Member]:
+        group = Group(name, count, None if lock_delay is None else seconds(lock_delay), seconds(handover))
+        return functools.partial(Member, self._nodes, self._client_name, group)
+
     async def _holder(self, name: str) -> Holder | None:
         for slot in (await self._nodes.ask("get_lock", {"lock": name}))["lock"]["slots"]:
             if slot["held"] and slot["held"]["holders"]:
@@ -86,6 +96,30 @@ class Client(BaseClient[Lock]):
         """Asks a node for the ID of its cluster, which a fence needs."""
         return engine().submit(self._cluster_id()).result()
 
+    def own_shards(
+        self,
+        group: str,
+        count: int,
+        work: Callable[[Shard], object],
+        *,
+        lock_delay: Seconds | None = None,
+        handover_timeout: Seconds = 30,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Joins a group whose members share `count` shards, and calls `work` in a thread for each shard of this member.
+
+        `work` must return soon after `shard.leaving` becomes true. The shard is released then. An error of `work` is logged.
+        After a loss, the member joins again once all its work has returned. Ctrl-C and `sys.exit` hand all shards over.
+
+        Args:
+            lock_delay: The seconds for which this member's shards have no owner after its lease expires.
+            handover_timeout: If `work` ignores `leaving` for this many seconds, the member loses all its shards.
+            stop: Set this event to hand all shards over and return.
+        """
+        if inspect.iscoroutinefunction(work):
+            raise TypeError("this function would never run; use `connect_async` for async functions")
+        run_in_threads(self._member(group, count, lock_delay, handover_timeout), work, stop)
+
 
 class AsyncClient(BaseClient[AsyncLock]):
     """Acquires locks in asyncio. Several event loops can share a client. Create it with `connect_async`."""
@@ -99,6 +133,18 @@ class AsyncClient(BaseClient[AsyncLock]):
     async def cluster_id(self) -> str:
         """Works like `Client.cluster_id`."""
         return await asyncio.wrap_future(engine().submit(self._cluster_id()))
+
+    async def own_shards(
+        self,
+        group: str,
+        count: int,
+        work: Callable[[Shard], Awaitable[object]],
+        *,
+        lock_delay: Seconds | None = None,
+        handover_timeout: Seconds = 30,
+    ) -> None:
+        """Works like `Client.own_shards`, with a task for each shard. A loss cancels the task. To leave, cancel this call."""
+        await run_in_tasks(self._member(group, count, lock_delay, handover_timeout), work)
 
 
 def connect(

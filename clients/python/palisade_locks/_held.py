@@ -82,3 +82,14 @@ class Held:
         """Records that the `with` block has ended. If the local lease ended first, the lock counts as lost, not as released."""
         with self._mutex:
             self._is_released = self._is_released or self.remaining > 0
+
+
+class Shard(Held):
+    """One shard of a member. Its `slot` is the number of the shard, and each shard has its own tokens."""
+
+    _is_leaving = False
+
+    @property
+    def leaving(self) -> bool:
+        """Whether the work must return, because another member needs the shard, this member leaves, or the shard is lost."""
+        return self._is_leaving or not self.remaining

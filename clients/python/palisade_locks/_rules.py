@@ -82,6 +82,11 @@ def poll_hedge_delay(ttl: float) -> float:
     return poll_wait(ttl) + 1
 
 
+def share(count: int, members: int, rank: int) -> int:
+    """Returns the number of shards of a member. The oldest has rank 0. A join raises no share, and a departure lowers none."""
+    return count // members + (rank < count % members)
+
+
 def classify(status: int, title: str | None) -> Action:
     """Returns what the client does with a response, given its HTTP status and the name of its error (`title`)."""
     if status == 200:

@@ -26,9 +26,9 @@ BROKEN = ("LOCK_BROKEN", "an admin has broken the lock", "Stop the work. Ask the
 
 
 class Session:
-    def __init__(self, nodes: Nodes, client_name: str, *, was_busy: bool) -> None:
+    def __init__(self, nodes: Nodes, client_name: str, *, was_busy: bool, held_type: type[Held]) -> None:
         self.engine, self.nodes, self.client_name, self.key = engine(), nodes, client_name, secrets.token_hex(16)
-        self.lease = LocalLease(nodes.ttl)
+        self.lease, self._held_type = LocalLease(nodes.ttl), held_type
         # All that wait or hold, by number, and those of them that are in a queue.
         self.requests: dict[int, Request] = {}
         self.waiters: set[Request] = set()
@@ -147,7 +147,7 @@ class Session:
             delayed, self._delayed = self._delayed, []
             for request, grant in delayed:
                 if self.is_active(request):
-                    request.held = Held(request.options, grant, self.client_name, self.lease, self.engine)
+                    request.held = self._held_type(request.options, grant, self.client_name, self.lease, self.engine)
                     self._holds += 1
                     request.decide(request, request.held)
 

@@ -41,7 +41,14 @@ def test_example_runs(cluster, example):
 
 def test_code_of_the_readme_runs(cluster, tmp_path):
     output = run("-c", "\n".join(code_blocks("README.md", "python")), cwd=tmp_path)
-    for line in ("wrote 1 under token", "sending to b@", "cleaning up", "leads at 10.0.0.7:8080", "done under token"):
+    for line in (
+        "wrote 1 under token",
+        "sending to b@",
+        "cleaning up",
+        "leads at 10.0.0.7:8080",
+        "shard 3 under",
+        "done under token",
+    ):
         assert line in output
 
 

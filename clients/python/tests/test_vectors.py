@@ -6,7 +6,7 @@ import pytest
 from support import ROOT
 
 from palisade_locks._http import parse_body
-from palisade_locks._rules import Lease, Moment, classify, hedge_delay, poll_hedge_delay, renewal_due
+from palisade_locks._rules import Lease, Moment, classify, hedge_delay, poll_hedge_delay, renewal_due, share
 
 VECTORS = json.loads((ROOT.parent / "vectors.json").read_text())
 
@@ -50,3 +50,9 @@ def test_each_response_has_its_action(case):
         assert case["do"] == "another node"
     else:
         assert classify(case["status"], document.get("title")) == case["do"]
+
+
+@cases("shares")
+def test_shares_are_those_of_the_other_clients(case):
+    members = len(case["shares"])
+    assert [share(case["count"], members, rank) for rank in range(members)] == case["shares"]

@@ -37,6 +37,7 @@ pub(crate) mod restore;
 mod run_locked;
 pub(crate) mod serve;
 pub(crate) mod sessions;
+pub(crate) mod shards;
 pub(crate) mod status;
 mod status_line;
 mod terminal;

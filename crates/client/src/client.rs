@@ -235,6 +235,16 @@ impl Client {
         self.unary(request).await
     }
 
+    /// Returns the caller's principal, and what it may do with this lock.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable` if no endpoint responds in time. `Refused` if TLS fails or the cluster denies the credential.
+    pub async fn me(&self, lock: &LockName) -> Result<v1::MeResponse, CallError> {
+        self.unary(|mut node: Node| async move { node.me(v1::MeRequest { lock: lock.to_string() }).await })
+            .await
+    }
+
     /// Returns the cluster's public keys as a JWKS document. Resources verify sequencers with them.
     ///
     /// # Errors

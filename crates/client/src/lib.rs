@@ -14,7 +14,7 @@
 //! - A [`Context`] has the addresses of the nodes, their certificate authority, and your access token.
 //! - A [`Client`] has one connection to the cluster. It repeats requests after a lost connection or a leader change.
 //! - A [`Session`] is kept alive in the background. A [`LockGuard`] represents one held lock, and a [`GuardSet`] several.
-//! - An [`Election`] chooses a leader, and a [`Watch`] follows the events of locks.
+//! - An [`Election`] chooses a leader, [`Shards`] share work among processes, and a [`Watch`] follows the events of locks.
 //! - Each kind of operation has its own error type in [`error`]. Each variant says whether the operation took effect.
 //!
 //! The rest is for *resources*, the storage or services that a lock protects:
@@ -55,6 +55,7 @@ mod nodes_file;
 mod pause;
 mod rejections;
 mod session;
+mod shards;
 mod spec;
 mod state_file;
 pub mod watch;
@@ -78,6 +79,7 @@ pub use lock::AcquireBuilder;
 pub use pause::{LockLost, Pause};
 pub use rejections::RejectionReporter;
 pub use session::Session;
+pub use shards::{Shard, Shards, ShardsBuilder};
 pub use spec::Part;
 pub use watch::{Watch, WatchUpdate};
 

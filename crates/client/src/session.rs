@@ -17,7 +17,7 @@ use crate::spec::Part;
 /// Clones are the same session. It is closed when the last clone and the last guard are dropped.
 #[derive(Clone, Debug)]
 pub struct Session {
-    handle: Arc<SessionHandle>,
+    pub(crate) handle: Arc<SessionHandle>,
 }
 
 impl Session {

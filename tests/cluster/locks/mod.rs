@@ -4,6 +4,7 @@
 mod admin;
 mod checkpoint;
 mod overdue;
+mod shards;
 mod shared;
 mod slots;
 mod watching;

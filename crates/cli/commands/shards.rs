@@ -1,0 +1,202 @@
+//! `palisade shards`: joins a group, and runs a command for each shard of this member.
+
+use std::ffi::OsString;
+use std::rc::Rc;
+use std::time::Duration;
+
+use clap::Args;
+use palisade_client::{Client, ContextInUse, Shard, Shards};
+use palisade_core::limits::CAPACITY_MAX;
+use palisade_host::{Clock, SystemClock};
+use rustix::process::Signal;
+use tokio::task::{JoinSet, LocalSet};
+
+use super::endpoints::check_reachable;
+use super::{Failure, client_config};
+use crate::args::{Globals, duration};
+use crate::child::{self, Ended, ExposedLock, Hold, LockEnv, ProcessGroup, Program, Signals, asks_to_end};
+use crate::exit::Exit;
+
+/// A handover may take this much longer than the signals need to end the processes of a command.
+const HANDOVER_SPARE: Duration = Duration::from_secs(30);
+
+/// Arguments of `palisade shards`.
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "palisade shards [OPTIONS] GROUP --count SHARDS -- COMMAND [ARGUMENT]...",
+    after_long_help = HELP
+)]
+pub(crate) struct ShardsArgs {
+    /// Name of the group; it uses the locks GROUP/members and GROUP/shards
+    group: String,
+    /// Number of shards (1 to 10000); must be the same for all members
+    #[arg(long, value_name = "SHARDS", value_parser = clap::value_parser!(u32).range(1..=i64::from(CAPACITY_MAX)))]
+    count: u32,
+    /// Lose all shards if the cluster can't reach this process for this time (2s to 24h)
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
+    ttl: Duration,
+    /// After a crash, keep the shards without an owner for this time (0s to 60s) [default: the cluster's setting]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    lock_delay: Option<Duration>,
+    /// Time between SIGTERM and SIGKILL when a command must give up its shard
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
+    kill_after: Duration,
+    /// Name shown as the owner [default: host name and process ID]
+    #[arg(long, value_name = "NAME", env = "PALISADE_CLIENT_NAME")]
+    client_name: Option<String>,
+    /// Command to run for each shard and its arguments, without a shell
+    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+const HELP: &str = "\
+Examples:
+  palisade shards orders --count 16 -- ./worker.sh
+  palisade who orders
+
+Start the same command on several machines. The members share the shards evenly, and each runs one process for each of its
+shards. If a shard moves or is lost, its processes get SIGTERM and, after --kill-after, SIGKILL. If a command ends on its
+own, its shard is released, and the member acquires one again after 1 s. A member that has lost its lease joins again.
+
+SIGTERM and Ctrl-C hand all shards over, without a lock-delay.
+
+The command gets the variables of `palisade lock`, and no standard input:
+  PALISADE_SLOT         number of the shard, from 0
+  PALISADE_TOKEN        fencing token; compare it only with tokens of the same shard
+  PALISADE_SHARD_COUNT  value of --count
+
+Exit codes:
+  0    the member has left after a signal
+  125  palisade itself failed, for example because the group has another count
+  126  the command could not be executed
+  127  the command was not found";
+
+/// What the commands of all shards have in common.
+struct Workers {
+    group: String,
+    count: u32,
+    command: Vec<OsString>,
+    kill_after: Duration,
+    context: ContextInUse,
+    is_quiet: bool,
+}
+
+/// Runs `palisade shards`.
+///
+/// Call this on the main thread, because the kernel kills a command when the thread that started it ends (see
+/// [`crate::child::spawn`]).
+pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exit, Failure> {
+    let mut signals = Signals::catch()?;
+    let mut config = client_config(globals, arguments.client_name.as_deref())?;
+    config.ttl = arguments.ttl;
+    let ShardsArgs { group, count, command, kill_after, .. } = arguments;
+    let workers = Workers {
+        group: group.clone(),
+        count: *count,
+        command: command.clone(),
+        kill_after: *kill_after,
+        context: config.context.clone(),
+        is_quiet: globals.quiet,
+    };
+    let client = Client::new(config)?;
+    // A command and its child processes each get `kill_after`.
+    let mut member = client.shards(group, *count).handover_timeout(*kill_after * 2 + HANDOVER_SPARE);
+    if let Some(delay) = arguments.lock_delay {
+        member = member.lock_delay(delay);
+    }
+    let joining = async {
+        check_reachable(globals).await?;
+        member.join().await.map_err(|error| Failure::new(Exit::FAILED, error))
+    };
+    let shards = tokio::select! {
+        shards = joining => shards?,
+        _ = signals.next_ending() => return Ok(Exit::OK),
+    };
+    LocalSet::new().run_until(be_member(shards, Rc::new(workers), &mut signals)).await
+}
+
+async fn be_member(mut shards: Shards, workers: Rc<Workers>, signals: &mut Signals) -> Result<Exit, Failure> {
+    let mut running = JoinSet::new();
+    let result = loop {
+        tokio::select! {
+            biased;
+            signal = signals.next() => match signal {
+                _ if asks_to_end(signal) => break Ok(Exit::OK),
+                Signal::TSTP => say!("palisade: ignoring Ctrl-Z, because the commands would continue without a lease"),
+                _ => {}
+            },
+            Some(ended) = running.join_next() => if let Some(exit) = ended.unwrap_or(Some(Exit::FAILED)) {
+                break Ok(exit);
+            },
+            shard = shards.next() => match shard {
+                Ok(Some(shard)) => drop(running.spawn_local(workers.clone().run(shard))),
+                Ok(None) => break Ok(Exit::FAILED),
+                Err(error) => break Err(Failure::new(Exit::FAILED, error)),
+            },
+        }
+    };
+    let (exits, ()) = tokio::join!(running.join_all(), shards.leave());
+    result.map(|exit| exits.into_iter().flatten().next().filter(|_| exit == Exit::OK).unwrap_or(exit))
+}
+
+impl Workers {
+    /// Runs the command for one shard. Returns an exit code if the member must leave.
+    async fn run(self: Rc<Self>, shard: Shard) -> Option<Exit> {
+        let name = format!("shard {} of {}", shard.slot(), self.group);
+        if !self.is_quiet {
+            say!("palisade: acquired {name}, token {}", shard.token());
+        }
+        let (command, kill_after) = (&self.command, self.kill_after);
+        let program = Program { lock: &name, command, kill_after, process_group: ProcessGroup::OwnGroup };
+        let (child, exposed, mut signals) = match self.start(&program, &shard).await {
+            Ok(started) => started,
+            Err(error) => {
+                say!("palisade: could not start the command for {name}: {error:#}");
+                return None;
+            }
+        };
+        let hold =
+            Hold { lost: until_lost(&shard), is_held: || shard.check().is_ok(), stop: shard.leaving() };
+        match child::watch(child, &program, exposed, &mut signals, None, hold).await {
+            Ok(Ended { exit: Exit::LOST, survivors: 0, .. }) => {}
+            Ok(Ended { survivors: 0, interrupted: true, .. }) if self.is_quiet => {}
+            Ok(Ended { survivors: 0, interrupted: true, .. }) => say!("palisade: handing over {name}"),
+            Ok(Ended { exit: exit @ (Exit::NOT_RUNNABLE | Exit::NO_SUCH_COMMAND), survivors: 0, .. }) => {
+                return Some(exit);
+            }
+            Ok(Ended { exit: Exit::OK, survivors: 0, .. }) if self.is_quiet => {}
+            Ok(Ended { exit, survivors: 0, .. }) => {
+                say!("palisade: the command for {name} exited with {}; releasing the shard", exit.code());
+            }
+            Ok(_) | Err(_) => {
+                say!(
+                    "palisade: could not stop all processes for {name}, so it stays locked until its lease and lock-delay have passed"
+                );
+                // Dropping the shard would release it.
+                std::mem::forget(shard);
+                return Some(Exit::FAILED);
+            }
+        }
+        None
+    }
+
+    async fn start(
+        &self,
+        program: &Program<'_>,
+        shard: &Shard,
+    ) -> anyhow::Result<(std::process::Child, ExposedLock, Signals)> {
+        let safe_until = SystemClock.now() + shard.remaining().unwrap_or_default();
+        let guards = std::iter::once(shard.guard());
+        let mut environment =
+            LockEnv::of(guards, shard.acquisition().session, &self.context, safe_until).await?;
+        environment.optional.push(("PALISADE_SHARD_COUNT", self.count.to_string().into()));
+        let (signals, exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
+        Ok((child::spawn_without_input(program, &exposed)?, exposed, signals))
+    }
+}
+
+/// Waits until a shard is lost, and returns the reason.
+async fn until_lost(shard: &Shard) -> String {
+    shard.suspended().await;
+    shard.ensure_held().err().map_or_else(|| "its lease has ended".to_owned(), |lost| lost.to_string())
+}

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 const CLIENTS_MAX: usize = 16_384;
 
 struct Bucket {
-    /// Requests that the client can send now, as of `updated`.
+    /// Requests that the client can send now, as of `updated`. It is negative after a large batch.
     left: f64,
     updated: Moment,
 }
@@ -56,6 +56,15 @@ impl Rates {
         }
         bucket.left -= needed;
         Ok(())
+    }
+
+    /// Counts `count` further requests of a client whose call `take` has just accepted. They delay its later calls, by at most a
+    /// second. Refusing them instead could starve a large batch, because each attempt takes from the bucket that it waits for.
+    pub(crate) fn charge(&self, client: IpAddr, count: usize) {
+        let Some(rate) = self.rate else { return };
+        if let Some(bucket) = self.buckets.lock().get_mut(&client) {
+            bucket.left = (bucket.left - count as f64).max(-rate);
+        }
     }
 
     /// Returns the number of requests per second. 0 means no limit.

@@ -131,7 +131,7 @@ async fn batches_have_limits_that_spare_renewals() {
     assert_eq!(
         numbers(&session.open(TTL_MS, &["a"; 20]).await["queued"]).len(),
         19,
-        "a full bucket takes any batch"
+        "a batch above the limit is accepted"
     );
     let batch = json!({ "key": session.key, "release": [{ "number": 2 }, { "number": 3 }, { "number": 4 }] });
     eventually("the limit is reached", async || {

@@ -27,8 +27,10 @@ pub(super) async fn batch(
     request: v1::BatchRequest,
 ) -> Result<v1::BatchResponse, v1::Error> {
     let numbers = check(&request)?;
-    // The call itself was already counted. A batch that is larger than the limit counts as the limit.
-    api.admit(caller.address, numbers.len().min(api.request_rates.limit() as usize).saturating_sub(1))?;
+    if let Some(client) = caller.address {
+        // The call itself was already counted.
+        api.request_rates.charge(client, numbers.len().saturating_sub(1));
+    }
     let mut response = v1::BatchResponse::default();
     if request.ttl_ms != 0 {
         // Until its first renewal, a session lives for at most a minute, even if its TTL is longer.

@@ -130,8 +130,8 @@ impl Lease {
         let spec = json!({
             "holderIdentity": self.identity(),
             "leaseDurationSeconds": seconds.clamp(1, i32::MAX as u32),
-            "acquireTime": humantime::format_rfc3339_micros(time(self.since_us)).to_string(),
-            "renewTime": humantime::format_rfc3339_micros(time(renewed_us)).to_string(),
+            "acquireTime": timestamp(self.since_us),
+            "renewTime": timestamp(renewed_us),
             "leaseTransitions": 0,
         });
         json!({ "apiVersion": VERSION, "kind": "Lease", "metadata": self.metadata(), "spec": spec })
@@ -142,13 +142,14 @@ impl Lease {
             "name": self.name.name,
             "namespace": self.name.namespace,
             "resourceVersion": self.version.to_string(),
-            "creationTimestamp": humantime::format_rfc3339_seconds(time(self.since_us)).to_string(),
+            "creationTimestamp": timestamp(self.since_us),
         })
     }
 }
 
-fn time(microseconds: u64) -> std::time::SystemTime {
-    UNIX_EPOCH + Duration::from_micros(microseconds.min(TIME_US_MAX))
+fn timestamp(microseconds: u64) -> String {
+    humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(microseconds.min(TIME_US_MAX)))
+        .to_string()
 }
 
 /// Returns the table that `kubectl get` prints.

@@ -9,7 +9,7 @@ mod status;
 mod write;
 
 use axum::Router as Routes;
-use axum::extract::{Request, State};
+use axum::extract::{Extension, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -22,12 +22,12 @@ pub(super) use self::status::Status;
 
 use self::lease::{GROUP, Lease, LeaseName, VERSION};
 use super::Api;
-use super::authenticate::authenticated;
 use super::document::{JSON, document};
+use crate::coordinator::Authenticated;
 use crate::error;
 
 pub(super) fn routes() -> Routes<Api> {
-    let paths = ["/api", "/api/{*rest}", "/apis", "/apis/{*rest}"];
+    let paths = ["/api", "/api/", "/api/{*rest}", "/apis", "/apis/", "/apis/{*rest}"];
     paths.into_iter().fold(Routes::new(), |routes, path| routes.route(path, any(serve)))
 }
 
@@ -36,13 +36,16 @@ pub(super) fn has_path(path: &str) -> bool {
     matches!(path.split('/').nth(1), Some("api" | "apis"))
 }
 
-async fn serve(State(api): State<Api>, request: Request) -> Response {
-    route(&api, request).await.unwrap_or_else(IntoResponse::into_response)
+async fn serve(
+    State(api): State<Api>,
+    Extension(by): Extension<Authenticated>,
+    request: Request,
+) -> Response {
+    route(&api, &by.caller, request).await.unwrap_or_else(IntoResponse::into_response)
 }
 
-async fn route(api: &Api, request: Request) -> Result<Response, Status> {
+async fn route(api: &Api, caller: &Caller, request: Request) -> Result<Response, Status> {
     let (head, body) = request.into_parts();
-    let caller = &authenticated(&head.extensions)?.caller;
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     // Valid names have no characters that need an escape, so the path isn't decoded.
     let path: Vec<&str> = head.uri.path().trim_end_matches('/').split('/').skip(1).collect();

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use palisade_proto::convert::error_code;
+use palisade_proto::convert::{ErrorName, error_code};
 use palisade_proto::v1;
 use serde_json::json;
 
@@ -85,6 +85,8 @@ impl Status {
 impl From<v1::Error> for Status {
     fn from(error: v1::Error) -> Self {
         let code = match error_code(&error.name).1 {
+            // Kubernetes refuses in this way if a quota is used up.
+            _ if error.name == ErrorName::LimitReached.as_str() => StatusCode::FORBIDDEN,
             // For Kubernetes, 410 is about the version of a watch.
             410 => StatusCode::CONFLICT,
             code => StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),

@@ -1,6 +1,7 @@
 """Checks a client that has many locks at once.
 
-`one_process_keeps_many_locks` is small by default. With PALISADE_FULL_SCALE=1, it has 10,000 locks and 1,000 waiters for two minutes.
+`one_process_keeps_many_locks` is small by default. With PALISADE_FULL_SCALE=1, it has 10,000 locks and 1,000 waiters for two
+minutes.
 """
 
 import contextlib
@@ -13,10 +14,13 @@ from cluster import CallFailed, wait_until
 from scenario import MEDIUM_TTL, Skipped, scenario
 
 
-def hold_all(actor, names, **options):
-    calls = [actor.lock(name, **options) for name in names]
-    for call in calls:
-        call.result()
+def hold_all(actor, names):
+    calls = []
+    # An actor may start a thread for each call before it answers the first one, which takes long on a busy machine.
+    for first in range(0, len(names), 1_000):
+        calls += [actor.lock(name) for name in names[first : first + 1_000]]
+        for call in calls[first:]:
+            call.result()
     return calls
 
 

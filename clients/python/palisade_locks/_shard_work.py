@@ -69,7 +69,7 @@ async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shar
             delay = ROLLBACK_SECONDS if shard._loss and shard._loss.name == "STALE" else 0
             # The loop may be closed.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(loop.call_later, delay, task.cancel)
+                loop.call_soon_threadsafe(lambda: loop.call_later(delay, task.cancel))
 
         shard.on_lost(cancel)
         with _reporting(shard):

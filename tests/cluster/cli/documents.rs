@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::palisade;
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
-const LEFT_OUT: [&str; 17] = [
+const LEFT_OUT: [&str; 18] = [
     "doctor",
     "access",
     "key",
@@ -18,6 +18,7 @@ const LEFT_OUT: [&str; 17] = [
     "dev",
     "lock",
     "elect",
+    "shards",
     "admin",
     "watch",
     "storage",

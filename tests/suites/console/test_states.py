@@ -125,3 +125,14 @@ class Failures(ConsoleTest):
         # The timeline has too many clients, so it combines 15 of them in one row.
         self.tab.sees("15 others", ".timeline")
         self.inspect("forgotten")
+
+
+class Shards(ConsoleTest):
+    def test_page_of_a_group_shows_the_shards_of_each_member(self):
+        for client, slots in (("worker-a", 40), ("<b>worker-b</b>", 23)):
+            scenes.request(self.cluster, client, {"lock": "orders/shards", "capacity": 64, "slots": slots})
+        self.tab.open(lock_page("orders/shards"))
+        self.tab.sees("63 of 64 slots held")
+        self.tab.sees("<b>worker-b</b>" + ", ".join(map(str, range(40, 63))), ".owners")
+        self.tab.sees("39worker-a", ".slots")
+        self.inspect("shards")

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+import uuid
 
 import databases
 import pytest
@@ -130,7 +131,7 @@ def test_idle_member_needs_few_requests_and_no_log_entries(new_group):
         requests = re.findall(r'^palisade_requests_total{op="(?:poll|batch|get_lock)"} (\d+)', "".join(pages), re.MULTILINE)
         return sum(map(int, requests)), group.cluster.lock("any")["index"], time.monotonic()
 
-    time.sleep(4)
+    wait_until(lambda: len(group.cluster.call("list_locks")["locks"]) == 2, "the members of other tests have expired")
     before = count()
     time.sleep(8)
     requests, entries, seconds = (new - old for new, old in zip(count(), before, strict=True))
@@ -148,7 +149,7 @@ def test_idle_member_needs_few_requests_and_no_log_entries(new_group):
     ],
 )
 def test_command_fails_clearly(cluster, arguments, code, message):
-    context = cluster.add_principal(f"user-{len(message)}", "acquire mine/*")
+    context = cluster.add_principal(f"user-{uuid.uuid4()}", "acquire mine/*")
     result = subprocess.run([PROGRAM, "--context", context, "shards", *arguments], capture_output=True, text=True, timeout=60)
     assert result.returncode == code and message in result.stderr, result
     assert not json.loads(cluster.run("locks", "mine/", "-o", "json"))["locks"]

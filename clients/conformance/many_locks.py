@@ -14,11 +14,11 @@ from cluster import CallFailed, wait_until
 from scenario import MEDIUM_TTL, Skipped, scenario
 
 
-def hold_all(actor, names):
+def call_for_each(start, items):
+    """Makes a call for each item, 250 at a time. Python's actor has a thread for each lock, and thousands can't run at once."""
     calls = []
-    # An actor may start a thread for each call before it answers the first one, which takes long on a busy machine.
-    for first in range(0, len(names), 1_000):
-        calls += [actor.lock(name) for name in names[first : first + 1_000]]
+    for first in range(0, len(items), 250):
+        calls += map(start, items[first : first + 250])
         for call in calls[first:]:
             call.result()
     return calls
@@ -41,7 +41,7 @@ def one_process_keeps_many_locks(test):
     locks, waiters, seconds = (10_000, 1_000, 120) if os.environ.get("PALISADE_FULL_SCALE") else (300, 100, 12)
     a, b = test.actor(), test.actor(ttl=MEDIUM_TTL)
     busy = a.hold(test.name)
-    held = hold_all(b, [f"{test.name}/{number}" for number in range(locks)])
+    held = call_for_each(b.lock, [f"{test.name}/{number}" for number in range(locks)])
     waiting = [b.lock(test.name, shared=True) for _ in range(waiters)]
     wait_until(lambda: test.state()["waiting"] == waiters, "all waiters are in the queue")
     queue, connections = test.state()["queue"], []
@@ -60,8 +60,7 @@ def one_process_keeps_many_locks(test):
     assert test.state()["queue"] == queue
     a.unlock(busy).result()
     assert len({call.token for call in waiting}) == 1
-    for released in [b.unlock(call) for call in held + waiting]:
-        released.result()
+    call_for_each(b.unlock, held + waiting)
 
 
 @scenario

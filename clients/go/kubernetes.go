@@ -113,7 +113,9 @@ func (t *LeaseTransport) RoundTrip(request *http.Request) (*http.Response, error
 		}
 		return decodeObject(to.endpoint, raw)
 	})
-	if failure != nil {
+	if err := request.Context().Err(); failure != nil && err != nil {
+		return nil, fmt.Errorf("palisade: %w, after %s", err, failure.describe())
+	} else if failure != nil {
 		return nil, failure
 	}
 	if err := t.observe(request, reply.raw); err != nil {

@@ -5,6 +5,7 @@
 package palisade
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -97,4 +98,12 @@ func TestSilentNodeIsPassedOver(t *testing.T) {
 	endpoints := append([]string{silent.Addr().String()}, connect(t).cluster.transport.settings.Load().endpoints...)
 	leader := newElector(t, Config{Endpoints: endpoints}, "leader", 60)
 	expect(t, "the leader creates", leader.send("POST") != 0, true)
+}
+
+func TestCanceledRequestReportsItsContext(t *testing.T) {
+	canceled, cancel := context.WithCancel(background)
+	cancel()
+	request, _ := http.NewRequestWithContext(canceled, http.MethodGet, "https://palisade/apis", nil)
+	_, err := newElector(t, Config{}, "", 0).RoundTrip(request)
+	expect(t, "the error is that of the context", errors.Is(err, context.Canceled), true)
 }

@@ -56,7 +56,13 @@ def test_lease_shows_each_state_of_its_lock(cluster):
 
     status, _, renewed = put(cluster, "states", "a", token)
     assert (status, renewed["Palisade-Token"], renewed["Palisade-Sequencer"]) == (200, token, headers["Palisade-Sequencer"])
-    assert cluster.lock("kube/default/states")["index"] == before["index"]
+
+    def renews_without_a_log_entry():
+        index = cluster.lock("any")["index"]
+        return put(cluster, "states", "a", token)[0] == 200 and cluster.lock("any")["index"] == index
+
+    # The sessions of other tests can expire meanwhile.
+    wait_until(renews_without_a_log_entry, "a renewal writes nothing to the log", 10)
     assert "Palisade-Token" not in send(cluster, "GET", f"{LEASES}/states")[2]
     assert [put(cluster, "states", *fields)[0] for fields in [("b", token), ("a", 7), ("", 7), ("a", token, 61)]] == [409] * 4
 

@@ -64,9 +64,13 @@ class Group:
     def __init__(self, cluster, go_member, name, count, ttl=10, lock_delay=1):
         self.cluster, self.name, self.count = cluster, name, count
         self._go_member, self._times = go_member, ["--ttl", f"{ttl}s", "--lock-delay", f"{lock_delay}s"]
-        self._numbers, self._readers, self._started = itertools.count(), [], []
+        self._numbers, self._started = itertools.count(), []
         self.store, self.members = Store(cluster, f"{name}/shards", count), {}
         self.context = cluster.add_principal(name, f"acquire {name}/*")
+        # All members share one pipe, so that the store gets their writes in the order in which they were made.
+        reading, self._pipe = os.pipe()
+        self._reader = threading.Thread(target=self._store_writes, args=[reading], daemon=True)
+        self._reader.start()
 
     def start(self, kind, behavior="", count=None):
         """Starts a member, and returns its name."""
@@ -81,15 +85,13 @@ class Group:
         }[kind]
         environment = self.cluster.environment | {"PALISADE_CONTEXT": str(self.context)}
         with open(self.cluster.folder / f"{self.name}-{name}.log", "wb") as log:
-            process = self.members[name] = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=log)
+            process = self.members[name] = subprocess.Popen(command, env=environment, stdout=self._pipe, stderr=log)
         self._started.append((name, process))
-        self._readers.append(threading.Thread(target=self._store_writes, args=[process], daemon=True))
-        self._readers[-1].start()
         return name
 
-    def _store_writes(self, process):
-        with process.stdout:
-            for line in process.stdout:
+    def _store_writes(self, reading):
+        with open(reading) as lines:
+            for line in lines:
                 self.store.write(*map(int, line.split()))
 
     def log(self, name):
@@ -127,8 +129,8 @@ class Group:
             process.kill()
             process.wait()
             print(f"--- {name}", *self.log(name).splitlines()[-8:], sep="\n")
-        for reader in self._readers:
-            reader.join(60)
+        os.close(self._pipe)
+        self._reader.join(60)
 
     @contextlib.contextmanager
     def frozen(self, name):

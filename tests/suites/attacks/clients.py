@@ -7,6 +7,7 @@ acquire `orders/*`.
 The *secret* of a session is its session key.
 """
 
+import hashlib
 import re
 import secrets
 import shutil
@@ -143,7 +144,8 @@ def secrets_in_a_core_dump():
         c.acquire(c.session(), "orders/1")
         # gcore stops the node, possibly for longer than a lease. So dump the node that no ordinary client uses.
         key, process = peer_api.ClusterKey(c.key_file), c.nodes[(c.follower + 1) % 3].pid
-        keys = key.secret, key.text, key.signing_key
+        # A node keeps the signing key in its expanded form, whose second half is that of this hash (RFC 8032).
+        keys = key.secret, key.text, key.signing_key, hashlib.sha512(key.signing_key).digest()[32:]
         require(is_in_memory(process, keys[-1]), "the node doesn't have the signing key that this attack looks for")
         subprocess.run(["gcore", "-o", lab.DIR / "core", str(process)], capture_output=True, check=True)
         file = Path(f"{lab.DIR / 'core'}.{process}")

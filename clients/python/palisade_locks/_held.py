@@ -4,7 +4,7 @@ import copy
 import threading
 from collections.abc import Callable
 
-from ._engine import Engine
+from ._engine import engine
 from ._errors import LockLost
 from ._http import Document, run_in_thread
 from ._local_lease import LocalLease
@@ -29,10 +29,10 @@ class Held:
     sequencer: str
     """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key."""
 
-    def __init__(self, request: Document, grant: Document, client: str, lease: LocalLease, engine: Engine) -> None:
-        self.name, self.client, self.shared = request["lock"], client, request["mode"] == "shared"
+    def __init__(self, request: Document, grant: Document, lease: LocalLease) -> None:
+        self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
         self.token, self.slot, self.sequencer = grant["token"], grant["slot"], grant["sequencer"]
-        self._engine, self._local_lease = engine, lease
+        self._engine, self._local_lease = engine(), lease
         self._mutex = threading.RLock()
         self._loss: LockLost | None = None
         self._is_released = False

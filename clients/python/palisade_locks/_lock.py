@@ -55,8 +55,8 @@ _enclosing: ContextVar[tuple[Block, ...]] = ContextVar("palisade_locks.enclosing
 
 
 class BaseLock:
-    def __init__(self, sessions: Sessions, request: Document, timeout: Seconds | None) -> None:
-        self._sessions, self._request = sessions, request
+    def __init__(self, nodes: Sessions, request: Document, timeout: Seconds | None) -> None:
+        self._sessions, self._request = nodes, request
         self._timeout = None if timeout is None else _checked_timeout(timeout)
         self._blocks: list[Block] = []
         # For each owner, the number of its blocks that have ended although `_leave` couldn't tell which.

@@ -147,7 +147,7 @@ class Session:
             delayed, self._delayed = self._delayed, []
             for request, grant in delayed:
                 if self.is_active(request):
-                    request.held = self._held_type(request.options, grant, self.client_name, self.lease, self.engine)
+                    request.held = self._held_type({**request.options, "client": self.client_name}, grant, self.lease)
                     self._holds += 1
                     request.decide(request, request.held)
 

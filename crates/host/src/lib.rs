@@ -1,12 +1,13 @@
-//! Access to the operating system: time, network, TLS, randomness and locked files.
+//! Access to the operating system: time, network, TLS, randomness and files.
 //!
 //! Other crates get a [`Clock`], a [`Net`] and an [`Entropy`] instead of using the system directly. So tests can
 //! simulate a whole cluster. This crate has the real implementations, and `palisade-testkit` has the simulated ones.
-//! `Host` bundles the three.
+//! `Host` bundles the three. The storage of a node gets a [`Disk`] in the same way.
 
 mod clock;
 mod connections;
 mod cpu_starvation;
+mod disk;
 mod entropy;
 pub mod input;
 mod locked_file;
@@ -19,6 +20,7 @@ mod transport;
 pub use clock::{Clock, ManualClock, Moment, SharedClock, SystemClock};
 pub use connections::ConnectionControl;
 pub use cpu_starvation::CpuStarvation;
+pub use disk::{Disk, DiskFile, DiskTime, SharedDisk, SystemDisk};
 pub use entropy::{Entropy, SharedEntropy, SystemEntropy};
 pub use locked_file::{LockedFile, boot_id, create_private};
 pub use net::{BoxFuture, BoxedIo, Io, Listener, Net, SharedNet, TcpNet, host_of};

@@ -11,7 +11,7 @@ const NICENESS: i32 = 10;
 
 /// Runs `work` on a new thread, and returns its result.
 ///
-/// Callers pass `SnapshotStore::blocks` as `use_thread`. It is false for the store in memory, which simulations use.
+/// Callers pass `SnapshotStore::blocks` as `use_thread`. It is false for the store in memory and on a simulated disk.
 /// Then `work` runs on the current thread, because a simulation must have only one thread to be repeatable.
 pub(crate) async fn run_in_background<T: Send + 'static>(
     use_thread: bool,

@@ -24,7 +24,7 @@ pub fn seed_randomness(seed: u64) {
 
 /// Returns the next random number of this thread. The algorithm is splitmix64 (Steele, Lea and Flood 2014), which is
 /// good enough for timeouts.
-fn next_number() -> u64 {
+pub(crate) fn next_number() -> u64 {
     GENERATOR.with(|generator| {
         let state =
             generator.get().unwrap_or_else(|| SystemEntropy.number()).wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -7,12 +7,12 @@
 //! block of 64 KiB has a checksum. The two newest snapshots are kept. If the newest one is damaged, the node doesn't
 //! start. It can't fall back to the older one, because the log entries between the two may have been purged.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use palisade_host::{DiskFile, SharedDisk, SystemDisk};
 use parking_lot::Mutex;
 
 use crate::codec::{DecodeError, FIRST_VERSION, strip_version};
@@ -40,7 +40,7 @@ pub trait SnapshotStore: Send + Sync + 'static {
     fn blocks(&self) -> bool;
 }
 
-/// Stores the newest snapshot in memory, for tests and simulations. A restarted replica can use the same store.
+/// Stores the newest snapshot in memory, for tests. A restarted replica can use the same store.
 #[derive(Clone, Debug, Default)]
 pub struct MemorySnapshots {
     newest: Arc<Mutex<Option<(u64, Bytes)>>>,
@@ -86,38 +86,40 @@ const KEPT: usize = 2;
 /// Stores snapshots as files in one directory.
 #[derive(Debug)]
 pub struct FileSnapshots {
+    disk: SharedDisk,
     dir: PathBuf,
 }
 
 impl FileSnapshots {
     /// Opens the directory, and creates it if necessary.
     pub fn open(dir: &Path) -> Result<Self, OpenError> {
+        Self::open_on(Arc::new(SystemDisk), dir)
+    }
+
+    /// Does the same as `open`, on any disk.
+    pub fn open_on(disk: SharedDisk, dir: &Path) -> Result<Self, OpenError> {
         let failed = |source| OpenError::io(dir, source);
-        fs::create_dir_all(dir).map_err(failed)?;
+        disk.create_dirs(dir).map_err(failed)?;
         // Sync the parent, so that a new directory survives a power failure. The log is purged after a snapshot, so
         // losing the directory would lose data.
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-            File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
+            disk.sync_dir(parent).map_err(failed)?;
         }
-        for file in fs::read_dir(dir).map_err(failed)? {
-            let path = file.map_err(failed)?.path();
+        for name in disk.list(dir).map_err(failed)? {
+            let path = dir.join(name);
             // The node crashed while it wrote this file.
             if path.extension().is_some_and(|extension| extension == "tmp") {
-                fs::remove_file(&path).map_err(|source| OpenError::io(&path, source))?;
+                disk.remove(&path).map_err(|source| OpenError::io(&path, source))?;
             }
         }
-        Ok(Self { dir: dir.to_owned() })
+        Ok(Self { disk, dir: dir.to_owned() })
     }
 
     /// Returns the indexes of all snapshots, oldest first.
     fn indexes(&self) -> Result<Vec<u64>, OpenError> {
-        let failed = |source| OpenError::io(&self.dir, source);
-        let mut indexes = Vec::new();
-        for file in fs::read_dir(&self.dir).map_err(failed)? {
-            let name = file.map_err(failed)?.file_name();
-            let index: Option<u64> = name.to_str().and_then(|name| name.strip_prefix("snap-")?.parse().ok());
-            indexes.extend(index);
-        }
+        let names = self.disk.list(&self.dir).map_err(|source| OpenError::io(&self.dir, source))?;
+        let mut indexes: Vec<u64> =
+            names.iter().filter_map(|name| name.strip_prefix("snap-")?.parse().ok()).collect();
         indexes.sort_unstable();
         Ok(indexes)
     }
@@ -128,9 +130,7 @@ impl FileSnapshots {
 
     fn read_file(&self, index: u64) -> Result<Bytes, OpenError> {
         let path = self.file_path(index);
-        let mut bytes = Vec::new();
-        let read = File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes));
-        read.map_err(|source| OpenError::io(&path, source))?;
+        let bytes = self.disk.read(&path).map_err(|source| OpenError::io(&path, source))?;
         unpack(bytes).map_err(|source| OpenError::decode(path, source))
     }
 
@@ -138,13 +138,13 @@ impl FileSnapshots {
     fn remove_all_but(&self, kept: usize) -> Result<(), OpenError> {
         for old in self.indexes()?.iter().rev().skip(kept) {
             let old = self.file_path(*old);
-            fs::remove_file(&old).map_err(|source| OpenError::io(&old, source))?;
+            self.disk.remove(&old).map_err(|source| OpenError::io(&old, source))?;
         }
         Ok(())
     }
 
     fn write(&self, path: &Path, write: WriteSnapshot<'_>) -> io::Result<()> {
-        let mut blocks = BlockWriter::begin(palisade_host::create_private(path)?)?;
+        let mut blocks = BlockWriter::new(self.disk.create(path)?);
         write(&mut blocks)?;
         blocks.end()
     }
@@ -153,7 +153,7 @@ impl FileSnapshots {
 /// Writes a snapshot file as blocks, each followed by its checksum. The header contains the length, so it is written
 /// last.
 struct BlockWriter {
-    file: File,
+    file: Box<dyn DiskFile>,
     block: Vec<u8>,
     blocks: usize,
     /// Size of the snapshot so far, without the checksums.
@@ -161,9 +161,8 @@ struct BlockWriter {
 }
 
 impl BlockWriter {
-    fn begin(mut file: File) -> io::Result<Self> {
-        file.write_all(&[0; HEAD])?;
-        Ok(Self { file, block: Vec::with_capacity(BLOCK + 4), blocks: 0, len: 0 })
+    fn new(file: Box<dyn DiskFile>) -> Self {
+        Self { file, block: Vec::with_capacity(BLOCK + 4), blocks: 0, len: 0 }
     }
 
     fn end_block(&mut self) -> io::Result<()> {
@@ -171,7 +170,7 @@ impl BlockWriter {
         let checksum = crc32fast::hash(&self.block);
         self.block.extend_from_slice(&checksum.to_le_bytes());
         // The block must be empty even after an error, because a buffered writer in front of this one writes again when it is dropped.
-        let written = self.file.write_all(&self.block);
+        let written = self.file.write_at(&self.block, (HEAD + self.blocks * (BLOCK + 4)) as u64);
         self.block.clear();
         written?;
         self.blocks += 1;
@@ -187,8 +186,7 @@ impl BlockWriter {
         head.push(FIRST_VERSION);
         head.extend_from_slice(&self.len.to_le_bytes());
         head.extend_from_slice(&crc32fast::hash(&head).to_le_bytes());
-        self.file.seek(SeekFrom::Start(0))?;
-        self.file.write_all(&head)?;
+        self.file.write_at(&head, 0)?;
         self.file.sync_all()
     }
 }
@@ -227,19 +225,19 @@ impl SnapshotStore for FileSnapshots {
         let temporary = path.with_extension("tmp");
         if let Err(source) = self.write(&temporary, write) {
             // The log needs the space more. The error to report is the first one.
-            let _ = fs::remove_file(&temporary);
+            let _ = self.disk.remove(&temporary);
             if source.kind() == io::ErrorKind::StorageFull {
                 let _ = self.remove_all_but(1);
             }
             return Err(OpenError::io(&temporary, source));
         }
-        let renamed = fs::rename(&temporary, &path).and_then(|()| File::open(&self.dir)?.sync_all());
+        let renamed = self.disk.rename(&temporary, &path).and_then(|()| self.disk.sync_dir(&self.dir));
         renamed.map_err(|source| OpenError::io(&path, source))?;
         self.remove_all_but(KEPT)
     }
 
     fn blocks(&self) -> bool {
-        true
+        self.disk.simulated_time().is_none()
     }
 }
 
@@ -279,6 +277,8 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use tempfile::TempDir;
 
     use super::*;

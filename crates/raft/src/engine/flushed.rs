@@ -11,10 +11,10 @@
 //! The file itself isn't synced, so after a power failure it may have an older number. The check can then miss damage
 //! to the latest writes, but it never rejects an intact log.
 
-use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+
+use palisade_host::{Disk, DiskFile};
 
 use crate::codec::{seal, unseal};
 use crate::error::OpenError;
@@ -23,7 +23,7 @@ const NAME: &str = "flushed";
 
 /// The number of the last fsync, and the file that contains it.
 pub(super) struct Flushed {
-    file: File,
+    file: Box<dyn DiskFile>,
     number: u64,
 }
 
@@ -32,14 +32,20 @@ impl Flushed {
     ///
     /// `stored` is the last readable number in the log, or `None` if the log has none. The other two arguments are only
     /// for the error message: `log` is the last file of the log, and `ends` describes where its readable part ends.
-    pub(super) fn open(dir: &Path, log: &Path, stored: Option<u64>, ends: &str) -> Result<Self, OpenError> {
+    pub(super) fn open(
+        disk: &dyn Disk,
+        dir: &Path,
+        log: &Path,
+        stored: Option<u64>,
+        ends: &str,
+    ) -> Result<Self, OpenError> {
         let path = dir.join(NAME);
         let failed = |source| OpenError::io(&path, source);
-        let confirmed: u64 = match fs::read(&path) {
+        let confirmed: u64 = match disk.read(&path) {
             Ok(bytes) => unseal(&bytes, "the number of the last fsync")
                 .map_err(|source| OpenError::decode(&path, source))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound && stored.is_none() => {
-                create(dir, &path).map_err(failed)?;
+                create(disk, dir, &path).map_err(failed)?;
                 0
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -53,7 +59,7 @@ impl Flushed {
                 format!("fsync {confirmed} was confirmed, but the readable part of the log ends with {ends}");
             return Err(OpenError::damaged(log, why));
         }
-        let file = File::options().write(true).open(&path).map_err(failed)?;
+        let file = disk.open(&path).map_err(failed)?;
         Ok(Self { file, number })
     }
 
@@ -64,17 +70,18 @@ impl Flushed {
 
     /// Saves the number of a successful fsync.
     pub(super) fn confirm(&mut self, number: u64) -> io::Result<()> {
-        self.file.write_all_at(&seal(&number), 0)?;
+        self.file.write_at(&seal(&number), 0)?;
         self.number = number;
         Ok(())
     }
 }
 
 /// Creates the file under a temporary name, so that it is complete or doesn't exist.
-fn create(dir: &Path, path: &Path) -> io::Result<()> {
+fn create(disk: &dyn Disk, dir: &Path, path: &Path) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
-    palisade_host::create_private(&temporary)?.write_all_at(&seal(&0_u64), 0)?;
-    File::open(&temporary)?.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(dir)?.sync_all()
+    let file = disk.create(&temporary)?;
+    file.write_at(&seal(&0_u64), 0)?;
+    file.sync_all()?;
+    disk.rename(&temporary, path)?;
+    disk.sync_dir(dir)
 }

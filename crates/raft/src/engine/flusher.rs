@@ -4,15 +4,19 @@
 //! The thread never delays an fsync to get a larger group. A group is whatever has queued up while the previous fsync
 //! ran. No operation is reported as durable before its fsync, and all operations fail after the first error.
 //!
-//! `Flusher::run` is the loop of the thread. Each engine implements `Store` to write its own file format.
+//! `Flusher::run` is the loop of the thread. On a simulated disk, a task runs `Flusher::simulate` instead.
+//! Each engine implements `Store` to write its own file format.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::Receiver;
 
-use tokio::sync::watch;
+use palisade_host::DiskTime;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::{Done, Identity, LogPoint, Record, SavedVote};
+use crate::flush_meter::FlushMeter;
 
 /// An operation of [`Engine`](super::Engine).
 pub(super) enum Write {
@@ -72,22 +76,8 @@ impl<S: Store> Flusher<S> {
     /// Writes the operations from `queue`, group by group, until the engine is closed.
     pub(super) fn run(mut self, queue: &Receiver<Op>) {
         while let Ok(op) = queue.recv() {
-            let mut closing = false;
-            let mut next = Some(op);
-            while let Some(op) = next {
-                match (op, &self.failed) {
-                    (Op::Close, _) => closing = true,
-                    (Op::Write(write, done), None) => {
-                        self.dones.extend(done);
-                        self.guard(|store| store.add(write));
-                    }
-                    (op, Some(why)) => op.fail(why),
-                }
-                let full = self.failed.is_none() && self.store.is_full();
-                next = if full || closing { None } else { queue.try_recv().ok() };
-            }
-            // Operations without a callback wait for the next group that has one, or until the log is closed.
-            if self.failed.is_none() && (closing || !self.dones.is_empty()) {
+            let closing = self.add_group(op, queue);
+            if self.needs_commit(closing) {
                 self.guard(S::commit);
             }
             self.report();
@@ -95,6 +85,58 @@ impl<S: Store> Flusher<S> {
                 return;
             }
         }
+    }
+
+    /// Does the same as `run`, but lets simulated time pass where the thread would block. `sent` announces new operations.
+    pub(super) async fn simulate(
+        mut self,
+        queue: Receiver<Op>,
+        sent: &Notify,
+        time: &dyn DiskTime,
+        flushes: &FlushMeter,
+    ) {
+        loop {
+            let Ok(op) = queue.try_recv() else {
+                sent.notified().await;
+                continue;
+            };
+            let closing = self.add_group(op, &queue);
+            if self.needs_commit(closing) {
+                let began = Instant::now();
+                flushes.begin();
+                time.flush().await;
+                self.guard(S::commit);
+                time.pauses().await;
+                flushes.record(began.elapsed());
+            }
+            self.report();
+            if closing {
+                return;
+            }
+        }
+    }
+
+    /// Adds `first` and the waiting operations to the store. Returns whether the engine is being closed.
+    fn add_group(&mut self, first: Op, queue: &Receiver<Op>) -> bool {
+        let mut next = Some(first);
+        while let Some(op) = next {
+            match (op, &self.failed) {
+                (Op::Close, _) => return true,
+                (Op::Write(write, done), None) => {
+                    self.dones.extend(done);
+                    self.guard(|store| store.add(write));
+                }
+                (op, Some(why)) => op.fail(why),
+            }
+            let full = self.failed.is_none() && self.store.is_full();
+            next = if full { None } else { queue.try_recv().ok() };
+        }
+        false
+    }
+
+    /// Operations without a callback wait for the next group that has one, or until the log is closed.
+    fn needs_commit(&self, closing: bool) -> bool {
+        self.failed.is_none() && (closing || !self.dones.is_empty())
     }
 
     /// Runs `step`. If it fails or panics, all later operations fail as well.

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use palisade_host::SystemDisk;
+
 use super::{Engine, segments, sled};
 use crate::error::OpenError;
 
@@ -30,7 +32,8 @@ impl EngineKind {
 
     /// Returns the engine that wrote the log in `dir`, or `None` if there is no log.
     pub fn of(dir: &Path) -> Result<Option<Self>, OpenError> {
-        let segments = segments::has_segment_files(dir).map_err(|source| OpenError::io(dir, source))?;
+        let segments =
+            segments::has_segment_files(&SystemDisk, dir).map_err(|source| OpenError::io(dir, source))?;
         // sled creates these two files.
         let sled = ["conf", "db"].iter().any(|name| dir.join(name).exists());
         match (segments, sled) {

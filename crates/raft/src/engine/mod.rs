@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 pub use self::kind::EngineKind;
+pub use self::segments::open_segments_on;
 pub use crate::codec::log::{Record, RecordKind};
 use crate::error::OpenError;
 use crate::flush_meter::FlushMeter;

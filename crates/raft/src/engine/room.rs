@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use palisade_host::SharedDisk;
+
 use crate::flush_meter::FlushMeter;
 
 /// Time between two attempts.
@@ -14,13 +16,14 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Clones share their state.
 #[derive(Clone)]
 pub(super) struct Room {
+    disk: SharedDisk,
     flushes: Arc<FlushMeter>,
     is_closing: Arc<AtomicBool>,
 }
 
 impl Room {
-    pub(super) fn new(flushes: Arc<FlushMeter>) -> Self {
-        Self { flushes, is_closing: Arc::default() }
+    pub(super) fn new(disk: SharedDisk, flushes: Arc<FlushMeter>) -> Self {
+        Self { disk, flushes, is_closing: Arc::default() }
     }
 
     /// Repeats `attempt` as long as it fails because the disk is full, and the engine isn't being closed.
@@ -33,7 +36,7 @@ impl Room {
         tracing::error!(%error, "the disk is full; this node stores nothing until there is room again");
         self.flushes.set_waits_for_room(true);
         while result.as_ref().is_err_and(is_full) && !self.is_closing.load(Ordering::Relaxed) {
-            std::thread::sleep(RETRY);
+            self.disk.pause(RETRY);
             result = attempt();
         }
         self.flushes.set_waits_for_room(false);

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 
+use palisade_host::SharedDisk;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::flusher::{Flusher, Op, Store, Write};
 use super::room::Room;
@@ -45,6 +46,8 @@ struct Threaded<R> {
     room: Room,
     /// The flusher thread. `None` after `close`.
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// Wakes the task that takes the place of the thread if the disk is simulated.
+    task: Option<Arc<Notify>>,
     /// `None` after `close`, so that the files can be closed.
     reader: Mutex<Option<Arc<R>>>,
     path: PathBuf,
@@ -58,21 +61,33 @@ struct Threaded<R> {
 
 /// Starts the flusher thread, and returns the engine. `dir` is only used in the error.
 pub(super) fn start<S: Store, R: Reader>(
+    disk: SharedDisk,
     dir: &Path,
     opened: Opened<S, R>,
 ) -> Result<Arc<dyn Engine>, OpenError> {
-    let Opened { store, reader, path, identity, recovered, flushes, room } = opened;
+    let Opened { store, reader, path, identity, recovered, mut flushes, room } = opened;
     let (fail, failed) = watch::channel(None);
     let (ops, queue) = channel();
     let flusher = Flusher::new(store, fail);
-    let thread = std::thread::Builder::new()
-        .name("flusher".into())
-        .spawn(move || flusher.run(&queue))
-        .map_err(|source| OpenError::io(dir, source))?;
+    let (thread, task) = if disk.simulated_time().is_some() {
+        // The store measures flushes that take no time, so the task gets a meter of its own.
+        flushes = Arc::default();
+        let task = Arc::new(Notify::new());
+        let (sent, flushes) = (task.clone(), flushes.clone());
+        tokio::spawn(async move {
+            let Some(time) = disk.simulated_time() else { return };
+            flusher.simulate(queue, &sent, time, &flushes).await;
+        });
+        (None, Some(task))
+    } else {
+        let thread = std::thread::Builder::new().name("flusher".into()).spawn(move || flusher.run(&queue));
+        (Some(thread.map_err(|source| OpenError::io(dir, source))?), None)
+    };
     Ok(Arc::new(Threaded {
         ops,
         room,
-        thread: Mutex::new(Some(thread)),
+        thread: Mutex::new(thread),
+        task,
         reader: Mutex::new(Some(Arc::new(reader))),
         path,
         identity: Mutex::new(identity),
@@ -88,6 +103,13 @@ impl<R> Threaded<R> {
         if let Err(unsent) = self.ops.send(Op::Write(write, done)) {
             unsent.0.fail("the log was closed");
         }
+        self.wake_task();
+    }
+
+    fn wake_task(&self) {
+        if let Some(task) = &self.task {
+            task.notify_one();
+        }
     }
 
     fn stop(&self) {
@@ -95,6 +117,7 @@ impl<R> Threaded<R> {
         self.room.close();
         // This fails if the flusher has stopped already.
         let _ = self.ops.send(Op::Close);
+        self.wake_task();
         if let Some(thread) = self.thread.lock().take() {
             // If the flusher panicked, `failed` has reported it.
             let _ = thread.join();
@@ -147,7 +170,7 @@ impl<R: Reader> Engine for Threaded<R> {
     }
 
     fn blocks(&self) -> bool {
-        true
+        self.task.is_none()
     }
 
     fn flushes(&self) -> &FlushMeter {

@@ -78,9 +78,7 @@ pub(super) async fn start(
     let (leadership, failed, watcher) = watch(&raft, engine.failed(), shared.too_old.subscribe());
     let contact = Arc::new(LeaderContact::default());
     let heartbeats = heartbeat::start(raft.clone(), contact.clone(), leadership.clone(), config.heartbeat);
-    // Snapshots in memory can't be damaged.
-    let repair =
-        shared.snapshots.blocks().then(|| tokio::spawn(shared.snapshots.clone().repair(raft.clone())));
+    let repair = tokio::spawn(shared.snapshots.clone().repair(raft.clone()));
     let inner = Inner {
         raft,
         shared,
@@ -98,7 +96,7 @@ pub(super) async fn start(
         leader_contact: contact,
         pristine: AtomicBool::new(pristine),
         may_vote: AtomicBool::new(true),
-        tasks: [watcher, heartbeats].into_iter().chain(repair).collect(),
+        tasks: vec![watcher, heartbeats, repair],
     };
     Ok(Replica { inner: Arc::new(inner) })
 }

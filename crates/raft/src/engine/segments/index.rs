@@ -11,7 +11,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -187,7 +186,7 @@ impl Reader for EntryReader {
 fn read_chunk(chunk: &Chunk, wanted: Range<u64>, file: &SegmentFile) -> Result<Vec<Record>, String> {
     let bytes = usize::try_from(chunk.bytes.end - chunk.bytes.start).map_err(|why| why.to_string())?;
     let mut buffer = vec![0; bytes];
-    file.handle.read_exact_at(&mut buffer, chunk.bytes.start).map_err(|why| why.to_string())?;
+    file.handle.read_at(&mut buffer, chunk.bytes.start).map_err(|why| why.to_string())?;
     let buffer = Bytes::from(buffer);
     let mut records = Vec::with_capacity((wanted.end - wanted.start).min(4_096) as usize);
     let (mut at, mut number) = (0, chunk.frame);

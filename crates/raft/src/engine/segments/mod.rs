@@ -28,6 +28,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use palisade_host::{SharedDisk, SystemDisk};
 use parking_lot::Mutex;
 
 use self::aligned_buffer::AlignedBuffer;
@@ -63,22 +64,34 @@ const CHUNK_BYTES: u64 = 64 << 10;
 
 /// Opens the log in `dir`, and creates it if necessary.
 pub(super) fn open_segments(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
-    open_sized(dir, SEGMENT_BYTES)
+    // Tests of real processes use small files, so that a short run reuses them.
+    let for_tests = std::env::var("PALISADE_TEST_SEGMENT_BYTES").ok().filter(|_| cfg!(debug_assertions));
+    open_sized(dir, for_tests.and_then(|bytes| bytes.parse().ok()).unwrap_or(SEGMENT_BYTES))
 }
 
-/// Opens the log with files of `segment_bytes` bytes. Tests use small files.
 fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenError> {
-    let lock = recover::lock(dir)?;
-    let mut recovery = recover::read(dir)?;
+    open_segments_on(Arc::new(SystemDisk), dir, segment_bytes)
+}
+
+/// Opens the log of the default engine on any disk, with files of `segment_bytes` bytes. If the disk is simulated, call this
+/// within a tokio runtime.
+pub fn open_segments_on(
+    disk: SharedDisk,
+    dir: &Path,
+    segment_bytes: u64,
+) -> Result<Arc<dyn Engine>, OpenError> {
+    let lock = recover::lock(&*disk, dir)?;
+    let mut recovery = recover::read(&*disk, dir)?;
     // `Flushed` checks that the log reaches the last fsync that was reported as durable. This engine identifies an
     // fsync by the number of the last frame that it covers.
     let stored = recovery.newest.is_some().then_some(recovery.last.number);
-    let flushed = Flushed::open(dir, &recovery.path(dir), stored, &recovery.describe_end())?;
+    let flushed = Flushed::open(&*disk, dir, &recovery.path(dir), stored, &recovery.describe_end())?;
     // All checks have passed, so files may be changed from here on. A damaged log must stay as it was found.
     recovery.clear_unused()?;
     let failed = |source| OpenError::io(dir, source);
     let free = std::mem::take(&mut recovery.free);
-    let mut supply = Supply::start(dir, segment_bytes, free, recovery.next_name).map_err(failed)?;
+    let mut supply =
+        Supply::start(disk.clone(), dir, segment_bytes, free, recovery.next_name).map_err(failed)?;
     let is_new = recovery.newest.is_none();
     // The writer continues in `file`, which holds the segment with the number `sequence`. It writes only whole blocks, so
     // `buffer` starts with the used part of the last block. `base` is the position of that block in the file.
@@ -95,7 +108,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     let reader = EntryReader(index.clone());
     let recovered = recovered(&recovery.state, &reader).map_err(|why| OpenError::damaged(dir, why))?;
     let flushes = Arc::new(FlushMeter::default());
-    let room = Room::new(flushes.clone());
+    let room = Room::new(disk.clone(), flushes.clone());
     let mut writer = Writer {
         aligned: AlignedBuffer::default(),
         durable: buffer.len(),
@@ -105,7 +118,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
         base,
         frame_start: None,
         last: recovery.last,
-        nonce: rand::random(),
+        nonce: crate::runtime::next_number() as u32,
         state: recovery.state,
         index,
         changes: Vec::new(),
@@ -123,7 +136,7 @@ fn open_sized(dir: &Path, segment_bytes: u64) -> Result<Arc<dyn Engine>, OpenErr
     }
     let identity = writer.state.identity.clone();
     let opened = Opened { store: writer, reader, path: dir.to_owned(), identity, recovered, flushes, room };
-    threaded::start(dir, opened)
+    threaded::start(disk, dir, opened)
 }
 
 /// Returns what Raft needs at its start: the vote, the positions in the log, and the newest entries (the *tail*).

@@ -13,13 +13,13 @@
 //! An older segment may be missing or incomplete, because files are deleted or reused after a purge. That is an error
 //! only if some of its entries were never purged (`check_missing`).
 
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::fs::{self, File, TryLockError};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use palisade_host::Disk;
 
 use super::BLOCK;
 use super::frame::{self, FrameId};
@@ -68,26 +68,18 @@ type Segments = BTreeMap<u64, (Arc<SegmentFile>, Head)>;
 
 /// Creates the directory if necessary, and locks it. Other processes can't open the log until the returned handle is
 /// dropped.
-pub(super) fn lock(dir: &Path) -> Result<File, OpenError> {
+pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn Any + Send>, OpenError> {
     let failed = |source| OpenError::io(dir, source);
-    fs::create_dir_all(dir).map_err(failed)?;
+    disk.create_dirs(dir).map_err(failed)?;
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent)
-        .and_then(|parent| parent.sync_all())
-        .map_err(|source| OpenError::io(parent, source))?;
-    let directory = File::open(dir).map_err(failed)?;
-    match directory.try_lock() {
-        Ok(()) => Ok(directory),
-        Err(TryLockError::WouldBlock) => {
-            Err(OpenError::InUse { path: dir.to_owned(), why: "the directory is locked".to_owned() })
-        }
-        Err(TryLockError::Error(source)) => Err(failed(source)),
-    }
+    disk.sync_dir(parent).map_err(|source| OpenError::io(parent, source))?;
+    let in_use = || OpenError::InUse { path: dir.to_owned(), why: "the directory is locked".to_owned() };
+    disk.try_lock(dir).map_err(failed)?.ok_or_else(in_use)
 }
 
 /// Reads and checks the log in `dir`. The only change that it makes is to delete files whose creation was interrupted.
-pub(super) fn read(dir: &Path) -> Result<Recovery, OpenError> {
-    let (files, next_name) = segment_file::list(dir)?;
+pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Recovery, OpenError> {
+    let (files, next_name) = segment_file::list(disk, dir)?;
     let mut segments = Segments::new();
     let mut unused = Vec::new();
     for file in files.into_iter().map(Arc::new) {
@@ -318,7 +310,7 @@ impl NewestSegment {
     pub(super) fn read_last_block(&self) -> Result<(Vec<u8>, u64), OpenError> {
         let base = self.end - self.end % BLOCK;
         let mut block = vec![0; self.end - base];
-        let read = self.file.handle.read_exact_at(&mut block, base as u64);
+        let read = self.file.handle.read_at(&mut block, base as u64);
         read.map_err(|source| OpenError::io(&self.file.path, source))?;
         Ok((block, base as u64))
     }

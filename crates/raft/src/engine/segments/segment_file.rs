@@ -6,10 +6,10 @@
 //! filled with zeros and synced before it gets its final name. So later fsyncs write only data, and don't change the
 //! size or the blocks of the file.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
+
+use palisade_host::{Disk, DiskFile};
 
 use super::BLOCK;
 use super::frame::FrameId;
@@ -24,10 +24,7 @@ const NAME_PREFIX: &str = "segment-";
 #[derive(Debug)]
 pub(super) struct SegmentFile {
     pub(super) path: PathBuf,
-    pub(super) handle: File,
-    /// A handle that bypasses the page cache, so that a durable write is a single system call. `None` if the file
-    /// system doesn't support it.
-    direct: Option<File>,
+    pub(super) handle: Box<dyn DiskFile>,
     /// Size of the file.
     pub(super) bytes: u64,
 }
@@ -81,36 +78,31 @@ pub(super) enum HeadStatus {
 }
 
 impl SegmentFile {
-    fn open(path: PathBuf) -> io::Result<Self> {
-        let file = File::options().read(true).write(true).open(&path)?;
-        let bytes = file.metadata()?.len();
-        let direct = open_direct(&path);
-        Ok(Self { path, handle: file, direct, bytes })
+    fn open(disk: &dyn Disk, path: PathBuf) -> io::Result<Self> {
+        let handle = disk.open_direct(&path)?;
+        Ok(Self { path, bytes: handle.size()?, handle })
     }
 
     /// Creates a file that is filled with zeros. It gets its final name when it is complete. `name` is the number in that
     /// name, and `bytes` is the size.
-    pub(super) fn create(dir: &Path, name: u64, bytes: u64) -> io::Result<Self> {
+    pub(super) fn create(disk: &dyn Disk, dir: &Path, name: u64, bytes: u64) -> io::Result<Self> {
         let path = dir.join(format!("{NAME_PREFIX}{name:06}"));
         // On a full disk, the incomplete file would use the last free space.
-        Self::create_at(dir, path.clone(), bytes)
-            .inspect_err(|_| drop(fs::remove_file(path.with_extension("tmp"))))
+        Self::create_at(disk, dir, path.clone(), bytes)
+            .inspect_err(|_| drop(disk.remove(&path.with_extension("tmp"))))
     }
 
-    fn create_at(dir: &Path, path: PathBuf, bytes: u64) -> io::Result<Self> {
+    fn create_at(disk: &dyn Disk, dir: &Path, path: PathBuf, bytes: u64) -> io::Result<Self> {
         let temporary = path.with_extension("tmp");
-        let mut file = palisade_host::create_private(&temporary)?;
+        let file = disk.create(&temporary)?;
         let zeros = vec![0; 1 << 20];
-        let mut rest = bytes;
-        while rest > 0 {
-            let part = rest.min(zeros.len() as u64);
-            file.write_all(&zeros[..part as usize])?;
-            rest -= part;
+        for at in (0..bytes).step_by(zeros.len()) {
+            file.write_at(&zeros[..(bytes - at).min(zeros.len() as u64) as usize], at)?;
         }
         file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(dir)?.sync_all()?;
-        Self::open(path)
+        disk.rename(&temporary, &path)?;
+        disk.sync_dir(dir)?;
+        Self::open(disk, path)
     }
 
     /// Reads the header.
@@ -119,7 +111,7 @@ impl SegmentFile {
         if self.bytes < HEAD as u64 {
             return Ok(HeadStatus::Unreadable);
         }
-        self.handle.read_exact_at(&mut head, 0).map_err(|source| OpenError::io(&self.path, source))?;
+        self.handle.read_at(&mut head, 0).map_err(|source| OpenError::io(&self.path, source))?;
         if head.iter().all(|byte| *byte == 0) {
             return Ok(HeadStatus::Blank);
         }
@@ -143,100 +135,47 @@ impl SegmentFile {
         }))
     }
 
-    /// Writes whole blocks at the file position `at`, and returns when they are durable. `blocks` must have an aligned
-    /// address (see `AlignedBuffer`).
-    pub(super) fn write_durably(&self, blocks: &[u8], at: u64) -> io::Result<()> {
-        if let Some(direct) = &self.direct
-            && write_direct(direct, blocks, at)?
-        {
-            return Ok(());
-        }
-        self.handle.write_all_at(blocks, at)?;
-        self.handle.sync_data()
-    }
-
     pub(super) fn read_all(&self) -> Result<Vec<u8>, OpenError> {
-        fs::read(&self.path).map_err(|source| OpenError::io(&self.path, source))
+        let mut bytes = vec![0; self.bytes as usize];
+        self.handle.read_at(&mut bytes, 0).map_err(|source| OpenError::io(&self.path, source))?;
+        Ok(bytes)
     }
 
     /// Overwrites the first block, which contains the header, with zeros. The file then no longer counts as a segment.
     pub(super) fn clear_head(&self) -> Result<(), OpenError> {
         let zeros = [0; BLOCK];
         let bytes = self.bytes.min(BLOCK as u64) as usize;
-        let written = self.handle.write_all_at(&zeros[..bytes], 0).and_then(|()| self.handle.sync_data());
+        let written = self.handle.write_at(&zeros[..bytes], 0).and_then(|()| self.handle.sync_data());
         written.map_err(|source| OpenError::io(&self.path, source))
     }
 }
 
-/// Opens a handle that bypasses the page cache. Returns `None` if the file system doesn't support it.
-#[cfg(target_os = "linux")]
-fn open_direct(path: &Path) -> Option<File> {
-    use std::os::unix::fs::OpenOptionsExt;
-    let flags = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).ok()?;
-    File::options().write(true).custom_flags(flags).open(path).ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open_direct(_path: &Path) -> Option<File> {
-    None
-}
-
-/// Writes with a single system call that returns when the data is durable. This is half the work of a write and an
-/// `fdatasync`.
-///
-/// Returns false if the system doesn't support it. Then nothing was written.
-#[cfg(target_os = "linux")]
-fn write_direct(file: &File, blocks: &[u8], at: u64) -> io::Result<bool> {
-    use rustix::io::{Errno, ReadWriteFlags, pwritev2};
-    let mut done = 0;
-    while done < blocks.len() {
-        let rest = [io::IoSlice::new(&blocks[done..])];
-        match pwritev2(file, &rest, at + done as u64, ReadWriteFlags::DSYNC) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => done += written,
-            Err(Errno::INTR) => {}
-            Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) if done == 0 => return Ok(false),
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(true)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn write_direct(_file: &File, _blocks: &[u8], _at: u64) -> io::Result<bool> {
-    Ok(false)
-}
-
 /// Returns whether `dir` contains a segment file, even one whose creation was interrupted.
-pub(in crate::engine) fn has_segment_files(dir: &Path) -> io::Result<bool> {
-    Ok(names(dir)?.iter().any(|name| name.starts_with(NAME_PREFIX)))
+pub(in crate::engine) fn has_segment_files(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    Ok(names(disk, dir)?.iter().any(|name| name.starts_with(NAME_PREFIX)))
 }
 
-fn names(dir: &Path) -> io::Result<Vec<String>> {
-    match fs::read_dir(dir) {
-        Ok(files) => {
-            let names = files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned()));
-            names.collect()
-        }
+fn names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
+    match disk.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error),
+        listed => listed,
     }
 }
 
 /// Opens all segment files. Returns them sorted by the number in their names, and the number for the next file. Deletes
 /// files whose creation was interrupted.
-pub(super) fn list(dir: &Path) -> Result<(Vec<SegmentFile>, u64), OpenError> {
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<(Vec<SegmentFile>, u64), OpenError> {
     let mut found = Vec::new();
-    for name in names(dir).map_err(|source| OpenError::io(dir, source))? {
+    for name in names(disk, dir).map_err(|source| OpenError::io(dir, source))? {
         let path = dir.join(&name);
         let Some(number) = name.strip_prefix(NAME_PREFIX) else { continue };
         if number.ends_with(".tmp") {
             // The node crashed while it created this file.
-            fs::remove_file(&path).map_err(|source| OpenError::io(&path, source))?;
+            disk.remove(&path).map_err(|source| OpenError::io(&path, source))?;
         } else if let Ok(number) = number.parse::<u64>() {
             found.push((
                 number,
-                SegmentFile::open(path.clone()).map_err(|source| OpenError::io(&path, source))?,
+                SegmentFile::open(disk, path.clone()).map_err(|source| OpenError::io(&path, source))?,
             ));
         }
     }

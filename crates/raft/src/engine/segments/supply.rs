@@ -4,13 +4,15 @@
 //! file is slow, because it is filled with zeros and synced.
 
 use std::collections::VecDeque;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use palisade_host::SharedDisk;
+use tokio::time::Instant;
 
 use super::SPARES_MAX;
 use super::segment_file::SegmentFile;
@@ -22,6 +24,30 @@ enum Job {
     /// Creates a file with this number in its name.
     Create(u64),
     Remove(PathBuf),
+}
+
+/// Does the jobs.
+struct Worker {
+    disk: SharedDisk,
+    dir: PathBuf,
+    bytes: u64,
+    done: Sender<io::Result<SegmentFile>>,
+}
+
+impl Worker {
+    fn run(&self, job: Job) {
+        match job {
+            Job::Create(name) => {
+                // Sending can't fail, because `Supply` keeps the receiver until the worker has ended.
+                let _ = self.done.send(SegmentFile::create(&*self.disk, &self.dir, name, self.bytes));
+            }
+            Job::Remove(path) => {
+                if let Err(error) = self.disk.remove(&path) {
+                    tracing::warn!(path = %path.display(), %error, "could not remove an unused segment");
+                }
+            }
+        }
+    }
 }
 
 pub(super) struct Supply {
@@ -39,11 +65,14 @@ pub(super) struct Supply {
     /// Receives the results of `Job::Create`.
     created: Receiver<io::Result<SegmentFile>>,
     thread: Option<JoinHandle<()>>,
+    /// Takes the place of the thread if the disk is simulated.
+    worker: Option<Worker>,
 }
 
 impl Supply {
     /// Starts the thread. `free` contains unused files, in the order in which to use them.
     pub(super) fn start(
+        disk: SharedDisk,
         dir: &Path,
         bytes: u64,
         free: impl IntoIterator<Item = Arc<SegmentFile>>,
@@ -51,23 +80,13 @@ impl Supply {
     ) -> io::Result<Self> {
         let (jobs, todo) = channel();
         let (done, created) = channel();
-        let dir = dir.to_owned();
-        let work = move || {
-            for job in todo {
-                match job {
-                    Job::Create(name) => {
-                        // Sending can't fail, because `Supply` keeps the receiver until this thread has ended.
-                        let _ = done.send(SegmentFile::create(&dir, name, bytes));
-                    }
-                    Job::Remove(path) => {
-                        if let Err(error) = fs::remove_file(&path) {
-                            tracing::warn!(path = %path.display(), %error, "could not remove an unused segment");
-                        }
-                    }
-                }
-            }
+        let worker = Worker { disk, dir: dir.to_owned(), bytes, done };
+        let (thread, worker) = if worker.disk.simulated_time().is_some() {
+            (None, Some(worker))
+        } else {
+            let work = move || todo.into_iter().for_each(|job| worker.run(job));
+            (Some(std::thread::Builder::new().name("segments".into()).spawn(work)?), None)
         };
-        let thread = std::thread::Builder::new().name("segments".into()).spawn(work)?;
         let mut supply = Self {
             bytes,
             free: VecDeque::new(),
@@ -76,7 +95,8 @@ impl Supply {
             failed_at: None,
             jobs: Some(jobs),
             created,
-            thread: Some(thread),
+            thread,
+            worker,
         };
         free.into_iter().for_each(|file| supply.put_back(file));
         Ok(supply)
@@ -140,7 +160,9 @@ impl Supply {
     }
 
     fn send(&self, job: Job) {
-        if let Some(jobs) = &self.jobs {
+        if let Some(worker) = &self.worker {
+            worker.run(job);
+        } else if let Some(jobs) = &self.jobs {
             // The thread runs as long as the sender exists.
             let _ = jobs.send(job);
         }

@@ -8,7 +8,7 @@
 //! block, and the buffer always begins with these bytes. If a group doesn't fit into the segment, its first part is
 //! written there, and the rest goes to a new segment.
 
-use std::fs::File;
+use std::any::Any;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -60,7 +60,7 @@ pub(super) struct Writer {
     pub(super) flushes: Arc<FlushMeter>,
     pub(super) room: Room,
     /// The lock of the directory.
-    pub(super) _lock: File,
+    pub(super) _lock: Box<dyn Any + Send>,
 }
 
 impl Store for Writer {
@@ -106,7 +106,8 @@ impl Store for Writer {
             // The file is preallocated, but a file system that copies on write needs room all the same.
             let took = self.room.wait(|| {
                 let began = Instant::now();
-                self.file.write_durably(self.aligned.copy(&self.buffer), self.base).map(|()| began.elapsed())
+                let written = self.file.handle.write_durably(self.aligned.copy(&self.buffer), self.base);
+                written.map(|()| began.elapsed())
             })?;
             self.flushes.record(took);
             // Save the number of the last frame in the file `flushed`. The next start then notices if the log has lost

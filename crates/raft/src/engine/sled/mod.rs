@@ -25,6 +25,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use palisade_host::SystemDisk;
+
 use self::store::SledStore;
 use super::room::Room;
 use super::threaded::{self, Opened, Reader};
@@ -60,7 +62,7 @@ type RowSpan = (u64, u64);
 pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
     let mut found = open::open(dir)?;
     let flushes = Arc::new(FlushMeter::default());
-    let room = Room::new(flushes.clone());
+    let room = Room::new(Arc::new(SystemDisk), flushes.clone());
     let opened = Opened {
         reader: RowReader(found.tree.clone()),
         path: dir.join("db"),
@@ -70,7 +72,7 @@ pub(super) fn open_sled(dir: &Path) -> Result<Arc<dyn Engine>, OpenError> {
         room: room.clone(),
         store: SledStore::new(found, flushes, room),
     };
-    threaded::start(dir, opened)
+    threaded::start(Arc::new(SystemDisk), dir, opened)
 }
 
 struct RowReader(sled::Tree);

@@ -8,6 +8,8 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use palisade_host::SystemDisk;
+
 use super::{
     CACHE_BYTES, COMMITTED, FLUSHED, IDENTITY, PURGED, ROW_PREFIX, RowSpan, SEGMENT_BYTES, VOTE, row_key,
 };
@@ -48,7 +50,7 @@ pub(super) fn open(dir: &Path) -> Result<OpenedDb, OpenError> {
         // higher number, sled has lost its latest writes, and `Flushed::open` fails.
         let stored = read_metadata(dir, &tree, FLUSHED, "the number of the last fsync")?;
         let readable_end = format!("fsync {}", stored.unwrap_or(0));
-        let flushed = Flushed::open(dir, &dir.join("db"), stored, &readable_end)?;
+        let flushed = Flushed::open(&SystemDisk, dir, &dir.join("db"), stored, &readable_end)?;
         Ok((flushed, recover(dir, &tree)?))
     }));
     let (flushed, (recovered, rows, identity)) =

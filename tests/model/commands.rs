@@ -17,8 +17,8 @@ use palisade_core::lock::DelayRule;
 use palisade_core::mode::Mode;
 use palisade_core::table::ClaimedHold;
 use palisade_core::token::Token;
+use palisade_testkit::model::{ModelEvent, Reference, State};
 
-use super::reference::{ModelEvent, Reference, State};
 use super::steps::{HoldChoice, LOCKS, Number, Part, Pick, Step};
 
 /// The commands and grants so far. Later steps refer to them.

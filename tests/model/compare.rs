@@ -4,23 +4,21 @@
 use std::collections::BTreeSet;
 
 use palisade_core::command::{Command, HoldOptions};
-use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
 use palisade_core::history::EndedHold;
-use palisade_core::ids::{AcquisitionId, LockName, Slot};
+use palisade_core::ids::{LockName, Slot};
 use palisade_core::lock::SlotState;
 use palisade_core::mode::Mode;
-use palisade_core::reply::{Applied, Deadlock, EndReason, Refusal, Reply};
+use palisade_core::reply::{EndReason, Refusal, Reply};
 use palisade_core::session::{AcquisitionState, ProgressReports};
 use palisade_core::table::{CheckResult, ClaimedHold, HoldView, SlotView};
 use palisade_core::token::Token;
+use palisade_testkit::model::{ExpectedResult, State};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use super::commands::lock;
 use super::property::{Checked, Run};
-use super::reference::{ModelEvent, State};
 use super::steps::LOCKS;
-use super::truths::ExpectedResult;
 
 /// Higher than the number of slots of any lock in the test.
 const SLOTS: u32 = 5;
@@ -299,75 +297,4 @@ impl Run {
         }
         Ok(())
     }
-}
-
-/// Removes the cycle of a deadlock from a reply, because the reference only knows whether there is a deadlock.
-pub(super) fn without_cycle(reply: Reply) -> Reply {
-    match reply {
-        Reply::Refused(Refusal::WouldDeadlock(_)) => {
-            Reply::Refused(Refusal::WouldDeadlock(Deadlock { steps: Vec::new() }))
-        }
-        reply => reply,
-    }
-}
-
-/// Returns the waits that an entry ended because of deadlocks.
-pub(super) fn deadlocked(applied: &Applied) -> Vec<AcquisitionId> {
-    let ended = applied.events.iter().filter_map(|event| match event {
-        Event::Lock(LockEvent::WaitEnded { acquisition, ended: EndReason::Deadlocked, .. }) => {
-            Some(*acquisition)
-        }
-        _ => None,
-    });
-    ended.collect()
-}
-
-/// Converts the events of an entry to those of the reference.
-pub(super) fn convert_events(applied: &Applied) -> Vec<ModelEvent> {
-    let mut events: Vec<_> = applied.events.iter().filter_map(convert_event).collect();
-    events.sort();
-    events
-}
-
-/// Returns `None` for events that the reference leaves out.
-fn convert_event(event: &Event) -> Option<ModelEvent> {
-    Some(match event.clone() {
-        Event::Session(SessionEvent::Opened { session, .. }) => ModelEvent::Opened(session),
-        Event::Session(SessionEvent::Ended { session, ended }) => ModelEvent::SessionEnded(session, ended),
-        Event::Session(SessionEvent::KeepaliveRecorded { session }) => ModelEvent::KeepaliveRecorded(session),
-        Event::Lock(LockEvent::Queued { acquisition, locks, .. }) => ModelEvent::Queued(acquisition, locks),
-        Event::Lock(LockEvent::Granted { grant, .. }) => {
-            let parts = grant.parts.into_iter().map(|part| (part.lock, part.slot, part.mode, part.token));
-            ModelEvent::Granted(grant.acquisition, parts.collect())
-        }
-        Event::Lock(LockEvent::HoldEnded { acquisition, lock, slot, token, ended }) => {
-            ModelEvent::HoldEnded(acquisition, lock, slot, token, ended)
-        }
-        Event::Lock(LockEvent::WaitEnded { acquisition, ended, .. }) => {
-            ModelEvent::WaitEnded(acquisition, ended)
-        }
-        Event::Lock(LockEvent::DelayStarted { lock, slot, delay, .. }) => {
-            ModelEvent::DelayStarted(lock, slot, delay)
-        }
-        Event::Lock(LockEvent::DelayEnded { lock, slot, began }) => ModelEvent::DelayEnded(lock, slot, began),
-        Event::Lock(LockEvent::MetadataSet { acquisition, metadata, .. }) => {
-            ModelEvent::Metadata(acquisition, metadata)
-        }
-        Event::Session(SessionEvent::ProgressReported { acquisition }) => ModelEvent::Progress(acquisition),
-        Event::Cluster(ClusterEvent::Ticked) => ModelEvent::Ticked,
-        Event::Lock(LockEvent::Broken { lock, slot, token, by }) => ModelEvent::Broken(lock, slot, token, by),
-        Event::Lock(LockEvent::CapacitySet { lock, capacity }) => ModelEvent::CapacitySet(lock, capacity),
-        Event::Lock(LockEvent::FloorConfirmed { lock, slot, resource }) => {
-            ModelEvent::Confirmed(lock, slot, resource)
-        }
-        Event::Cluster(ClusterEvent::VersionSet { version }) => ModelEvent::Version(version),
-        Event::Session(
-            SessionEvent::Contended { .. }
-            | SessionEvent::Refused { .. }
-            | SessionEvent::DeadlockSearchAborted { .. },
-        )
-        | Event::Cluster(
-            ClusterEvent::Bootstrapped | ClusterEvent::LeaderReady { .. } | ClusterEvent::AccessChanged,
-        ) => return None,
-    })
 }

@@ -12,12 +12,11 @@ use palisade_core::mode::Mode;
 use palisade_core::table::LockTable;
 use palisade_core::token::{Token, TokenBase};
 use palisade_raft::codec::{decode_table, encode_table};
+use palisade_testkit::model::Reference;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 use super::commands::Past;
-use super::compare::{convert_events, deadlocked, without_cycle};
-use super::reference::Reference;
 use super::steps::{Step, limits, step};
 
 /// The state of one test case.
@@ -74,12 +73,7 @@ impl Run {
         let again = self.replica.apply(index, &envelope);
         prop_assert_eq!(&applied, &again, "different replies of two replicas to {:?}", &envelope.command);
         self.check_cycle(&envelope.command, &applied.reply)?;
-        // The specification doesn't say which wait of a deadlock ends, so the reference follows the table.
-        self.model.deadlocked = deadlocked(&applied);
-        let (reply, events) = self.model.apply(index, wall, &envelope.command);
-        let actual = without_cycle(applied.reply.clone());
-        prop_assert_eq!(actual, reply, "wrong reply to {:?}", &envelope.command);
-        prop_assert_eq!(convert_events(&applied), events.clone(), "wrong events of {:?}", &envelope.command);
+        let events = self.model.agree(index, &envelope, &applied).map_err(TestCaseError::fail)?;
         self.past.remember(&envelope.command, &events, &self.model);
         prop_assert_eq!(self.table.check_invariants(), Ok(()), "wrong state after {:?}", &envelope.command);
         self.check_all()

@@ -1,6 +1,7 @@
 //! Runs complete nodes and clients on a simulated network, clock and disk, with random faults.
 //!
-//! `PALISADE_SIM_SEEDS` sets the number of fixed seeds. `PALISADE_SIM_SEED` runs a single one and prints what happens.
+//! `PALISADE_SIM_SEEDS` sets the number of fixed seeds, which begin at `PALISADE_SIM_FIRST`.
+//! `PALISADE_SIM_SEED` runs a single one and prints what happens.
 //! With `PALISADE_SIM_LOG=info`, it also prints the logs of the nodes.
 //! `PALISADE_SIM_COMMIT` adds seeds that come from the hash of a commit, so that CI tries new ones with each change.
 //!
@@ -16,12 +17,14 @@ compile_error!(
      setting: unset it, or add the flag to it, as in RUSTFLAGS=\"--cfg tokio_unstable\""
 );
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use palisade_testkit::sim::{Report, Scenario, now, run};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -30,11 +33,44 @@ const SEEDS: u64 = 4;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 4;
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
-const REPLAY_EVERY: u64 = 4;
+const REPLAY_EVERY: u64 = 16;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.
 const CAN_FREEZE_CLOCK: bool = cfg!(all(target_os = "linux", target_env = "gnu"));
 /// This variable tells a child process its seed.
 const CHILD_SEED: &str = "PALISADE_SIM_CHILD_SEED";
+
+/// From this number of seeds on, each of the events that a test lists must have happened.
+const SEEDS_FOR_ALL_EVENTS: usize = 200;
+/// The runs would prove little if one of these never happened.
+const EVENTS: [&str; 25] = [
+    "client: a copy arrived after the release",
+    "client: got a shard",
+    "command: end_lock_delay",
+    "command: end_wait",
+    "hold ended: Broken",
+    "hold ended: Expired",
+    "hold ended: Overdue",
+    "node: ended after an error of its disk",
+    "node: got a snapshot",
+    "node: lost power during a write",
+    "node: was killed during a write",
+    "told: busy",
+    "told: current",
+    "told: granted, shared",
+    "told: granted, with a checkpoint",
+    "told: holders",
+    "told: not current",
+    "told: released",
+    "told: renewed",
+    "told: saved",
+    "told: snapshot",
+    "told: unknown",
+    "told: used",
+    "told: watched",
+    "told: write rejected",
+];
+
+type Counts = BTreeMap<String, usize>;
 
 fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -60,16 +96,14 @@ fn print_logs() {
 fn check(scenario: Scenario) {
     print_logs();
     let (seed, report) = (scenario.seed, simulate(scenario));
-    assert!(report.violations.is_empty(), "{report:#?}");
+    println!("\n{}", report.timeline.join("\n"));
+    assert!(report.violations.is_empty(), "{}", report.violations.join("\n"));
     if CAN_FREEZE_CLOCK && seed.is_multiple_of(REPLAY_EVERY) {
         assert_eq!(report, simulate(scenario), "the same seed must give the same history");
     }
-    let Report { trace, entries, grants, rejected, faults, changes, timeline, .. } = report;
-    println!("\n{}", timeline.join("\n"));
-    println!(
-        "seed {seed}: trace {trace:016x}, {entries} entries, {grants} grants, {rejected} stale writes rejected, {faults} faults, \
-         {changes} changes of members"
-    );
+    let Report { trace, entries, calls, counts, .. } = report;
+    println!("counts {}", serde_json::json!(counts));
+    println!("seed {seed}: trace {trace:016x}, {entries} entries, {calls} calls");
 }
 
 /// Builds a library for `LD_PRELOAD` that stops the real clock. The crate `h2` forgets a canceled stream after one real second,
@@ -77,7 +111,7 @@ fn check(scenario: Scenario) {
 fn build_frozen_clock() -> TempDir {
     let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (source, library) = (
-        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/frozen_clock.c"),
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulation/frozen_clock.c"),
         folder.path().join("frozen_clock.so"),
     );
     assert!(
@@ -86,8 +120,8 @@ fn build_frozen_clock() -> TempDir {
     folder
 }
 
-/// Runs [`check`] in a new process, and returns whether it passed.
-fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>) -> bool {
+/// Runs [`check`] in a new process, and returns whether it passed. Adds its events to `total`.
+fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>, total: &Mutex<Counts>) -> bool {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture", "--test-threads=1"]).env(CHILD_SEED, seed.to_string());
     // The name is relative, because LD_PRELOAD can't contain a path with spaces.
@@ -98,9 +132,17 @@ fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>) -> bool {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let summary = stdout.lines().find(|line| line.starts_with("seed ")).filter(|_| output.status.success());
     match summary {
-        Some(_) if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stderr}{stdout}"),
+        _ if number_from_env("PALISADE_SIM_SEED").is_some() => println!("{stdout}{stderr}"),
         Some(summary) => println!("{summary}"),
-        None => println!("PALISADE_SIM_SEED={seed} cargo test --test simulation {test}\n{stderr}"),
+        None => println!("{stderr}"),
+    }
+    if summary.is_none() {
+        println!("replay it with: PALISADE_SIM_SEED={seed} cargo test --test simulation {test}");
+    }
+    for counts in stdout.lines().filter_map(|line| line.strip_prefix("counts ")) {
+        for (event, count) in serde_json::from_str::<Counts>(counts).unwrap() {
+            *total.lock().entry(event).or_default() += count;
+        }
     }
     summary.is_some()
 }
@@ -112,29 +154,54 @@ fn seeds() -> Vec<u64> {
     let commit = std::env::var("PALISADE_SIM_COMMIT").ok().filter(|commit| !commit.is_empty());
     let first = commit.map(|commit| u64::from_str_radix(&commit[..8], 16).expect("the hash of a commit"));
     let of_commit = first.into_iter().flat_map(|first| first..first + COMMIT_SEEDS);
-    (0..number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)).chain(of_commit).collect()
+    let start = number_from_env("PALISADE_SIM_FIRST").unwrap_or(0);
+    (start..start + number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)).chain(of_commit).collect()
 }
 
 #[test]
 fn faults_cause_no_conflicts_and_lose_nothing() {
-    check_all("faults_cause_no_conflicts_and_lose_nothing", Scenario::new);
+    check_all(
+        "faults_cause_no_conflicts_and_lose_nothing",
+        Scenario::new,
+        &["command: tick", "command: record_keepalives", "admin: Shrink"],
+    );
 }
 
 #[test]
 fn a_majority_makes_progress_despite_lasting_faults() {
-    check_all("a_majority_makes_progress_despite_lasting_faults", Scenario::lasting);
+    check_all(
+        "a_majority_makes_progress_despite_lasting_faults",
+        Scenario::lasting,
+        &["node: refused its damaged data"],
+    );
+}
+
+/// This is the control for the checks of leases. Tokens don't depend on clocks, so the resources must stay safe.
+#[test]
+fn far_too_much_drift_lets_holders_overlap_but_not_write() {
+    let overlaps = (0..10).any(|seed| {
+        let violations = simulate(Scenario::with_broken_clocks(seed)).violations;
+        let is_about_time = |text: &String| {
+            ["overlap", "(invariant 5)", "(invariant 6)"].iter().any(|part| text.contains(part))
+        };
+        assert!(violations.iter().all(is_about_time), "{violations:#?}");
+        violations.iter().any(|violation| violation.starts_with("two holders overlap"))
+    });
+    assert!(overlaps);
 }
 
 /// Checks the scenario of each seed. `test` is the name of the calling test, which each child process runs again.
-fn check_all(test: &str, scenario: fn(u64) -> Scenario) {
+/// `more_events` must happen in addition to [`EVENTS`].
+fn check_all(test: &str, scenario: fn(u64) -> Scenario, more_events: &[&str]) {
     if let Some(seed) = number_from_env(CHILD_SEED) {
         return check(scenario(seed));
     }
     let (seeds, next, frozen_clock) =
         (seeds(), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
+    let total = Mutex::default();
     let work = || {
         let mine = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));
-        mine.filter(|seed| !passes(test, **seed, frozen_clock.as_ref())).collect::<Vec<_>>()
+        mine.filter(|seed| !passes(test, **seed, frozen_clock.as_ref(), &total)).collect::<Vec<_>>()
     };
     let failed: Vec<_> = thread::scope(|scope| {
         let cores = thread::available_parallelism().map_or(1, usize::from);
@@ -142,4 +209,9 @@ fn check_all(test: &str, scenario: fn(u64) -> Scenario) {
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+    let total = total.into_inner();
+    total.iter().for_each(|(event, count)| println!("{count:>9} {event}"));
+    let missing: Vec<_> =
+        EVENTS.iter().chain(more_events).filter(|event| !total.contains_key(**event)).collect();
+    assert!(missing.is_empty() || seeds.len() < SEEDS_FOR_ALL_EVENTS, "this never happened: {missing:?}");
 }

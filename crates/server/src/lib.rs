@@ -48,6 +48,7 @@ mod state_check;
 mod status;
 mod storage;
 mod stream;
+mod trace;
 mod upgrade;
 mod watches;
 

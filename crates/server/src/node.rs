@@ -36,6 +36,7 @@ use crate::state_check::StateCheck;
 use crate::status;
 use crate::storage::{self, NodeStorage};
 use crate::stream::Router;
+use crate::trace;
 use crate::upgrade;
 use crate::watches::Watches;
 
@@ -67,7 +68,7 @@ pub struct Node {
 impl Node {
     /// Starts a node with the storage that its configuration names.
     pub fn start(config: ServerConfig, host: Host) -> BoxFuture<'static, Result<Self, NodeError>> {
-        Box::pin(Self::open_and_start(config, host, Extras::default()))
+        Box::pin(Self::open_and_start(config, host, 0))
     }
 
     /// Restarts the node after a panic in the Raft log. The effect is that of `kill -9` and a new start from the disk, but the
@@ -87,18 +88,18 @@ impl Node {
         drop((coordinator, router));
         let deadline = Instant::now() + RELEASE_WAIT;
         loop {
-            let extras = Extras { tap: None, log_restarts };
-            match Self::open_and_start(config.clone(), host.clone(), extras).await {
+            match Self::open_and_start(config.clone(), host.clone(), log_restarts).await {
                 Err(error) if error.is_in_use() && Instant::now() < deadline => sleep(RELEASE_RETRY).await,
                 started_or_failed => return started_or_failed,
             }
         }
     }
 
-    async fn open_and_start(config: ServerConfig, host: Host, extras: Extras) -> Result<Self, NodeError> {
+    async fn open_and_start(config: ServerConfig, host: Host, log_restarts: u64) -> Result<Self, NodeError> {
         // Check the settings and the key first, so that a mistake in them doesn't leave a new data directory behind.
         let keyring = open_keyring(config)?;
         let storage = NodeStorage::open(&keyring.config.storage)?;
+        let extras = Extras { tap: trace::open(&host.clock)?, log_restarts };
         Self::start_with_storage(keyring, host, storage, extras).await
     }
 
@@ -349,8 +350,7 @@ impl Node {
     }
 }
 
-/// Values that only simulations and restarts pass to a new node.
-#[derive(Default)]
+/// Values that only tests and restarts pass to a new node.
 struct Extras {
     /// Receives every applied entry.
     tap: Option<Box<dyn Observer>>,

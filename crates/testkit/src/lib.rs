@@ -3,7 +3,7 @@
 //! - `cluster` runs nodes as real processes, which a test can kill or pause. [`process`] runs a single one.
 //! - `live` starts such a cluster for a test, and has the clients that talk to it.
 //! - `sim` runs a whole cluster with clients on a simulated network, clock and disk.
-//! - `history` checks what happened in a simulation.
+//! - `history` checks what happened in a simulation or on real processes, with the simple lock table in `model`.
 //! - [`measure`] records latencies and the resources that processes use.
 
 #[cfg(feature = "simulation")]
@@ -13,6 +13,8 @@ pub mod history;
 #[cfg(feature = "simulation")]
 pub mod live;
 pub mod measure;
+#[cfg(feature = "simulation")]
+pub mod model;
 pub mod process;
 #[cfg(feature = "simulation")]
 pub mod sim;

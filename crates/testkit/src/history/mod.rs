@@ -1,63 +1,87 @@
-//! Records what happens in a test run, and checks that it was correct.
+//! Records what happens in a test run, and checks that it was correct. The simulation and the tests of real processes both use it.
 //!
-//! Nodes report the events of each applied log entry. Clients report their grants, and their writes to a protected
-//! resource. [`History::check`] compares both with the invariants in docs/spec.md, section 15, for exclusive locks.
-//! Comments such as "invariant 9" refer to the numbers in that section.
+//! Nodes report each log entry that they apply, and clients report each [`Call`]. All times are from one clock, which no node
+//! and no client of a simulation can read. [`History::check`] then takes three steps:
+//!
+//! 1. `replay` applies the committed log to the [reference](crate::model), which must compute the same replies and events as the
+//!    nodes. The result is a `Timeline`: which hold and lock-delay began and ended when.
+//! 2. `replies` compares what each client was told with the timeline, between the start and the end of its call.
+//! 3. `safety` checks leases, lock-delays and writes.
+//!
+//! Comments such as "invariant 9" refer to the numbers in section 15 of docs/spec.md.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod call;
+mod files;
+mod replay;
+mod replies;
+mod safety;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use palisade_core::event::{Event, LockEvent};
-use palisade_core::ids::{AcquisitionId, LockName, LogIndex, Slot};
+use palisade_core::command::Envelope;
+use palisade_core::ids::LogIndex;
+use palisade_core::reply::Applied;
 use palisade_core::table::LockTable;
-use palisade_core::token::Token;
 
-/// A grant that a client received, and the time for which the client used it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
-    pub client: usize,
-    pub lock: LockName,
-    pub token: Token,
-    pub acquisition: AcquisitionId,
-    /// When the client received the grant, as the time since the start of the run.
-    pub from: Duration,
-    /// When the client released the lock or its local lease ended. `None` while it holds the lock.
-    pub until: Option<Duration>,
-}
+pub use self::call::{Call, Hold, Told, WatchedEvent};
 
-/// A write to a protected resource.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
-    pub lock: LockName,
-    pub token: Token,
-    pub accepted: bool,
+/// A committed log entry.
+#[derive(Debug)]
+struct Entry {
+    envelope: Envelope,
+    applied: Applied,
+    /// When the first node applied it. No client can have known its result earlier.
+    at: Duration,
 }
 
 /// Everything that was reported in a run.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct History {
-    /// The events of each entry, from the first node that applied it.
-    log: BTreeMap<LogIndex, Vec<Event>>,
+    /// The lowest speed that a clock may have had, where 1 is the speed of the clock of this history.
+    slowest_clock: f64,
+    log: BTreeMap<LogIndex, Entry>,
     /// Copies of the whole lock table, by the index of their last applied entry. Each is from the first node that
     /// reported it.
     states: BTreeMap<LogIndex, LockTable>,
-    held: Vec<Held>,
-    writes: Vec<Write>,
+    calls: Vec<Call>,
     violations: Vec<String>,
 }
 
+/// The result of [`History::check`].
+#[derive(Debug, Default)]
+pub struct Verdict {
+    /// Empty if the run was correct.
+    pub violations: Vec<String>,
+    /// How often each kind of command, reply and end of a hold occurred. A check proves nothing about kinds that are missing.
+    pub counts: BTreeMap<String, usize>,
+}
+
 impl History {
-    /// Records an applied entry. Its events must be the same on all nodes.
-    pub fn applied(&mut self, node: &str, index: LogIndex, events: &[Event]) {
-        match self.log.get(&index) {
-            None => {
-                self.log.insert(index, events.to_vec());
-            }
-            Some(seen) if seen.as_slice() == events => {}
-            Some(seen) => {
-                self.violations
-                    .push(format!("{node} applied entry {index} as {events:?}, another as {seen:?}"));
-            }
+    /// Leases and lock-delays must also last long enough for a clock with the speed `slowest_clock`. Pass 1 if all clocks are
+    /// the same.
+    pub fn new(slowest_clock: f64) -> Self {
+        let (log, states) = Default::default();
+        Self { slowest_clock, log, states, calls: Vec::new(), violations: Vec::new() }
+    }
+
+    /// Records an applied entry. It must be the same on all nodes, also after their restarts (invariants 2 and 10).
+    pub fn applied(
+        &mut self,
+        node: &str,
+        at: Duration,
+        index: LogIndex,
+        envelope: &Envelope,
+        applied: &Applied,
+    ) {
+        let new = || Entry { envelope: envelope.clone(), applied: applied.clone(), at };
+        let seen = self.log.entry(index).or_insert_with(new);
+        seen.at = seen.at.min(at);
+        if (&seen.envelope, &seen.applied) != (envelope, applied) {
+            self.violations.push(format!("{node} applied entry {index} as {:?}, another as {seen:?}", new()));
         }
     }
 
@@ -77,20 +101,9 @@ impl History {
         }
     }
 
-    /// Records a grant that a client received. Returns its number for [`stopped`](Self::stopped).
-    pub fn granted(&mut self, held: Held) -> usize {
-        self.held.push(held);
-        self.held.len() - 1
-    }
-
-    /// Records that the client no longer uses the grant.
-    pub fn stopped(&mut self, grant: usize, until: Duration) {
-        let held = &mut self.held[grant];
-        held.until = Some(held.until.map_or(until, |earlier| earlier.min(until)));
-    }
-
-    pub fn wrote(&mut self, write: Write) {
-        self.writes.push(write);
+    /// Records a call. The writes at a resource must come in the order in which it has decided on them.
+    pub fn called(&mut self, call: Call) {
+        self.calls.push(call);
     }
 
     /// Records an error that a client found.
@@ -98,14 +111,8 @@ impl History {
         self.violations.push(error);
     }
 
-    /// Returns the number of grants that clients received.
-    pub fn grants(&self) -> usize {
-        self.held.len()
-    }
-
-    /// Returns the number of rejected writes.
-    pub fn rejected(&self) -> usize {
-        self.writes.iter().filter(|write| !write.accepted).count()
+    pub fn calls(&self) -> &[Call] {
+        &self.calls
     }
 
     /// Returns the number of applied log entries.
@@ -113,119 +120,38 @@ impl History {
         self.log.len()
     }
 
-    /// Returns all errors of the run.
-    pub fn check(&self) -> Vec<String> {
-        let mut errors = self.violations.clone();
-        self.check_tenures(&mut errors);
-        self.check_acknowledged(&mut errors);
-        self.check_local_leases(&mut errors);
-        self.check_writes(&mut errors);
-        errors
+    pub fn check(&self) -> Verdict {
+        let mut verdict = Verdict { violations: self.violations.clone(), ..Verdict::default() };
+        match replay::replay(&self.log) {
+            Ok(timeline) => {
+                let wrong = self.calls.iter().filter_map(|call| {
+                    let why = replies::check(call, &timeline).err()?;
+                    Some(format!("{why}: {call:?}"))
+                });
+                verdict.violations.extend(wrong);
+                verdict.violations.extend(safety::check(&self.calls, &timeline, self.slowest_clock));
+                let ends = timeline.holds().filter_map(|(_, held)| held.end);
+                verdict.count(ends.map(|(_, how)| format!("hold ended: {how:?}")));
+            }
+            Err(why) => verdict.violations.push(why),
+        }
+        verdict.count(self.log.values().map(|entry| format!("command: {}", entry.envelope.command)));
+        verdict.count(self.calls.iter().map(|call| format!("told: {}", call.told.name())));
+        verdict
     }
 
-    /// Checks that the holds of a slot don't overlap, that tokens increase, and that an acquisition gets a slot only
-    /// once (invariants 1 and 3).
-    fn check_tenures(&self, errors: &mut Vec<String>) {
-        let mut holders: BTreeMap<(LockName, Slot), (AcquisitionId, Token)> = BTreeMap::new();
-        let mut last: BTreeMap<(LockName, Slot), Token> = BTreeMap::new();
-        let mut granted: BTreeSet<(AcquisitionId, LockName, Slot)> = BTreeSet::new();
-        for (index, events) in &self.log {
-            for event in events {
-                match event {
-                    Event::Lock(LockEvent::Granted { grant, .. }) => {
-                        for part in &grant.parts {
-                            let slot = (part.lock.clone(), part.slot);
-                            if let Some(holder) =
-                                holders.insert(slot.clone(), (grant.acquisition, part.token))
-                            {
-                                let id = grant.acquisition;
-                                errors.push(format!(
-                                    "entry {index} grants {} to {id}, but {holder:?} still holds it",
-                                    part.lock
-                                ));
-                            }
-                            if last.insert(slot, part.token).is_some_and(|before| before >= part.token) {
-                                errors.push(format!(
-                                    "entry {index}: the new token {} of {} is not higher than the previous one",
-                                    part.token, part.lock
-                                ));
-                            }
-                            if !granted.insert((grant.acquisition, part.lock.clone(), part.slot)) {
-                                errors.push(format!(
-                                    "entry {index}: {} gets {} for the second time",
-                                    grant.acquisition, part.lock
-                                ));
-                            }
-                        }
-                    }
-                    // The match guard has a side effect: it removes the holder from `holders`, also if this arm is not
-                    // taken.
-                    Event::Lock(LockEvent::HoldEnded { acquisition, lock, slot, token, .. })
-                        if holders.remove(&(lock.clone(), *slot)) != Some((*acquisition, *token)) =>
-                    {
-                        errors
-                            .push(format!("entry {index}: {acquisition} loses {lock}, but did not hold it"));
-                    }
-                    _ => {}
-                }
-            }
-        }
-    }
-
-    /// Checks that the log contains all grants that clients received (invariant 2).
-    fn check_acknowledged(&self, errors: &mut Vec<String>) {
-        let mut tokens: BTreeMap<(LockName, Token), AcquisitionId> = BTreeMap::new();
-        for event in self.log.values().flatten() {
-            if let Event::Lock(LockEvent::Granted { grant, .. }) = event {
-                for part in &grant.parts {
-                    tokens.insert((part.lock.clone(), part.token), grant.acquisition);
-                }
-            }
-        }
-        for held in &self.held {
-            match tokens.get(&(held.lock.clone(), held.token)) {
-                Some(id) if *id == held.acquisition => {}
-                other => errors.push(format!("a client received {held:?}, but the log contains {other:?}")),
-            }
-        }
-    }
-
-    /// Checks that two clients never hold a lock at the same time according to their local leases (invariants 5 and 6).
-    fn check_local_leases(&self, errors: &mut Vec<String>) {
-        let mut by_lock: BTreeMap<&LockName, Vec<&Held>> = BTreeMap::new();
-        for held in &self.held {
-            by_lock.entry(&held.lock).or_default().push(held);
-        }
-        for holds in by_lock.values_mut() {
-            holds.sort_by_key(|held| held.from);
-            for pair in holds.windows(2) {
-                let until = pair[0].until.unwrap_or(Duration::MAX);
-                if pair[1].from < until {
-                    errors.push(format!("{:?} and {:?} overlap", pair[0], pair[1]));
-                }
-            }
-        }
-    }
-
-    /// Checks that the tokens of accepted writes never decrease (invariant 9).
-    fn check_writes(&self, errors: &mut Vec<String>) {
-        let mut high_water_marks: BTreeMap<&LockName, Token> = BTreeMap::new();
-        for write in self.writes.iter().filter(|write| write.accepted) {
-            let mark = high_water_marks.entry(&write.lock).or_insert(write.token);
-            if write.token < *mark {
-                errors.push(format!("{write:?} was accepted after token {mark}"));
-            }
-            *mark = (*mark).max(write.token);
-        }
-    }
-
-    /// Returns a hash of all events, grants and writes. Tests compare it to check that the same seed gives the same
-    /// run.
+    /// Returns a hash of all entries and calls. Tests compare it to check that the same seed gives the same run.
     pub fn hash(&self) -> u64 {
         use std::hash::{Hash, Hasher};
         let mut hasher = Fnv(0xcbf2_9ce4_8422_2325);
-        format!("{:?}{:?}{:?}", self.log, self.held, self.writes).hash(&mut hasher);
+        format!("{:?}{:?}", self.log, self.calls).hash(&mut hasher);
         hasher.finish()
+    }
+}
+
+impl Verdict {
+    fn count(&mut self, kinds: impl Iterator<Item = String>) {
+        kinds.for_each(|kind| *self.counts.entry(kind).or_default() += 1);
     }
 }
 

@@ -9,26 +9,26 @@ use palisade_core::reply::EndReason;
 use palisade_core::table::{Change, SlotMemory};
 
 #[derive(Clone, Default)]
-pub(super) struct PastHolds {
+pub struct PastHolds {
     sizes: HistorySizes,
     /// The number of holds that have ended so far. It numbers the next one.
     count: u64,
     /// Holds that expired, were overdue, or were ended by an admin.
-    pub(super) lost: HoldList,
+    pub lost: HoldList,
     /// All other holds, most of which were released.
-    pub(super) others: HoldList,
+    pub others: HoldList,
 }
 
 /// Remembered holds, the oldest first.
 #[derive(Clone, Default)]
-pub(super) struct HoldList {
-    pub(super) holds: Vec<EndedHold>,
+pub struct HoldList {
+    pub holds: Vec<EndedHold>,
     /// The log index at which the most recently dropped hold ended, or 0 if none was dropped. No hold that ended later is missing.
-    pub(super) known_after: LogIndex,
+    pub known_after: LogIndex,
 }
 
 impl PastHolds {
-    pub(super) fn end(&mut self, hold: EndedHold) {
+    pub fn end(&mut self, hold: EndedHold) {
         let number = self.count;
         self.count += 1;
         let lost = matches!(
@@ -40,7 +40,7 @@ impl PastHolds {
         self.trim();
     }
 
-    pub(super) fn resize(&mut self, sizes: HistorySizes) {
+    pub fn resize(&mut self, sizes: HistorySizes) {
         self.sizes = sizes;
         self.trim();
     }
@@ -58,24 +58,24 @@ impl PastHolds {
 
 /// The last holder and the checkpoint of each slot. The slot that changed last is at the end.
 #[derive(Clone, Default)]
-pub(super) struct PastSlots {
-    pub(super) slots: Vec<(LockName, Slot, SlotMemory)>,
+pub struct PastSlots {
+    pub slots: Vec<(LockName, Slot, SlotMemory)>,
 }
 
 impl PastSlots {
-    pub(super) fn get(&self, lock: &LockName, slot: Slot) -> Option<&SlotMemory> {
+    pub fn get(&self, lock: &LockName, slot: Slot) -> Option<&SlotMemory> {
         let found = self.slots.iter().find(|(name, at, _)| name == lock && *at == slot);
         found.map(|(_, _, memory)| memory)
     }
 
     /// Records the end of a hold, which makes it the last one of its slot.
-    pub(super) fn record_last_holder(&mut self, lock: &LockName, last: Predecessor) {
+    pub fn record_last_holder(&mut self, lock: &LockName, last: Predecessor) {
         let slot = last.slot;
         self.touch(lock, slot).last = Some(last);
     }
 
     /// Records the checkpoint of a slot, or its removal. `at` is the log index of the change plus the token base.
-    pub(super) fn record_checkpoint(
+    pub fn record_checkpoint(
         &mut self,
         lock: &LockName,
         slot: Slot,
@@ -96,14 +96,14 @@ impl PastSlots {
     }
 
     /// Forgets slots until the limits are met, starting with the slot that has been unchanged for the longest time.
-    pub(super) fn trim(&mut self, slots_max: u32, bytes_max: u64) {
+    pub fn trim(&mut self, slots_max: u32, bytes_max: u64) {
         while self.slots.len() > slots_max as usize || self.bytes() > bytes_max {
             self.slots.remove(0);
         }
     }
 
     /// Does the same as `trim`, but neither counts nor forgets slots that have a checkpoint.
-    pub(super) fn trim_without_checkpoints(&mut self, slots_max: u32) {
+    pub fn trim_without_checkpoints(&mut self, slots_max: u32) {
         let mut surplus = (self.slots.len() - self.checkpoints()).saturating_sub(slots_max as usize);
         self.slots.retain(|(_, _, memory)| {
             let goes = surplus > 0 && memory.checkpoint.is_none();
@@ -112,11 +112,11 @@ impl PastSlots {
         });
     }
 
-    pub(super) fn checkpoints(&self) -> usize {
+    pub fn checkpoints(&self) -> usize {
         self.slots.iter().filter(|(_, _, memory)| memory.checkpoint.is_some()).count()
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         let checkpoints = self.slots.iter().filter_map(|(_, _, memory)| memory.checkpoint.as_ref());
         checkpoints.map(|checkpoint| checkpoint.data.as_bytes().len() as u64).sum()
     }

@@ -92,7 +92,7 @@ impl Reference {
     }
 
     /// Returns the grant that the client of a request gets.
-    pub(super) fn grant_of(&self, request: &Request) -> Grant {
+    pub fn grant_of(&self, request: &Request) -> Grant {
         let parts = request.held().map(|hold| GrantedPart {
             lock: hold.lock.clone(),
             slot: hold.slot,

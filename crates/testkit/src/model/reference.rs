@@ -1,7 +1,8 @@
 //! The state of the *reference*, a simple implementation of `docs/spec.md` that the test compares with the real lock table.
 //!
-//! The reference never removes a session or a request. Each request keeps all slots that it ever held, and how each hold ended.
-//! The real table does forget, so look-ups such as `find_remembered` skip what it has dropped. Rights are left out.
+//! The reference keeps all sessions and requests, unless `forget.rs` is used. Each request keeps all slots that it ever held,
+//! and how each hold ended. The real table does forget, so look-ups such as `find_remembered` skip what it has dropped. Rights are
+//! left out.
 
 use palisade_core::command::{Acquire, AcquirePart, ClusterVersion, Command, HoldOptions, LeaderReady};
 use palisade_core::ids::{
@@ -19,77 +20,77 @@ use palisade_core::token::{Token, TokenBase};
 use super::past::{PastHolds, PastSlots};
 
 #[derive(Clone)]
-pub(super) struct Reference {
-    pub(super) limits: Limits,
-    pub(super) base: TokenBase,
-    pub(super) version: ClusterVersion,
+pub struct Reference {
+    pub limits: Limits,
+    pub base: TokenBase,
+    pub version: ClusterVersion,
     /// The current leader's `LeaderReady` command, and its log index, which is the lease epoch.
-    pub(super) leader: Option<(LeaderReady, LogIndex)>,
-    pub(super) ticks: Ticks,
-    pub(super) sessions: Vec<Session>,
+    pub leader: Option<(LeaderReady, LogIndex)>,
+    pub ticks: Ticks,
+    pub sessions: Vec<Session>,
     /// Ended sessions that the table still remembers, in the order of their ends.
-    pub(super) ended: Vec<SessionId>,
+    pub ended: Vec<SessionId>,
     /// All requests, in order of arrival.
-    pub(super) requests: Vec<Request>,
+    pub requests: Vec<Request>,
     /// The current lock-delays.
-    pub(super) delays: Vec<Delay>,
-    pub(super) capacities: Vec<Capacity>,
-    pub(super) rules: Vec<(LockPrefix, DelayRule)>,
-    pub(super) past: PastHolds,
-    pub(super) slots: PastSlots,
+    pub delays: Vec<Delay>,
+    pub capacities: Vec<Capacity>,
+    pub rules: Vec<(LockPrefix, DelayRule)>,
+    pub past: PastHolds,
+    pub slots: PastSlots,
     /// The index of the entry that is being applied.
-    pub(super) now: LogIndex,
+    pub now: LogIndex,
     /// The wall-clock time of the entry that is being applied.
-    pub(super) wall: WallTime,
+    pub wall: WallTime,
     /// The events that this entry has caused so far.
-    pub(super) events: Vec<ModelEvent>,
+    pub events: Vec<ModelEvent>,
     /// Waits that the table ended because of deadlocks. The specification doesn't say which wait of a deadlock ends, so the
     /// reference follows the table.
-    pub(super) deadlocked: Vec<AcquisitionId>,
+    pub deadlocked: Vec<AcquisitionId>,
     /// Set only during an `ExpireUnnotified`: requests that get no lock-delay, because their client never learned of the grant.
-    pub(super) unnotified: Vec<AcquisitionId>,
+    pub unnotified: Vec<AcquisitionId>,
 }
 
 #[derive(Clone)]
-pub(super) struct Session {
-    pub(super) id: SessionId,
-    pub(super) key: KeyHash,
+pub struct Session {
+    pub id: SessionId,
+    pub key: KeyHash,
     /// True if the key can't open another session, because this one has held a lock, or because of a `RetireKey` command.
-    pub(super) key_is_retired: bool,
-    pub(super) principal: Principal,
-    pub(super) client: ClientName,
-    pub(super) ttl: Millis,
-    pub(super) last_command: LogIndex,
+    pub key_is_retired: bool,
+    pub principal: Principal,
+    pub client: ClientName,
+    pub ttl: Millis,
+    pub last_command: LogIndex,
     /// The number of minutes that the leaders had counted with `Tick` at the time of the last command.
-    pub(super) ticks: u64,
-    pub(super) first_incomplete: RequestNumber,
+    pub ticks: u64,
+    pub first_incomplete: RequestNumber,
     /// The highest request number that the session has used.
-    pub(super) highest: RequestNumber,
-    pub(super) end: Option<EndReason>,
+    pub highest: RequestNumber,
+    pub end: Option<EndReason>,
 }
 
 #[derive(Clone)]
-pub(super) struct Request {
-    pub(super) id: AcquisitionId,
+pub struct Request {
+    pub id: AcquisitionId,
     /// The request as it was sent. `None` if only its cancellation has arrived.
-    pub(super) asked: Option<Acquire>,
+    pub asked: Option<Acquire>,
     /// The requested locks, after the lock-delay rules have set their lock-delays and resources. Empty if refused on arrival.
-    pub(super) parts: Vec<AcquirePart>,
-    pub(super) metadata: Payload,
-    pub(super) metadata_revision: u64,
+    pub parts: Vec<AcquirePart>,
+    pub metadata: Payload,
+    pub metadata_revision: u64,
     /// The log indexes of the first and the last progress report, and the number that the holder gave to the last one.
-    pub(super) reports: (Option<LogIndex>, Option<LogIndex>, u64),
-    pub(super) arrived: LogIndex,
-    pub(super) arrived_at: WallTime,
+    pub reports: (Option<LogIndex>, Option<LogIndex>, u64),
+    pub arrived: LogIndex,
+    pub arrived_at: WallTime,
     /// The entry that granted the request, or 0 before the grant.
-    pub(super) grant: LogIndex,
-    pub(super) state: State,
+    pub grant: LogIndex,
+    pub state: State,
     /// All slots that the request has ever held, in the order of its parts.
-    pub(super) holds: Vec<Hold>,
+    pub holds: Vec<Hold>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum State {
+pub enum State {
     Waits,
     Holds,
     Ended { how: EndReason, at: LogIndex },
@@ -98,47 +99,47 @@ pub(super) enum State {
 
 /// A slot that a request holds or has held.
 #[derive(Clone)]
-pub(super) struct Hold {
-    pub(super) lock: LockName,
-    pub(super) slot: Slot,
-    pub(super) mode: Mode,
-    pub(super) token: Token,
-    pub(super) since: LogIndex,
-    pub(super) since_wall: WallTime,
-    pub(super) delay: Millis,
+pub struct Hold {
+    pub lock: LockName,
+    pub slot: Slot,
+    pub mode: Mode,
+    pub token: Token,
+    pub since: LogIndex,
+    pub since_wall: WallTime,
+    pub delay: Millis,
     /// The resources that the request names in `fenced_by`. They can end the lock-delay early.
-    pub(super) resources: Vec<ResourceName>,
-    pub(super) checkpoint_revision: u64,
-    pub(super) end: Option<(EndReason, LogIndex)>,
+    pub resources: Vec<ResourceName>,
+    pub checkpoint_revision: u64,
+    pub end: Option<(EndReason, LogIndex)>,
     /// Set when the hold ends in a way that requires a lock-delay. The lock-delay starts when the tenure's last hold ends.
-    pub(super) required_delay: Option<Millis>,
+    pub required_delay: Option<Millis>,
 }
 
 /// A current lock-delay.
 #[derive(Clone)]
-pub(super) struct Delay {
-    pub(super) lock: LockName,
-    pub(super) slot: Slot,
-    pub(super) began: LogIndex,
-    pub(super) delay: Millis,
+pub struct Delay {
+    pub lock: LockName,
+    pub slot: Slot,
+    pub began: LogIndex,
+    pub delay: Millis,
     /// The token of the tenure that has ended.
-    pub(super) ended: Token,
+    pub ended: Token,
     /// The resources that can end the lock-delay early, if all of them confirm the floor.
-    pub(super) resources: Vec<ResourceName>,
-    pub(super) confirmed: Vec<ResourceName>,
+    pub resources: Vec<ResourceName>,
+    pub confirmed: Vec<ResourceName>,
 }
 
 #[derive(Clone)]
-pub(super) struct Capacity {
-    pub(super) lock: LockName,
-    pub(super) slots: u32,
+pub struct Capacity {
+    pub lock: LockName,
+    pub slots: u32,
     /// True if an admin has set the capacity.
-    pub(super) set: bool,
+    pub set: bool,
 }
 
 /// An event of the reference. The events of an entry are sorted before the comparison, because their order isn't specified.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ModelEvent {
+pub enum ModelEvent {
     Opened(SessionId),
     SessionEnded(SessionId, EndReason),
     KeepaliveRecorded(SessionId),
@@ -158,29 +159,29 @@ pub(super) enum ModelEvent {
 }
 
 impl Request {
-    pub(super) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         matches!(self.state, State::Waits | State::Holds)
     }
 
-    pub(super) fn names(&self, lock: &LockName) -> bool {
+    pub fn names(&self, lock: &LockName) -> bool {
         self.parts.iter().any(|part| part.lock == *lock)
     }
 
-    pub(super) fn options(&self) -> HoldOptions {
+    pub fn options(&self) -> HoldOptions {
         self.asked.as_ref().map(|asked| asked.options.clone()).unwrap_or_default()
     }
 
-    pub(super) fn held(&self) -> impl Iterator<Item = &Hold> {
+    pub fn held(&self) -> impl Iterator<Item = &Hold> {
         self.holds.iter().filter(|hold| hold.end.is_none())
     }
 
-    pub(super) fn holds_slot(&self, lock: &LockName, slot: Slot) -> Option<&Hold> {
+    pub fn holds_slot(&self, lock: &LockName, slot: Slot) -> Option<&Hold> {
         self.held().find(|hold| hold.lock == *lock && hold.slot == slot)
     }
 }
 
 impl Reference {
-    pub(super) fn new(limits: Limits, base: TokenBase) -> Self {
+    pub fn new(limits: Limits, base: TokenBase) -> Self {
         Self {
             limits,
             base,
@@ -205,12 +206,7 @@ impl Reference {
     }
 
     /// Applies a command, and returns the reply and the sorted events.
-    pub(super) fn apply(
-        &mut self,
-        now: LogIndex,
-        wall: WallTime,
-        command: &Command,
-    ) -> (Reply, Vec<ModelEvent>) {
+    pub fn apply(&mut self, now: LogIndex, wall: WallTime, command: &Command) -> (Reply, Vec<ModelEvent>) {
         (self.now, self.wall) = (now, wall);
         let reply = self.reply(command).unwrap_or_else(Reply::Refused);
         self.grant_all();
@@ -254,16 +250,16 @@ impl Reference {
         }
     }
 
-    pub(super) fn session(&self, id: SessionId) -> Option<&Session> {
+    pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.iter().find(|session| session.id == id && session.end.is_none())
     }
 
-    pub(super) fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+    pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         self.sessions.iter_mut().find(|session| session.id == id && session.end.is_none())
     }
 
     /// Returns the requests that hold a slot, sorted by ID.
-    pub(super) fn holders(&self, lock: &LockName, slot: Slot) -> Vec<&Request> {
+    pub fn holders(&self, lock: &LockName, slot: Slot) -> Vec<&Request> {
         let mut holders: Vec<_> =
             self.requests.iter().filter(|request| request.holds_slot(lock, slot).is_some()).collect();
         holders.sort_by_key(|request| request.id);
@@ -271,29 +267,29 @@ impl Reference {
     }
 
     /// Returns the mode and the token of a slot's current tenure.
-    pub(super) fn tenure(&self, lock: &LockName, slot: Slot) -> Option<(Mode, Token)> {
+    pub fn tenure(&self, lock: &LockName, slot: Slot) -> Option<(Mode, Token)> {
         let holder = self.requests.iter().find_map(|request| request.holds_slot(lock, slot));
         holder.map(|hold| (hold.mode, hold.token))
     }
 
     /// Returns the queue of a lock.
-    pub(super) fn waiters(&self, lock: &LockName) -> Vec<AcquisitionId> {
+    pub fn waiters(&self, lock: &LockName) -> Vec<AcquisitionId> {
         let mut waiters: Vec<_> =
             self.requests.iter().filter(|r| r.names(lock) && r.state == State::Waits).collect();
         waiters.sort_by_key(|request| request.arrived);
         waiters.iter().map(|request| request.id).collect()
     }
 
-    pub(super) fn delay(&self, lock: &LockName, slot: Slot) -> Option<&Delay> {
+    pub fn delay(&self, lock: &LockName, slot: Slot) -> Option<&Delay> {
         self.delays.iter().find(|delay| delay.lock == *lock && delay.slot == slot)
     }
 
-    pub(super) fn capacity(&self, lock: &LockName) -> Option<&Capacity> {
+    pub fn capacity(&self, lock: &LockName) -> Option<&Capacity> {
         self.capacities.iter().find(|capacity| capacity.lock == *lock)
     }
 
     /// Returns the slots that are held or in lock-delay.
-    pub(super) fn busy(&self, lock: &LockName) -> Vec<Slot> {
+    pub fn busy(&self, lock: &LockName) -> Vec<Slot> {
         let held = self.requests.iter().flat_map(Request::held).filter(|hold| hold.lock == *lock);
         let delayed = self.delays.iter().filter(|delay| delay.lock == *lock);
         let mut slots: Vec<_> = held.map(|hold| hold.slot).chain(delayed.map(|delay| delay.slot)).collect();
@@ -303,7 +299,7 @@ impl Reference {
     }
 
     /// Returns the locks that are held, requested or in lock-delay.
-    pub(super) fn locks(&self) -> Vec<LockName> {
+    pub fn locks(&self) -> Vec<LockName> {
         let held = self.requests.iter().flat_map(Request::held).map(|hold| &hold.lock);
         let waiting = self.requests.iter().filter(|request| request.state == State::Waits);
         let awaited = waiting.flat_map(|request| request.parts.iter().map(|part| &part.lock));
@@ -326,13 +322,13 @@ impl Reference {
         Reply::Done
     }
 
-    pub(super) fn is_current_epoch(&self, epoch: LogIndex) -> bool {
+    pub fn is_current_epoch(&self, epoch: LogIndex) -> bool {
         self.leader.as_ref().is_some_and(|(_, began)| *began == epoch)
     }
 
     /// Returns the refusal for a command of a session that has ended or is unknown. If the command names a slot (`named`), the
     /// refusal for an ended session says who holds this slot now.
-    pub(super) fn refusal_without_session(&self, id: SessionId, named: Option<&(LockName, Slot)>) -> Refusal {
+    pub fn refusal_without_session(&self, id: SessionId, named: Option<&(LockName, Slot)>) -> Refusal {
         let end = self.sessions.iter().find(|session| session.id == id).and_then(|session| session.end);
         let remembered = self.ended.contains(&id);
         match end.filter(|_| remembered) {
@@ -345,7 +341,7 @@ impl Reference {
     }
 
     /// Makes the current entry the last command of a session. Fails if the session has ended or is unknown.
-    pub(super) fn record_command(
+    pub fn record_command(
         &mut self,
         id: SessionId,
         named: Option<&(LockName, Slot)>,
@@ -359,12 +355,12 @@ impl Reference {
         Ok(session)
     }
 
-    pub(super) fn client(&self, id: SessionId) -> ClientName {
+    pub fn client(&self, id: SessionId) -> ClientName {
         let session = self.sessions.iter().find(|session| session.id == id);
         session.map_or_else(ClientName::unnamed, |session| session.client.clone())
     }
 
-    pub(super) fn view(&self, request: &Request, hold: &Hold) -> HolderView {
+    pub fn view(&self, request: &Request, hold: &Hold) -> HolderView {
         HolderView {
             acquisition: request.id,
             client: self.client(request.id.session),
@@ -376,7 +372,7 @@ impl Reference {
     }
 
     /// Returns the holder of a slot that a reply shows. Of several shared holders, it is the one with the lowest ID.
-    pub(super) fn first_holder(&self, lock: &LockName, slot: Slot) -> Option<Box<HolderView>> {
+    pub fn first_holder(&self, lock: &LockName, slot: Slot) -> Option<Box<HolderView>> {
         let holder = *self.holders(lock, slot).first()?;
         Some(Box::new(self.view(holder, holder.holds_slot(lock, slot)?)))
     }

@@ -193,7 +193,7 @@ impl Reference {
     }
 
     /// Returns the lock-delay rule for a lock. If several prefixes match, the longest one counts.
-    pub(super) fn rule(&self, lock: &LockName) -> Option<&(LockPrefix, DelayRule)> {
+    pub fn rule(&self, lock: &LockName) -> Option<&(LockPrefix, DelayRule)> {
         let fit = self.rules.iter().filter(|(prefix, _)| lock.as_str().starts_with(prefix.as_str()));
         fit.max_by_key(|(prefix, _)| prefix.as_str().len())
     }

@@ -11,14 +11,14 @@ use super::reference::{Reference, State};
 
 /// Whether a claimed hold is current, has ended, or never existed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ExpectedResult {
+pub enum ExpectedResult {
     Current,
     Ended(EndReason),
     Never,
 }
 
 impl Reference {
-    pub(super) fn expected_result(&self, claim: &ClaimedHold) -> ExpectedResult {
+    pub fn expected_result(&self, claim: &ClaimedHold) -> ExpectedResult {
         let request = self.requests.iter().find(|request| request.id == claim.acquisition);
         let hold = request
             .iter()
@@ -33,13 +33,13 @@ impl Reference {
     }
 
     /// Returns whether the table must still have the full result of this request.
-    pub(super) fn is_remembered(&self, id: AcquisitionId) -> bool {
+    pub fn is_remembered(&self, id: AcquisitionId) -> bool {
         let open = self.requests.iter().any(|request| request.id == id && request.is_open());
         open || self.session(id.session).is_some_and(|session| id.number >= session.first_incomplete)
     }
 
     /// Returns whether a part of the request ended before the others. The table may forget how such a part ended.
-    pub(super) fn has_part_that_ended_early(&self, id: AcquisitionId) -> bool {
+    pub fn has_part_that_ended_early(&self, id: AcquisitionId) -> bool {
         let request = self.requests.iter().find(|request| request.id == id);
         request.is_some_and(|request| {
             let last = match request.state {
@@ -52,7 +52,7 @@ impl Reference {
 
     /// Returns whether the request of this claim has ended and has held a lock. The table may have forgotten some of its holds.
     /// It can't tell these from holds that never existed, so it may answer `Forgotten` for both.
-    pub(super) fn ended_after_holding(&self, claim: &ClaimedHold) -> bool {
+    pub fn ended_after_holding(&self, claim: &ClaimedHold) -> bool {
         self.requests.iter().any(|request| {
             let over = matches!(request.state, State::Ended { .. }) && request.id == claim.acquisition;
             over && !request.holds.is_empty()

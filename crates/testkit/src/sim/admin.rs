@@ -4,17 +4,17 @@
 //! removed nodes have shut down. If that doesn't happen in time, the run fails.
 
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::LockName;
 use tokio::time::{sleep, timeout};
-use turmoil::Sim;
 
-use super::clients::now;
-use super::nodes::{self, MACHINES, MachineAction, Nodes};
-use super::{World, draw, host};
+use super::machine::{Sim, now};
+use super::node::{client_address, name};
+use super::nodes::{MACHINES, MachineAction, Nodes};
+use super::workload::Actor;
+use super::world::World;
 
 /// A change must be complete within this time after the random faults have ended.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,22 +47,22 @@ struct Admin {
     voters: Vec<usize>,
     /// The first machine that was never used.
     next_unused: usize,
-    /// The number of random numbers drawn so far. It is an input of the next one.
-    draws: u64,
+    actor: Actor,
 }
 
-pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes) {
-    let (world, nodes) = (world.clone(), nodes.clone());
-    sim.client("admin", async move {
+pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes) {
+    let nodes = nodes.clone();
+    Actor::start(sim, world, "admin", |actor| async move {
+        let world = actor.world.clone();
         let scenario = world.scenario;
         // The client knows only the initial members, so it must learn the later ones.
-        let mut config = ClientConfig::new((0..scenario.nodes).map(nodes::client_address));
+        let mut config = ClientConfig::new((0..scenario.nodes).map(client_address));
         config.ttl = Duration::from_secs(3);
-        let client = Client::with_host(config, host(draw(scenario.seed, 800), Arc::default()))?;
+        let client = Client::with_host(config, actor.host.clone())?;
         let voters = (0..scenario.nodes).collect();
-        let mut admin = Admin { world, nodes, client, voters, next_unused: scenario.nodes, draws: 0 };
+        let mut admin = Admin { world, nodes, client, voters, next_unused: scenario.nodes, actor };
         timeout(scenario.fault_time + CHANGE_TIMEOUT, admin.run()).await.unwrap_or_else(|_| {
-            let wanted: Vec<_> = admin.voters.iter().copied().map(nodes::name).collect();
+            let wanted: Vec<_> = admin.voters.iter().copied().map(name).collect();
             Err(format!("timed out waiting for the voters to be {wanted:?}, or for a grant").into())
         })
     });
@@ -75,31 +75,26 @@ impl Admin {
         while now() < self.world.scenario.fault_time {
             self.pause().await;
             let (change, node) = (self.choose_change(), self.choose_voter());
-            self.world.note(now(), format!("admin: {change:?}, {}", nodes::name(node)));
+            self.world.note(format!("admin: {change:?}, {}", name(node)));
             self.apply(change, node).await;
             self.wait_until_complete().await;
             self.world.voters.lock().complete_change();
+            self.world.count(&format!("admin: {change:?}"));
         }
         self.get_grant().await
     }
 
-    fn random(&mut self, below: usize) -> usize {
-        self.draws += 1;
-        (draw(self.world.scenario.seed, 10_000 + self.draws) % below as u64) as usize
+    async fn pause(&self) {
+        sleep(self.actor.dice.millis(0, 1_500)).await;
     }
 
-    async fn pause(&mut self) {
-        sleep(Duration::from_millis(self.random(1_500) as u64)).await;
+    fn choose_voter(&self) -> usize {
+        self.actor.dice.pick(&self.voters)
     }
 
-    fn choose_voter(&mut self) -> usize {
-        let position = self.random(self.voters.len());
-        self.voters[position]
-    }
-
-    fn choose_change(&mut self) -> Change {
+    fn choose_change(&self) -> Change {
         let has_machines = self.next_unused + 2 <= MACHINES;
-        match self.random(8) {
+        match self.actor.dice.below(8) {
             0..=3 if self.voters.len() == 5 => Change::Shrink,
             0..=1 if has_machines => Change::Grow,
             2 if has_machines => Change::ReplaceDead,
@@ -129,7 +124,7 @@ impl Admin {
             Change::AwaitReplacement => {
                 self.nodes.enqueue(node, MachineAction::Destroy);
                 self.add_node();
-                while self.world.voters.lock().is_voter(&nodes::name(node)) {
+                while self.world.voters.lock().is_voter(&name(node)) {
                     sleep(POLL).await;
                 }
                 self.remove(&[node]).await;
@@ -143,13 +138,13 @@ impl Admin {
                 self.voters.retain(|voter| *voter != node);
                 let second = self.choose_voter();
                 // In half of the cases, remove one node on its own first. Otherwise, remove both in one request.
-                if self.random(2) == 0 {
+                if self.actor.dice.one_in(2) {
                     self.remove(&[node]).await;
                 }
                 self.remove(&[node, second]).await;
             }
             Change::MoveLeader => {
-                while self.client.move_leader(&nodes::name(node)).await.is_err() {
+                while self.client.move_leader(&name(node)).await.is_err() {
                     sleep(POLL).await;
                 }
             }
@@ -172,7 +167,7 @@ impl Admin {
 
     async fn remove(&mut self, removed: &[usize]) {
         self.voters.retain(|voter| !removed.contains(voter));
-        let names: Vec<_> = removed.iter().copied().map(nodes::name).collect();
+        let names: Vec<_> = removed.iter().copied().map(name).collect();
         self.world.voters.lock().begin_removal(&names);
         while self.client.remove_nodes(names.clone()).await.is_err() {
             sleep(POLL).await;

@@ -4,19 +4,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use turmoil::Sim;
-
-use super::lasting_fault::{Fault, Links};
-use super::nodes::{self, MachineAction, Nodes};
-use super::{World, draw};
+use super::dice::Dice;
+use super::lasting_fault::{Connection, Fault, INTERRUPTIONS, Links, WALL_JUMPS, kind_of};
+use super::machine::{Sim, Stop};
+use super::node::number;
+use super::nodes::{FSYNC, MachineAction, Nodes};
+use super::world::World;
 
 /// The number of kinds of faults in `LastingSchedule::choose_fault`.
-const KINDS: u64 = 9;
+const KINDS: u64 = 14;
 
 pub(crate) struct LastingSchedule {
     world: World,
-    /// The number of random numbers drawn so far. It is an input of the next one.
-    draws: u64,
+    dice: Dice,
+    /// The machines of the clients that hold locks.
+    clients: Vec<String>,
     /// The kinds of faults of this run. With only a few kinds, those meet each other often.
     kinds: Vec<u64>,
     /// The longest time between the starts of two faults.
@@ -25,26 +27,24 @@ pub(crate) struct LastingSchedule {
     next: Option<Duration>,
     /// The active faults and their ends.
     active: Vec<(Fault, Duration)>,
-    /// The links that turmoil has cut, as sender and receiver.
-    cut: BTreeSet<(usize, usize)>,
-    /// The node that has lost its disk. Only one may, because the others must still be a majority.
+    /// The node that has lost or damaged its disk. Only one may, because the others must still be a majority.
     emptied: Option<usize>,
     has_healed: bool,
-    pub(crate) injected: usize,
+    injected: usize,
 }
 
 impl LastingSchedule {
-    pub(crate) fn new(world: &World) -> Self {
-        let number = |purpose| draw(world.scenario.seed, 20_000 + purpose);
-        let always = number(KINDS) % KINDS;
+    pub(crate) fn new(world: &World, clients: Vec<String>) -> Self {
+        let dice = world.dice("lasting faults");
+        let always = dice.below(KINDS);
         Self {
             world: world.clone(),
-            draws: 0,
-            kinds: (0..KINDS).filter(|kind| *kind == always || number(*kind).is_multiple_of(2)).collect(),
-            interval_ms: 1_000 + number(KINDS + 1) % 6_000,
+            kinds: (0..KINDS).filter(|kind| *kind == always || dice.one_in(2)).collect(),
+            interval_ms: 1_000 + dice.below(5_000),
+            dice,
+            clients,
             next: None,
             active: Vec::new(),
-            cut: BTreeSet::new(),
             emptied: None,
             has_healed: false,
             injected: 0,
@@ -52,11 +52,11 @@ impl LastingSchedule {
     }
 
     /// Begins or ends faults if it is time.
-    pub(crate) fn tick(&mut self, sim: &mut Sim<'_>, nodes: &Nodes) {
+    pub(crate) fn tick(&mut self, sim: &mut Sim, nodes: &Nodes) {
         let (now, scenario) = (sim.elapsed(), self.world.scenario);
         let victim = self.world.victim.lock().take();
         if let Some(node) = victim {
-            self.begin(sim, nodes, Fault::PowerOff { node }, Duration::MAX);
+            self.begin(sim, nodes, Fault::Down { node, how: Stop::PowerFailure }, Duration::MAX);
         }
         if self.has_healed {
             return;
@@ -86,20 +86,20 @@ impl LastingSchedule {
     }
 
     /// Chooses a majority, ends the faults that concern it, and adds one for a node of the minority.
-    fn heal_majority(&mut self, sim: &mut Sim<'_>, nodes: &Nodes) {
+    fn heal_majority(&mut self, sim: &mut Sim, nodes: &Nodes) {
         let count = self.world.scenario.nodes;
         let mut minority = BTreeSet::from_iter(self.emptied);
         while minority.len() < count / 2 {
             minority.insert(self.choose_node(nodes));
         }
         let majority: Vec<usize> = (0..count).filter(|node| !minority.contains(node)).collect();
-        self.world.note(sim.elapsed(), format!("heals the machines {majority:?}"));
+        self.world.note(format!("heals the machines {majority:?}"));
         self.end_faults(sim, nodes, |fault, _| {
             matches!(fault, Fault::LostDisk { .. }) || !fault.spares(&majority)
         });
         if let Some(node) = minority.last() {
             let fault = self.choose_fault(*node, sim.elapsed());
-            if !matches!(fault, Fault::LostDisk { .. }) {
+            if !matches!(fault, Fault::LostDisk { .. } | Fault::FreezeClient { .. }) {
                 self.begin(sim, nodes, fault, Duration::MAX);
             }
         }
@@ -107,16 +107,25 @@ impl LastingSchedule {
         self.has_healed = true;
     }
 
-    fn begin(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, fault: Fault, time: Duration) {
+    fn begin(&mut self, sim: &mut Sim, nodes: &Nodes, fault: Fault, time: Duration) {
         // An empty founder remembers its cluster only while it runs.
-        let restarts_founder = matches!(fault, Fault::PowerOff { node: 0 } | Fault::FailedWrite { node: 0 });
+        let restarts_founder =
+            matches!(fault, Fault::Down { node: 0, .. } | Fault::Interrupt { node: 0, .. });
         if restarts_founder && self.world.scenario.grows && !nodes.has_data(0) {
             return;
         }
         self.injected += 1;
-        self.world.note(sim.elapsed(), format!("begins {fault:?}"));
+        self.world.note(format!("begins {fault:?}"));
+        self.world.count(&kind_of(&fault));
         match fault {
-            Fault::FailedWrite { node } => nodes.fail_disk(node),
+            Fault::Interrupt { node, how } => nodes.disk(node).plan(Some(how)),
+            Fault::FlipBit { node } => {
+                self.emptied = Some(node);
+                nodes.flip_bit(node);
+                if !self.dice.one_in(3) {
+                    nodes.stop(sim, node, Stop::Kill);
+                }
+            }
             Fault::LostDisk { node } => {
                 self.emptied = Some(node);
                 nodes.enqueue(node, MachineAction::Destroy);
@@ -127,12 +136,14 @@ impl LastingSchedule {
         self.apply(sim, nodes);
     }
 
-    fn end_faults(&mut self, sim: &mut Sim<'_>, nodes: &Nodes, ends: impl Fn(Fault, Duration) -> bool) {
+    fn end_faults(&mut self, sim: &mut Sim, nodes: &Nodes, ends: impl Fn(Fault, Duration) -> bool) {
         let ended: Vec<_> = self.active.extract_if(.., |(fault, end)| ends(*fault, *end)).collect();
         for (fault, _) in &ended {
-            self.world.note(sim.elapsed(), format!("ends {fault:?}"));
-            if let Fault::LostDisk { node } = *fault {
-                nodes.start_with_first_command(node);
+            self.world.note(format!("ends {fault:?}"));
+            match *fault {
+                Fault::LostDisk { node } => nodes.start_with_first_command(node),
+                Fault::Interrupt { node, .. } => nodes.disk(node).plan(None),
+                _ => {}
             }
         }
         if !ended.is_empty() {
@@ -140,47 +151,50 @@ impl LastingSchedule {
         }
     }
 
-    /// Brings the links and the power of the machines into the state that the active faults demand.
-    fn apply(&mut self, sim: &mut Sim<'_>, nodes: &Nodes) {
+    /// Brings the network and the machines into the state that the active faults demand.
+    fn apply(&self, sim: &mut Sim, nodes: &Nodes) {
         let faults: Vec<Fault> = self.active.iter().map(|(fault, _)| *fault).collect();
-        self.world.faults.lock().clone_from(&faults);
-        let all = 0..self.world.scenario.nodes;
-        for from in all.clone() {
-            for to in all.clone().filter(|to| *to != from) {
-                let is_cut = faults.iter().any(|fault| fault.cuts(from, to));
-                if is_cut && self.cut.insert((from, to)) {
-                    sim.partition_oneway(nodes::name(from), nodes::name(to));
-                } else if !is_cut && self.cut.remove(&(from, to)) {
-                    sim.repair_oneway(nodes::name(from), nodes::name(to));
+        for node in 0..self.world.scenario.nodes {
+            let (mut down, mut seconds_ahead) = (None, 0);
+            for fault in &faults {
+                match *fault {
+                    Fault::Down { node: victim, how } if victim == node => down = Some(how),
+                    Fault::WallJump { node: victim, seconds } if victim == node => seconds_ahead = seconds,
+                    _ => {}
                 }
             }
-            nodes.update_disk(from);
-            match faults.contains(&Fault::PowerOff { node: from }) {
-                true => nodes.crash(sim, from),
-                false => nodes.restart(sim, from),
-            }
+            nodes.hold_down(sim, node, down);
+            nodes.set_wall_clock(node, seconds_ahead);
+            nodes.set_frozen(sim, node, faults.contains(&Fault::Freeze { node }));
+            let disk = nodes.disk(node);
+            disk.set_flush_time(
+                faults.iter().filter_map(|fault| fault.flush_time(node)).max().unwrap_or(FSYNC),
+            );
+            disk.set_full(faults.contains(&Fault::FullDisk { node }));
         }
+        for (client, machine) in self.clients.iter().enumerate() {
+            sim.set_frozen(machine, faults.contains(&Fault::FreezeClient { client }));
+        }
+        self.world.network.lose_if(move |route, bytes| {
+            let Some((from, to)) = number(&route.from).zip(number(&route.to)) else { return false };
+            faults.iter().any(|fault| fault.holds(Connection { from, to, opened: route.opened }, bytes))
+        });
     }
 
-    fn random(&mut self, below: u64) -> u64 {
-        self.draws += 1;
-        draw(self.world.scenario.seed, 30_000 + self.draws) % below
-    }
-
-    fn random_time(&mut self, below_ms: u64) -> Duration {
-        Duration::from_millis(20 + self.random(below_ms))
+    fn random_time(&self, below_ms: u64) -> Duration {
+        self.dice.millis(20, 20 + below_ms)
     }
 
     /// Chooses the leader more often than others, because its faults do most harm.
-    fn choose_node(&mut self, nodes: &Nodes) -> usize {
-        let any = self.random(self.world.scenario.nodes as u64) as usize;
-        nodes.leader().filter(|_| self.random(3) == 0).unwrap_or(any)
+    fn choose_node(&self, nodes: &Nodes) -> usize {
+        let any = self.dice.below(self.world.scenario.nodes as u64) as usize;
+        nodes.leader().filter(|_| self.dice.below(3) == 0).unwrap_or(any)
     }
 
-    fn choose_fault(&mut self, node: usize, now: Duration) -> Fault {
+    fn choose_fault(&self, node: usize, now: Duration) -> Fault {
         let count = self.world.scenario.nodes;
-        let other = (node + 1 + self.random(count as u64 - 1) as usize) % count;
-        let links = match self.random(6) {
+        let other = (node + 1 + self.dice.below(count as u64 - 1) as usize) % count;
+        let links = match self.dice.below(6) {
             0 => Links::OneWay { from: node, to: other },
             1 => Links::OneWay { from: other, to: node },
             2 => Links::Between(node, other),
@@ -188,17 +202,20 @@ impl LastingSchedule {
             4 => Links::To(node),
             _ => Links::Of(node),
         };
-        let kind = self.random(self.kinds.len() as u64) as usize;
-        match self.kinds[kind] {
+        match self.dice.pick(&self.kinds) {
             0 => Fault::Cut(links),
             1 => Fault::LoseLarge(links),
             2 => Fault::StallConnections { node, at: now },
             3 => Fault::SlowDisk { node, flush: self.random_time(1_500) },
             4 => Fault::HungDisk { node },
             5 => Fault::FullDisk { node },
-            6 => Fault::FailedWrite { node },
-            7 if self.emptied.is_none() => Fault::LostDisk { node },
-            _ => Fault::PowerOff { node },
+            6..=7 => Fault::Interrupt { node, how: self.dice.pick(&INTERRUPTIONS) },
+            8 if self.emptied.is_none() => Fault::LostDisk { node },
+            9 if self.emptied.is_none() => Fault::FlipBit { node },
+            10 => Fault::Freeze { node },
+            11 => Fault::FreezeClient { client: self.dice.below(self.clients.len() as u64) as usize },
+            12 => Fault::WallJump { node, seconds: self.dice.pick(&WALL_JUMPS) },
+            _ => Fault::Down { node, how: self.dice.pick(&[Stop::Kill, Stop::PowerFailure]) },
         }
     }
 }

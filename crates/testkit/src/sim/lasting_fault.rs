@@ -1,6 +1,23 @@
 //! The faults that can overlap and last, and what each one does to a connection or a disk.
 
+use std::fmt::Debug;
 use std::time::Duration;
+
+use super::machine::{Interruption, Stop};
+
+pub(crate) const INTERRUPTIONS: [Interruption; 4] = [
+    Interruption::Stop(Stop::PowerFailure),
+    Interruption::Stop(Stop::PowerFailure),
+    Interruption::Stop(Stop::Kill),
+    Interruption::Error,
+];
+/// The seconds by which a wall clock can jump: a little, an hour, or ten years.
+pub(crate) const WALL_JUMPS: [i64; 6] = [-5, 5, -3_600, 3_600, -315_000_000, 315_000_000];
+
+/// Returns the name under which a run counts a fault.
+pub(crate) fn kind_of(fault: &impl Debug) -> String {
+    format!("fault: {}", format!("{fault:?}").split([' ', '(']).next().unwrap_or_default())
+}
 
 /// A message with more bytes is *large*. This is about what fits into one packet.
 const SMALL_BYTES_MAX: usize = 1_400;
@@ -13,19 +30,52 @@ pub(crate) enum Fault {
     /// As with a wrong MTU, a connection hangs at its first large message.
     LoseLarge(Links),
     /// About half of the connections that the node has at this time hang. New ones work.
-    StallConnections { node: usize, at: Duration },
+    StallConnections {
+        node: usize,
+        at: Duration,
+    },
     /// Each flush takes this long.
-    SlowDisk { node: usize, flush: Duration },
+    SlowDisk {
+        node: usize,
+        flush: Duration,
+    },
     /// No flush ends.
-    HungDisk { node: usize },
-    /// The log waits for room, and no snapshot can be saved.
-    FullDisk { node: usize },
-    /// A write fails, so the node exits. Its supervisor starts it again.
-    FailedWrite { node: usize },
-    /// The machine has no power.
-    PowerOff { node: usize },
+    HungDisk {
+        node: usize,
+    },
+    /// No file can grow.
+    FullDisk {
+        node: usize,
+    },
+    /// The disk is interrupted in the middle of its work. If the node ends, its supervisor starts it again.
+    Interrupt {
+        node: usize,
+        how: Interruption,
+    },
+    /// A bit on the disk flips, and the node may restart. If it refuses its data, an admin erases the disk.
+    FlipBit {
+        node: usize,
+    },
+    /// The node doesn't run.
+    Down {
+        node: usize,
+        how: Stop,
+    },
+    Freeze {
+        node: usize,
+    },
+    /// The number is a position in the list of clients.
+    FreezeClient {
+        client: usize,
+    },
+    WallJump {
+        node: usize,
+        seconds: i64,
+    },
     /// The node loses its disk. When the fault ends, it starts with its old command.
-    LostDisk { node: usize },
+    LostDisk {
+        node: usize,
+    },
 }
 
 /// Links between nodes. The links of clients always work.
@@ -59,14 +109,11 @@ impl Links {
 }
 
 impl Fault {
-    pub(crate) fn cuts(self, from: usize, to: usize) -> bool {
-        matches!(self, Self::Cut(links) if links.contains(from, to))
-    }
-
     /// Returns whether a message of this size hangs on the connection.
     pub(crate) fn holds(self, connection: Connection, bytes: usize) -> bool {
         let Connection { from, to, opened } = connection;
         match self {
+            Self::Cut(links) => links.contains(from, to),
             Self::LoseLarge(links) => bytes > SMALL_BYTES_MAX && links.contains(from, to),
             Self::StallConnections { node, at } => {
                 Links::Of(node).contains(from, to)
@@ -81,7 +128,7 @@ impl Fault {
     pub(crate) fn flush_time(self, machine: usize) -> Option<Duration> {
         match self {
             Self::SlowDisk { node, flush } if node == machine => Some(flush),
-            Self::HungDisk { node } | Self::FullDisk { node } if node == machine => Some(Duration::MAX),
+            Self::HungDisk { node } if node == machine => Some(Duration::MAX),
             _ => None,
         }
     }
@@ -96,9 +143,14 @@ impl Fault {
             | Self::SlowDisk { node, .. }
             | Self::HungDisk { node }
             | Self::FullDisk { node }
-            | Self::FailedWrite { node }
-            | Self::PowerOff { node }
+            | Self::Interrupt { node, .. }
+            | Self::FlipBit { node }
+            | Self::Down { node, .. }
+            | Self::Freeze { node }
+            | Self::WallJump { node, .. }
             | Self::LostDisk { node } => !nodes.contains(&node),
+            // A run can't end before its clients do.
+            Self::FreezeClient { .. } => false,
         }
     }
 }

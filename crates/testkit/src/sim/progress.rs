@@ -4,23 +4,21 @@
 //! - A unary call ends within its deadline, at each node and at any time.
 //! - A cluster that calls itself *Healthy* survives the loss of any node.
 
-use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_client::{Client, ClientConfig};
 use palisade_core::ids::LockName;
-use palisade_host::Host;
 use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{AcquireRequest, GetStatusRequest, LockPart, OpenSessionRequest};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use turmoil::Sim;
 
-use super::clients::{LARGE_METADATA_BYTES, now};
-use super::nodes::{self, Nodes};
-use super::{World, draw, host};
+use super::machine::{Outcome, Sim, now};
+use super::node::{client_address, name};
+use super::nodes::Nodes;
+use super::workload::{Actor, LARGE_METADATA_BYTES};
+use super::world::World;
 
 /// A majority must grant a lock within this time.
 const GRANT_WAIT: Duration = Duration::from_secs(10);
@@ -33,44 +31,40 @@ const ACQUIRE_DEADLINE: Duration = Duration::from_secs(7);
 const CALL_DEADLINE: Duration = Duration::from_secs(31);
 const POLL: Duration = Duration::from_millis(100);
 
-type Checked = Result<(), Box<dyn Error>>;
-
 struct Prober {
     world: World,
     nodes: Nodes,
-    host: Host,
+    actor: Actor,
 }
 
-pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes) {
-    let prober = |number: usize| Prober {
-        world: world.clone(),
-        nodes: nodes.clone(),
-        host: host(draw(world.scenario.seed, 700 + number as u64), Arc::default()),
-    };
+pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes) {
+    let prober = |actor| Prober { world: world.clone(), nodes: nodes.clone(), actor };
     for node in 0..world.scenario.nodes {
-        sim.client(format!("caller{node}"), prober(node).check_deadlines(node));
+        Actor::start(sim, world, &format!("caller{node}"), |actor| prober(actor).check_deadlines(node));
     }
-    sim.client("prober", prober(world.scenario.nodes).check_progress());
+    Actor::start(sim, world, "prober", |actor| prober(actor).check_progress());
 }
 
 impl Prober {
-    async fn check_progress(self) -> Checked {
+    async fn check_progress(self) -> Outcome {
         let scenario = self.world.scenario;
-        sleep(scenario.fault_time + POLL).await;
+        while self.world.majority.lock().is_empty() {
+            sleep(POLL).await;
+        }
         let majority = self.world.majority.lock().clone();
         // One grant isn't enough: a leader may only have failed to notice its fault yet.
         while now() < scenario.fault_time + STATUS_WAIT {
             self.demand_grant(&majority, "a majority is healed").await?;
             sleep(Duration::from_secs(2)).await;
         }
-        let any = |purpose| (draw(scenario.seed, purpose) % scenario.nodes as u64) as usize;
-        let (asked, victim) = (any(710), self.nodes.leader().filter(|_| any(711) > 0).unwrap_or(any(712)));
+        let any = || self.actor.dice.below(scenario.nodes as u64) as usize;
+        let (asked, victim) = (any(), self.nodes.leader().filter(|_| any() > 0).unwrap_or_else(any));
         let status =
             timeout(GRANT_WAIT, self.connect(asked)?.get_status(GetStatusRequest { local: false })).await;
         if !matches!(status, Ok(Ok(status)) if status.get_ref().state() == State::Healthy) {
             return Ok(());
         }
-        self.world.note(now(), format!("{} says Healthy", nodes::name(asked)));
+        self.world.note(format!("{} says Healthy", name(asked)));
         *self.world.victim.lock() = Some(victim);
         sleep(POLL).await;
         let others: Vec<usize> = (0..scenario.nodes).filter(|node| *node != victim).collect();
@@ -78,9 +72,9 @@ impl Prober {
     }
 
     /// Fails unless a new client of these nodes gets a lock in time. Its log entry is large.
-    async fn demand_grant(&self, nodes: &[usize], although: &str) -> Checked {
-        let config = ClientConfig::new(nodes.iter().copied().map(nodes::client_address));
-        let client = Client::with_host(config, self.host.clone())?;
+    async fn demand_grant(&self, nodes: &[usize], although: &str) -> Outcome {
+        let config = ClientConfig::new(nodes.iter().copied().map(client_address));
+        let client = Client::with_host(config, self.actor.host.clone())?;
         let attempt = async |lock: LockName| {
             let session = client.open_session().await.ok()?;
             let request = session.lock(lock).metadata("m".repeat(LARGE_METADATA_BYTES));
@@ -99,9 +93,9 @@ impl Prober {
     }
 
     /// Calls a node again and again. The callers of all nodes compete for one lock, so most of them wait.
-    async fn check_deadlines(self, node: usize) -> Checked {
+    async fn check_deadlines(self, node: usize) -> Outcome {
         let scenario = self.world.scenario;
-        while now() < scenario.fault_time + scenario.recovery_time {
+        while now() < scenario.end() {
             sleep(ACQUIRE_WAIT).await;
             let (mut service, key) = (self.connect(node)?, format!("{node:016x}{:016x}", now().as_millis()));
             let open = OpenSessionRequest { ttl_ms: 8_000, client: "caller".to_owned(), key: key.clone() };
@@ -127,15 +121,13 @@ impl Prober {
         match timeout(deadline, call).await {
             Ok(result) => Ok(result.is_ok()),
             Err(_) if process.is_none() || self.nodes.process(node) != process => Ok(false),
-            Err(_) => {
-                Err(format!("a call to {} at {began:?} had no result after {deadline:?}", nodes::name(node)))
-            }
+            Err(_) => Err(format!("a call to {} at {began:?} had no result after {deadline:?}", name(node))),
         }
     }
 
     fn connect(&self, node: usize) -> Result<LockServiceClient<Channel>, tonic::transport::Error> {
         let channel =
-            palisade_host::channel(self.host.net.clone(), &nodes::client_address(node), 2 * ACQUIRE_WAIT);
+            palisade_host::channel(self.actor.host.net.clone(), &client_address(node), 2 * ACQUIRE_WAIT);
         channel.map(LockServiceClient::new)
     }
 }

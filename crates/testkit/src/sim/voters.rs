@@ -17,8 +17,6 @@ pub(crate) struct Voters {
     removed: BTreeSet<String>,
     /// The current change includes a removal, so the number of voters may fall.
     is_removing: bool,
-    /// The number of changes that the admin has completed.
-    pub(crate) changes: usize,
     pub(crate) violations: Vec<String>,
 }
 
@@ -30,7 +28,6 @@ impl Voters {
 
     pub(crate) fn complete_change(&mut self) {
         self.is_removing = false;
-        self.changes += 1;
     }
 
     pub(crate) fn was_removed(&self, name: &str) -> bool {

@@ -5,7 +5,6 @@
 //! After a leader change or a lost connection, it continues with the same request numbers. It uses the protocol
 //! directly, and not the client library.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_proto::v1::lock_service_client::LockServiceClient;
@@ -13,39 +12,32 @@ use palisade_proto::v1::{self, ClientFrame, item, request, response};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use turmoil::Sim;
 
-use super::clients::name;
-use super::nodes::{self, Nodes};
-use super::{Skew, World, draw, host};
+use super::actor::Actor;
+use crate::sim::machine::Outcome;
+use crate::sim::node::client_address;
+use crate::sim::nodes::Nodes;
 
 /// A request without a response is repeated after this time.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Only this client uses the first lock. It competes with the other clients for the second one.
-const LOCKS: [&str; 2] = ["stutter", "lock-0"];
+const LOCKS: [&str; 2] = ["stutter", super::PLAIN];
 
-pub(crate) fn start(sim: &mut Sim<'_>, world: &World, nodes: &Nodes, client: usize) {
-    let (world, nodes) = (world.clone(), nodes.clone());
-    sim.client(name(client).as_str(), async move {
-        let until = world.scenario.fault_time + world.scenario.recovery_time;
-        let mut client_state = DuplicatingClient::new(&world, nodes, client);
-        while turmoil::sim_elapsed().unwrap_or_default() < until {
-            // `None` means that the session has ended or could not be opened. The next iteration opens a new one.
-            if client_state.run_session(until).await.is_none() {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+pub(super) async fn run(actor: Actor, nodes: Nodes) -> Outcome {
+    let mut client =
+        DuplicatingClient { actor, nodes, stream: None, session: 0, key: String::new(), number: 0 };
+    while client.actor.continues() {
+        // `None` means that the session has ended or could not be opened. The next iteration opens a new one.
+        if client.run_session().await.is_none() {
+            client.actor.pause(50, 100).await;
         }
-        Ok(())
-    });
+    }
+    Ok(())
 }
 
 struct DuplicatingClient {
-    world: World,
+    actor: Actor,
     nodes: Nodes,
-    seed: u64,
-    /// The number of random numbers drawn so far. It is an input of the next one.
-    draws: u64,
-    host: palisade_host::Host,
     stream: Option<Stream>,
     /// The session ID, or 0 before the session is open.
     session: u64,
@@ -66,43 +58,18 @@ struct Stream {
 }
 
 impl DuplicatingClient {
-    fn new(world: &World, nodes: Nodes, client: usize) -> Self {
-        // Each host needs its own seed, so each passes another number to `draw`. All other hosts use numbers below 900.
-        let seed = draw(world.scenario.seed, 900 + client as u64);
-        let host = host(seed, Arc::<Skew>::default());
-        Self {
-            world: world.clone(),
-            nodes,
-            seed,
-            draws: 0,
-            host,
-            stream: None,
-            session: 0,
-            key: String::new(),
-            number: 0,
-        }
-    }
-
-    /// Returns a random number below `below`.
-    fn random(&mut self, below: u64) -> u64 {
-        self.draws += 1;
-        draw(self.seed, self.draws) % below
-    }
-
     /// Uses one session until it ends or the run is over.
-    async fn run_session(&mut self, until: Duration) -> Option<()> {
-        self.draws += 1;
-        self.key = format!("{:032x}", draw(self.seed, self.draws));
+    async fn run_session(&mut self) -> Option<()> {
+        self.key = self.actor.new_key();
         (self.session, self.number) = (0, 0);
         let open =
             v1::OpenSessionRequest { ttl_ms: 5_000, client: "stutterer".to_owned(), key: self.key.clone() };
         let opened = self.call(request::Op::OpenSession(open)).await?;
         let response::Result::OpenSession(opened) = opened else { return None };
         self.session = opened.session;
-        while turmoil::sim_elapsed().unwrap_or_default() < until {
+        while self.actor.continues() {
             self.use_lock().await?;
-            let pause_ms = 20 + self.random(200);
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            self.actor.pause(20, 400).await;
         }
         Some(())
     }
@@ -111,7 +78,7 @@ impl DuplicatingClient {
     /// up.
     async fn use_lock(&mut self) -> Option<()> {
         self.number += 1;
-        let lock = LOCKS[self.random(2) as usize];
+        let lock = self.actor.dice.pick(&LOCKS);
         let acquire = request::Op::Acquire(v1::AcquireRequest {
             number: self.number,
             // The cluster must remember the results of this request and of the three before it.
@@ -153,7 +120,7 @@ impl DuplicatingClient {
     }
 
     fn report_error(&self, error: String) {
-        self.world.history.lock().violation(format!("session {}, {error}", self.session));
+        self.actor.world.history.lock().violation(format!("session {}, {error}", self.session));
     }
 
     /// Repeats a request until there is a result. Returns `None` if the session has ended, or after 60 attempts.
@@ -186,10 +153,8 @@ impl DuplicatingClient {
     }
 
     async fn connect(&mut self) -> Option<()> {
-        let in_service = self.nodes.in_service();
-        let node = in_service[self.random(in_service.len() as u64) as usize];
-        let address = nodes::client_address(node);
-        let channel = palisade_host::channel(self.host.net.clone(), &address, TIMEOUT).ok()?;
+        let address = client_address(self.actor.dice.pick(&self.nodes.in_service()));
+        let channel = palisade_host::channel(self.actor.host.net.clone(), &address, TIMEOUT).ok()?;
         let (frames, queue) = mpsc::channel(16);
         let opened = async {
             let mut client = LockServiceClient::new(channel);

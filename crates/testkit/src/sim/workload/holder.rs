@@ -1,129 +1,127 @@
-//! Runs the clients of a simulation. They compete for a few locks, and write to the resources that these protect.
+//! A client that competes for all kinds of locks with the client library, and writes to the resources that they protect.
 
-use std::sync::Arc;
+use std::error::Error;
 use std::time::Duration;
 
-use palisade_client::{Client, ClientConfig, LockGuard, Session};
-use palisade_core::ids::{ClientName, LockName};
-use turmoil::Sim;
+use palisade_client::{AcquireError, GuardSet, LockGuard, LockName, Part, Session};
+use tokio::time::{sleep, timeout};
 
-use super::{Skew, World, draw, host, nodes};
-use crate::history::{Held, Write};
+use super::actor::{Actor, TTL, hold_of};
+use super::{DELAYED, LARGE_METADATA_BYTES, PLAIN, SEMAPHORE, SHARED};
+use crate::history::Told;
+use crate::sim::machine::{Outcome, now};
 
-/// The number of locks.
-const LOCKS: u64 = 3;
-/// The shortest possible TTL, so that sessions expire during a run.
-const TTL: Duration = Duration::from_secs(2);
+/// A call that needs no wait is given up after this time.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// With this much metadata, a log entry doesn't fit into one packet.
-pub(crate) const LARGE_METADATA_BYTES: usize = 2_000;
-
-/// Returns the host name of a client.
-pub(crate) fn name(client: usize) -> String {
-    format!("c{client}")
-}
-
-pub(crate) fn start(sim: &mut Sim<'_>, world: &World, client: usize) {
-    let world = world.clone();
-    sim.client(name(client).as_str(), async move {
-        work(&world, client).await?;
-        Ok(())
-    });
-}
-
-async fn work(world: &World, client: usize) -> Result<(), Box<dyn std::error::Error>> {
-    let scenario = world.scenario;
-    // Each host needs its own seed, so each passes a different number to `draw`. The nodes use numbers below 100.
-    let seed = draw(scenario.seed, 100 + client as u64);
-    let mut config = ClientConfig::new((0..scenario.nodes).map(nodes::client_address));
-    config.name = ClientName::new(&name(client))?;
-    config.ttl = TTL;
-    // Clients with an odd number don't reconnect to the leader. If their node is a follower, it relays their requests.
-    config.follow_leader = client.is_multiple_of(2);
-    let until = scenario.fault_time + scenario.recovery_time;
-    let host = host(seed, Arc::<Skew>::default());
-    let client_api = Client::with_host(config, host)?;
-    let mut attempt = 0;
-    while now() < until {
-        let opened = tokio::time::timeout(Duration::from_secs(5), client_api.open_session()).await;
-        let Ok(Ok(session)) = opened else { continue };
-        while now() < until && session.remaining().is_some() {
-            attempt += 1;
-            acquire_and_use(world, client, &session, draw(seed, attempt)).await;
+pub(super) async fn run(actor: Actor) -> Outcome {
+    let client = actor.connect()?;
+    while actor.continues() {
+        let Ok(Ok(session)) = timeout(Duration::from_secs(5), client.open_session()).await else {
+            actor.pause(10, 50).await;
+            continue;
+        };
+        while actor.continues() && session.remaining().is_some() {
+            acquire_and_use(&actor, &session).await?;
+            actor.pause(10, 100).await;
         }
         // Don't close a session whose lease has ended. The cluster expires it.
         if session.remaining().is_some() {
-            let _ = tokio::time::timeout(Duration::from_secs(2), session.close()).await;
+            let _ = timeout(CALL_TIMEOUT, session.close()).await;
         }
     }
     Ok(())
 }
 
-/// Acquires a lock and uses it. Each random decision uses a different part of `random_bits`.
-async fn acquire_and_use(world: &World, client: usize, session: &Session, random_bits: u64) {
-    let Ok(lock) = LockName::new(&format!("lock-{}", random_bits % LOCKS)) else { return };
-    // The resources check tokens, so the locks need no lock-delay.
-    let request = session.lock(lock.clone()).lock_delay(Duration::ZERO);
-    let request = match world.scenario.faults_last && random_bits >> 61 == 0 {
-        true => request.metadata("m".repeat(LARGE_METADATA_BYTES)),
-        false => request,
+fn choose_part(actor: &Actor, lock: &str, is_shared: bool) -> Result<Part, Box<dyn Error>> {
+    let delay_ms = if lock == PLAIN { 0 } else { actor.dice.pick(&[0, 500, 4_000]) };
+    let part = Part::new(LockName::new(lock)?).lock_delay(Duration::from_millis(delay_ms));
+    Ok(match lock {
+        SHARED if is_shared => part.shared(),
+        SEMAPHORE => part.capacity(3).slots(actor.dice.pick(&[1, 1, 2])),
+        _ => part,
+    })
+}
+
+async fn acquire_and_use(actor: &Actor, session: &Session) -> Outcome {
+    let dice = &actor.dice;
+    let choices: [&[&str]; 8] = [
+        &[PLAIN],
+        &[PLAIN],
+        &[DELAYED],
+        &[DELAYED],
+        &[SHARED],
+        &[SHARED],
+        &[SEMAPHORE],
+        &[SHARED, SEMAPHORE, DELAYED],
+    ];
+    let (locks, is_shared) =
+        (if actor.world.scenario.breaks_clocks { choices[0] } else { dice.pick(&choices) }, !dice.one_in(4));
+    let parts: Result<Vec<_>, _> = locks.iter().map(|lock| choose_part(actor, lock, is_shared)).collect();
+    let request = session.lock_all(parts?);
+    let request = match dice.below(12) {
+        0 | 1 if actor.world.scenario.faults_last => request.metadata("m".repeat(LARGE_METADATA_BYTES)),
+        2 => request.hold_max(Duration::from_secs(1)),
+        3 => request.progress_timeout(Duration::from_secs(1)),
+        _ => request,
     };
-    let request = match (random_bits >> 8) % 4 {
+    let request = match dice.below(4) {
         0 => request.try_now(),
-        1 => request.timeout(Duration::from_millis(500 + (random_bits >> 16) % 1_500)),
+        1 => request.timeout(dice.millis(500, 2_000)),
         _ => request.wait_indefinitely(),
     };
+    let start = now();
     // Sometimes the caller gives up first. The client must cancel the request then.
-    let give_up_after = Duration::from_millis(200 + (random_bits >> 24) % 6_000);
-    let Ok(Ok(guard)) = tokio::time::timeout(give_up_after, request.acquire()).await else {
-        tokio::time::sleep(Duration::from_millis(20 + (random_bits >> 32) % 100)).await;
-        return;
-    };
-    hold(world, client, guard, lock, random_bits).await;
+    match timeout(dice.millis(200, 6_000), request.acquire()).await {
+        Ok(Ok(guards)) => hold(actor, start, guards, is_shared).await,
+        Ok(Err(
+            AcquireError::Held { .. } | AcquireError::HasWaiters { .. } | AcquireError::InLockDelay { .. },
+        )) if locks.len() == 1 => {
+            actor.told(start, Told::Busy { lock: locks[0].to_owned() });
+        }
+        _ => actor.unknown(start, "acquire"),
+    }
+    Ok(())
 }
 
-/// Writes while the lock guard is valid. Then releases the lock, or only drops the guard.
-async fn hold(world: &World, client: usize, guard: LockGuard, lock: LockName, random_bits: u64) {
-    let token = guard.token();
-    let held = Held {
-        client,
-        lock: lock.clone(),
-        token,
-        acquisition: guard.acquisition(),
-        from: now(),
-        until: None,
-    };
-    world.grants.lock().push(held.from);
-    let entry = world.history.lock().granted(held);
-    // Some work takes longer than a lease, so that a disconnected holder loses the lock during its work.
-    let work = match (random_bits >> 36) % 6 {
-        0 => Duration::from_millis(2_000 + (random_bits >> 40) % 4_000),
-        _ => Duration::from_millis(5 + (random_bits >> 40) % 400),
-    };
-    let done = now() + work;
-    while now() < done && guard.check().is_ok() {
-        let wrote = Write { lock: lock.clone(), token, accepted: world.admit(&lock, token) };
-        world.history.lock().wrote(wrote);
-        let left = guard.remaining().unwrap_or_default();
-        tokio::time::sleep(left.min(Duration::from_millis(20))).await;
+/// Writes while the guards are valid. Then releases the locks, or only drops the guards.
+async fn hold(actor: &Actor, requested: Duration, guards: GuardSet, is_shared: bool) {
+    let dice = &actor.dice;
+    let holds: Vec<_> =
+        guards.guards().map(|guard| (hold_of(guard), is_shared && guard.lock().as_str() == SHARED)).collect();
+    for (guard, (hold, shared)) in guards.guards().zip(holds.clone()) {
+        let checkpoint = Some(guard.checkpoint().unwrap_or_default().to_owned());
+        actor.told(requested, Told::Granted { hold, shared, checkpoint });
     }
-    world.history.lock().stopped(entry, now());
+    if let Some(guard) = guards.guards().find(|guard| guard.lock().as_str() == DELAYED) {
+        save_checkpoint(actor, guard).await;
+    }
+    // Some work takes longer than a lease, so that a disconnected holder loses the lock during its work.
+    let done = now() + if dice.one_in(6) { dice.millis(2_000, 6_000) } else { dice.millis(5, 400) };
+    actor.work(&holds, || guards.remaining().filter(|_| now() < done)).await;
     // If the holder has lost the lock, give another client time to acquire it and write. Then the next write is stale.
-    if guard.check().is_err() {
-        tokio::time::sleep(TTL + Duration::from_millis((random_bits >> 44) % 2_000)).await;
+    if guards.check().is_err() {
+        sleep(TTL + dice.millis(0, 2_000)).await;
     }
     // Write once more without checking the guard. The resource must reject this write if the token is outdated.
-    let wrote = Write { lock: lock.clone(), token, accepted: world.admit(&lock, token) };
-    world.history.lock().wrote(wrote);
-    match (random_bits >> 50) % 4 {
-        0 => drop(guard),
-        _ => {
-            let _ = tokio::time::timeout(Duration::from_secs(3), guard.release()).await;
+    holds.iter().for_each(|(hold, _)| actor.write(hold));
+    // The library may already have given back a hold whose lease has ended.
+    let (start, is_held) = (now(), guards.check().is_ok());
+    if dice.one_in(4) {
+        return;
+    }
+    match timeout(CALL_TIMEOUT, guards.release()).await {
+        Ok(Ok(_)) if is_held && holds.len() == 1 => {
+            actor.told(start, Told::Released { hold: holds[0].0.clone() })
         }
+        _ => actor.unknown(start, "release"),
     }
 }
 
-/// Returns the simulated time since the start of the run.
-pub fn now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
+async fn save_checkpoint(actor: &Actor, guard: &LockGuard) {
+    let (start, checkpoint) = (now(), actor.new_key());
+    match timeout(CALL_TIMEOUT, guard.save_checkpoint(&checkpoint)).await {
+        Ok(Ok(())) => actor.told(start, Told::Saved { hold: hold_of(guard), checkpoint }),
+        _ => actor.unknown(start, "save a checkpoint"),
+    }
 }

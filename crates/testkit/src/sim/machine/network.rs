@@ -1,0 +1,194 @@
+//! Simulates TCP between machines. Packets arrive in order and after a random time. A packet that can't pass is sent again and
+//! again, and all later ones of its connection wait behind it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+
+use super::clock::now;
+use crate::sim::dice::Dice;
+
+/// A packet that didn't pass is sent again after this time.
+const RETRANSMIT: Duration = Duration::from_millis(200);
+
+/// One direction of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub(crate) from: String,
+    pub(crate) to: String,
+    pub(crate) opened: Duration,
+}
+
+/// Returns whether a packet with this number of bytes is lost.
+type Loss = Box<dyn Fn(&Route, usize) -> bool + Send>;
+
+/// Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Network(pub(super) Arc<Mutex<State>>);
+
+pub(super) struct State {
+    dice: Dice,
+    /// The machines that have power.
+    powered: BTreeSet<String>,
+    loss: Loss,
+    /// Each connection has the end that has opened it, and then the other one.
+    pub(super) connections: BTreeMap<u64, [End; 2]>,
+    next_connection: u64,
+    /// By machine and port.
+    pub(super) listeners: BTreeMap<(String, u16), Backlog>,
+}
+
+/// The connections that wait until a listener accepts them.
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub(super) connections: VecDeque<u64>,
+    pub(super) waker: Option<Waker>,
+}
+
+pub(super) enum Packet {
+    Open { port: u16 },
+    Opened,
+    Data(Vec<u8>),
+    Finished,
+    Reset,
+}
+
+/// One end of a connection, with the packets that are on their way to it.
+pub(super) struct End {
+    pub(super) route: Route,
+    /// Each packet with its time of arrival.
+    arriving: VecDeque<(Duration, Packet)>,
+    pub(super) received: BytesMut,
+    /// The bytes in `arriving` and `received`.
+    pub(super) unread: usize,
+    pub(super) is_open: bool,
+    pub(super) is_finished: bool,
+    pub(super) is_reset: bool,
+    /// Whether a socket has this end.
+    is_owned: bool,
+    /// The tasks that wait for news at this end, and for room in it.
+    pub(super) reader: Option<Waker>,
+    pub(super) writer: Option<Waker>,
+}
+
+pub(super) fn wake(waker: &mut Option<Waker>) {
+    waker.take().into_iter().for_each(Waker::wake);
+}
+
+impl Network {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            dice: Dice::new(seed, "network"),
+            powered: BTreeSet::new(),
+            loss: Box::new(|_, _| false),
+            connections: BTreeMap::new(),
+            next_connection: 0,
+            listeners: BTreeMap::new(),
+        })))
+    }
+
+    /// Replaces the rule that says which packets are lost.
+    pub(crate) fn lose_if(&self, loss: impl Fn(&Route, usize) -> bool + Send + 'static) {
+        self.0.lock().loss = Box::new(loss);
+    }
+
+    pub(super) fn power_on(&self, machine: &str) {
+        self.0.lock().powered.insert(machine.to_owned());
+    }
+
+    pub(super) fn power_off(&self, machine: &str) {
+        self.0.lock().powered.remove(machine);
+    }
+
+    /// Delivers the packets that are due.
+    pub(super) fn deliver(&self, now: Duration) {
+        let mut state = self.0.lock();
+        let mut due = Vec::new();
+        let State { connections, powered, loss, .. } = &mut *state;
+        for (id, ends) in connections {
+            for (side, end) in ends.iter_mut().enumerate() {
+                while let Some((at, packet)) = end.arriving.front_mut().filter(|(at, _)| *at <= now) {
+                    let bytes = if let Packet::Data(data) = packet { data.len() } else { 0 };
+                    if !powered.contains(&end.route.to) || loss(&end.route, bytes) {
+                        *at = now + RETRANSMIT;
+                        break;
+                    }
+                    due.extend(end.arriving.pop_front().map(|(_, packet)| (*id, side, packet)));
+                }
+            }
+        }
+        due.into_iter().for_each(|(id, side, packet)| state.receive(id, side, packet));
+    }
+}
+
+impl State {
+    /// Sends the first packet of a connection, and returns its ID.
+    pub(super) fn open(&mut self, from: &str, to: &str, port: u16) -> u64 {
+        let end = |from: &str, to: &str, is_owned| End {
+            route: Route { from: from.to_owned(), to: to.to_owned(), opened: now() },
+            arriving: VecDeque::new(),
+            received: BytesMut::new(),
+            unread: 0,
+            is_open: false,
+            is_finished: false,
+            is_reset: false,
+            is_owned,
+            reader: None,
+            writer: None,
+        };
+        self.next_connection += 1;
+        self.connections.insert(self.next_connection, [end(to, from, true), end(from, to, false)]);
+        self.send(self.next_connection, 0, Packet::Open { port });
+        self.next_connection
+    }
+
+    /// Sends a packet from the end `side` to the other one.
+    pub(super) fn send(&mut self, id: u64, side: usize, packet: Packet) {
+        let Some(ends) = self.connections.get_mut(&id) else { return };
+        if let Packet::Data(data) = &packet {
+            ends[1 - side].unread += data.len();
+        }
+        ends[1 - side].arriving.push_back((now() + self.dice.millis(1, 9), packet));
+    }
+
+    /// Gives up one end of a connection. Without power, its machine can't tell the other end.
+    pub(super) fn close(&mut self, id: u64, side: usize) {
+        let Some(ends) = self.connections.get_mut(&id) else { return };
+        ends[side].is_owned = false;
+        let has_power = self.powered.contains(&ends[side].route.to);
+        if !ends[1 - side].is_owned {
+            self.connections.remove(&id);
+        } else if has_power {
+            self.send(id, side, Packet::Finished);
+        }
+    }
+
+    fn receive(&mut self, id: u64, side: usize, packet: Packet) {
+        let Some(ends) = self.connections.get_mut(&id) else { return };
+        let end = &mut ends[side];
+        wake(&mut end.reader);
+        match packet {
+            Packet::Open { port } => {
+                let Some(backlog) = self.listeners.get_mut(&(end.route.to.clone(), port)) else {
+                    return self.send(id, side, Packet::Reset);
+                };
+                end.is_owned = true;
+                backlog.connections.push_back(id);
+                wake(&mut backlog.waker);
+                self.send(id, side, Packet::Opened);
+            }
+            Packet::Opened => end.is_open = true,
+            Packet::Data(data) if end.is_owned => end.received.extend_from_slice(&data),
+            Packet::Data(_) => self.send(id, side, Packet::Reset),
+            Packet::Finished => end.is_finished = true,
+            Packet::Reset => {
+                end.is_reset = true;
+                wake(&mut ends[1 - side].writer);
+            }
+        }
+    }
+}

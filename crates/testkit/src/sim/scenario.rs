@@ -1,0 +1,101 @@
+//! The settings of a run. The seed chooses them.
+
+use std::time::Duration;
+
+use super::dice::Dice;
+
+/// The speeds of the slowest and the fastest clock. They differ by just under 1 %, which the specification allows.
+pub(crate) const SLOWEST_CLOCK: f64 = 0.9951;
+const FASTEST_CLOCK: f64 = 1.0049;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Scenario {
+    pub seed: u64,
+    /// The number of initial members.
+    pub nodes: usize,
+    /// Whether an admin adds, replaces and removes nodes. The run then continues until the last change is complete.
+    pub changes_members: bool,
+    /// Whether faults overlap, and only a majority is healed after `fault_time`.
+    pub faults_last: bool,
+    /// Whether the first node creates the cluster alone, and the others join it.
+    pub grows: bool,
+    /// Whether the run lasts for minutes, with few faults and calls, so that leases above one minute expire.
+    pub is_long: bool,
+    /// Whether the clocks of the nodes are far faster than those of the clients. The run must then fail.
+    pub breaks_clocks: bool,
+    /// The heartbeat interval and the election timeouts, in percent of their defaults.
+    pub timing_percent: u32,
+    /// The number of clients that compete for locks with the client library.
+    pub clients: usize,
+    /// Faults are injected for this time.
+    pub fault_time: Duration,
+    /// Afterwards, the run continues without faults for this time.
+    pub recovery_time: Duration,
+}
+
+impl Scenario {
+    /// Returns a scenario with three nodes, 25 s with faults and 10 s without. The members change with four of five seeds.
+    /// One of ten seeds is long.
+    pub fn new(seed: u64) -> Self {
+        let is_long = seed % 10 == 9;
+        Self {
+            seed,
+            nodes: 3,
+            changes_members: seed % 5 != 4,
+            faults_last: false,
+            grows: false,
+            is_long,
+            breaks_clocks: false,
+            timing_percent: 100,
+            clients: if is_long { 1 } else { 4 },
+            fault_time: Duration::from_secs(if is_long { 220 } else { 25 }),
+            recovery_time: Duration::from_secs(10),
+        }
+    }
+
+    /// Returns a scenario with faults that overlap and last. The seed also chooses the number of nodes and their timeouts.
+    pub fn lasting(seed: u64) -> Self {
+        let dice = Dice::new(seed, "scenario");
+        Self {
+            nodes: if dice.one_in(5) { 5 } else { 3 },
+            changes_members: false,
+            faults_last: true,
+            grows: dice.one_in(5),
+            is_long: false,
+            timing_percent: dice.pick(&[100, 100, 70, 110]),
+            clients: 3,
+            fault_time: Duration::from_secs(20),
+            recovery_time: Duration::from_secs(11),
+            ..Self::new(seed)
+        }
+    }
+
+    /// Returns the control for the checks of leases.
+    pub fn with_broken_clocks(seed: u64) -> Self {
+        Self { seed, changes_members: false, breaks_clocks: true, ..Self::new(0) }
+    }
+
+    /// Returns when the clients stop.
+    pub(crate) fn end(&self) -> Duration {
+        self.fault_time + self.recovery_time
+    }
+
+    pub(crate) fn node_speed(&self, machine: &str) -> f64 {
+        if self.breaks_clocks { 1.3 } else { self.allowed_speed(machine) }
+    }
+
+    pub(crate) fn client_speed(&self, machine: &str) -> f64 {
+        if self.breaks_clocks { 0.6 } else { self.allowed_speed(machine) }
+    }
+
+    /// Most clocks are at a limit, because a mistake in the allowance for drift shows only there.
+    fn allowed_speed(&self, machine: &str) -> f64 {
+        Dice::new(self.seed, &format!("speed of {machine}")).pick(&[
+            SLOWEST_CLOCK,
+            FASTEST_CLOCK,
+            SLOWEST_CLOCK,
+            FASTEST_CLOCK,
+            1.0,
+        ])
+    }
+}

@@ -1,0 +1,77 @@
+"""Plays the runs of the suite, and reports them. Start it with the script `run`, which provides the namespaces.
+
+    run [fenced] [control]      [default: both]
+
+`fenced` plays the runs whose shared set has a fence. `control` plays one short run without a fence, which must lose updates.
+
+    PALISADE_CHAOS_RUNS     the number of runs with a fence [default: 1]
+    PALISADE_POWER_CUTS     the number of power failures of all nodes, which these runs share [default: 5]
+    PALISADE_CHAOS_SEED     the seed of the first run; each further run adds 1 [default: random]
+
+A seed repeats the faults, their order and their targets. The timing of real processes differs each time.
+"""
+
+import collections
+import math
+import os
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+import schedule
+from cluster import memory_folder
+from trial import Trial
+
+# More power failures would make a history too long for the checker, so they go to further runs.
+CUTS_PER_RUN_MAX = 25
+
+
+def play(actors, kind, seed, cuts, totals):
+    """Plays one run, and returns whether it has passed. The folder of a failed run stays."""
+    rounds = schedule.draw(seed, cuts) if kind == "fenced" else schedule.draw_control(seed)
+    # The folder is in memory, because on a busy disk one fsync can outlast a lease.
+    with tempfile.TemporaryDirectory(prefix="palisade-chaos-", dir=memory_folder()) as temporary:
+        trial, start = Trial(Path(temporary), actors, seed, has_fence=kind == "fenced"), time.monotonic()
+        try:
+            summary = trial.play(rounds)
+        except Exception:
+            traceback.print_exc()
+            kept = tempfile.mkdtemp(prefix=f"palisade-chaos-{seed}-")
+            subprocess.run(["cp", "--archive", "--sparse=always", f"{temporary}/.", kept], check=True)
+            print(f"FAILED: {kind} run with seed {seed}. Its logs, history and disks are in {kept}. To replay it, run as root:")
+            print(f"    PALISADE_CHAOS_SEED={seed} PALISADE_POWER_CUTS={cuts} tests/suites/chaos/run {kind}")
+            return False
+        finally:
+            totals.update(trial.struck)
+    print(f"{kind} run with seed {seed}, {time.monotonic() - start:.0f} s: {summary}")
+    return True
+
+
+def main():
+    actors, kinds = Path(sys.argv[1]), sys.argv[2:] or ["fenced", "control"]
+    if not set(kinds) <= {"fenced", "control"}:
+        sys.exit(__doc__)
+    # The packet filters and mounts must never reach the machine's own namespaces.
+    if os.getpid() != 1:
+        sys.exit("start this suite with tests/suites/chaos/run")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    sys.stdout.reconfigure(line_buffering=True)
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+    seed = int(os.environ.get("PALISADE_CHAOS_SEED") or random.randrange(10**6))
+    cuts = int(os.environ.get("PALISADE_POWER_CUTS") or 5)
+    count = max(int(os.environ.get("PALISADE_CHAOS_RUNS") or 1), math.ceil(cuts / CUTS_PER_RUN_MAX))
+    runs = [("fenced", seed + number, max(1, (cuts + number) // count)) for number in range(count)] + [("control", seed, 0)]
+    totals = collections.Counter()
+    passed = [play(actors, *run, totals) for run in runs if run[0] in kinds]
+    print(f"{sum(passed)} of {len(passed)} runs passed. {totals.total()} faults struck:", dict(sorted(totals.items())))
+    return not all(passed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -19,6 +19,8 @@ from cluster import NODES
 
 # A fault ends after this time even if it hasn't struck, because another fault may be in its way. It is then repeated alone.
 STRIKE_SECONDS = 20
+# The load usually fills the spare segments of a node in less than this time.
+SPARE_SECONDS = 8
 
 
 def last(trial, fault, has_struck):
@@ -73,7 +75,7 @@ def fill_disk(trial, fault, node):
     log, junk = trial.nodes.log_of(node), trial.nodes.disks[node].path / "junk"
     start = log.stat().st_size
 
-    def is_noticed():
+    def has_logged(text):
         # Each call fills the disk again, because the node frees space when it deletes a file.
         size = 256 << 20
         while size >= 1024:
@@ -83,12 +85,13 @@ def fill_disk(trial, fault, node):
                 if error.errno != errno.ENOSPC:
                     raise
                 size //= 2
-        return b"No space left on device" in log.read_bytes()[start:]
+        return text in log.read_bytes()[start:]
 
     try:
         with junk.open("wb") as file:
-            is_noticed()
-            return last(trial, fault, is_noticed)
+            # Snapshots fail first. Half of the faults continue until the log has no room either.
+            trial.happens(lambda: has_logged(b"the disk is full"), random.Random(fault.seed).choice([0, SPARE_SECONDS]))
+            return last(trial, fault, lambda: has_logged(b"No space left on device"))
     finally:
         junk.unlink()
         # ext4 reuses the blocks only after it has stored the deletion.

@@ -33,9 +33,8 @@ class Fault:
 def draw_fault(chance, kind, role=None):
     # Faults of the leader are the most dangerous ones.
     role = chance.choice([0, 0, 1, 2]) if role is None else role
-    # Most faults are short, so that a run is. Some outlast the leases and the timeouts of connections.
-    seconds = chance.uniform(0, 0.3) if kind == BLACKOUT else chance.uniform(0.5, chance.choice([3, 3, 3, 8]))
-    return Fault(kind, role, chance.choice(LANGUAGES), round(chance.uniform(0, 1), 2), round(seconds, 2), chance.randrange(10**6))
+    delay, seconds = chance.uniform(0, 0.6), chance.uniform(0, 0.3) if kind == BLACKOUT else chance.uniform(0.5, 3)
+    return Fault(kind, role, chance.choice(LANGUAGES), round(delay, 2), round(seconds, 2), chance.randrange(10**6))
 
 
 def draw(seed, cuts):
@@ -51,6 +50,9 @@ def draw(seed, cuts):
     for others in NETWORK_FAULTS, CLIENT_FAULTS:
         for faults, kind in zip(chance.sample(rounds[:5], len(others)), others, strict=True):
             faults.append(draw_fault(chance, kind))
+    # One fault outlasts the leases and the timeouts of connections. More of these would make a run too long.
+    faults, place = chance.choice([(faults, place) for faults in rounds[:4] for place in range(len(faults))])
+    faults[place] = dataclasses.replace(faults[place], seconds=round(chance.uniform(4, 8), 2))
     last = rounds.pop()
     chance.shuffle(rounds)
     return [*rounds, last]

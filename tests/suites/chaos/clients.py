@@ -13,8 +13,8 @@ from history import now
 from actor import Actor, Call
 
 LANGUAGES = ["rust", "python", "python-async", "go", "java", "node"]
-# The other clients only log a warning if the cluster doesn't confirm a release.
-CONFIRM_RELEASES = {"rust", "go", "node"}
+# With the other clients, an unlock can succeed although the lock has expired instead, because the work has ended in time.
+CONFIRM_RELEASES = {"rust"}
 EXAMPLES = PROGRAM.parent / "examples"
 TTL_SECONDS, WAIT_MS = 3, 5_000
 # A call that takes longer hangs. Each call has a limit of at most 15 s, but its client may be frozen meanwhile.

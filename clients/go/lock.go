@@ -79,6 +79,7 @@ func (l *Lock) Remaining() time.Duration {
 // Unlock releases the lock. The next holder starts without a lock-delay, so wait until all your work has stopped.
 //
 // The error matches [ErrLost] if the lock was lost before. After any other error, the client keeps trying, or the lock expires.
+// Unlock also succeeds if you called it in time and the cluster answers that the session has expired since.
 // A lost lock isn't released: your last writes may still be on their way, and a release would skip the lock-delay.
 // Further calls do nothing and return nil.
 func (l *Lock) Unlock() (err error) {

@@ -23,7 +23,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Report, Scenario, now, run};
+use palisade_testkit::sim::{Report, Scenario, crash_storage, now, run};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
@@ -174,6 +174,18 @@ fn a_majority_makes_progress_despite_lasting_faults() {
         Scenario::lasting,
         &["node: refused its damaged data"],
     );
+}
+
+#[test]
+fn crashes_in_a_row_lose_nothing_that_the_storage_promised() {
+    let failed: Vec<u64> = seeds()
+        .into_iter()
+        .filter(|seed| std::panic::catch_unwind(|| crash_storage(*seed)).is_err())
+        .collect();
+    for seed in &failed {
+        println!("replay it with: PALISADE_SIM_SEED={seed} cargo test --test simulation crashes_in_a_row");
+    }
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 
 /// This is the control for the checks of leases. Tokens don't depend on clocks, so the resources must stay safe.

@@ -112,6 +112,8 @@ impl FileSnapshots {
                 disk.remove(&path).map_err(|source| OpenError::io(&path, source))?;
             }
         }
+        // The previous process may have ended before the name of its last snapshot was durable. The log can now be purged up to it.
+        disk.sync_dir(dir).map_err(failed)?;
         Ok(Self { disk, dir: dir.to_owned() })
     }
 
@@ -257,7 +259,7 @@ fn unpack(mut bytes: Vec<u8>) -> Result<Bytes, DecodeError> {
     // The length follows the 8 bytes of `MAGIC` and the version byte. It is little-endian.
     let len = head[9..].iter().rev().fold(0, |len, byte| len << 8 | u64::from(*byte));
     let len = usize::try_from(len).map_err(|_| damaged("it is too large for this machine"))?;
-    if bytes.len() != HEAD + len + 4 * len.div_ceil(BLOCK) {
+    if len > bytes.len() || bytes.len() != HEAD + len + 4 * len.div_ceil(BLOCK) {
         return Err(damaged("its length does not match its header"));
     }
     let (mut from, mut to) = (HEAD, 0);

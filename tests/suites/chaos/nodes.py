@@ -4,6 +4,7 @@ import collections
 import contextlib
 import itertools
 import os
+import re
 import subprocess
 import threading
 
@@ -97,8 +98,10 @@ class Nodes(Cluster):
     def check_logs(self):
         """Fails after a panic, even if the node has recovered from it."""
         for node in NODES:
-            panics = [line for line in self.log_of(node).read_text().splitlines() if "panicked" in line]
-            assert not panics, f"n{node + 1} has panicked: {panics[0]}"
+            # The second line has the message. `HARMLESS_ASSERTION` in crates/testkit/src/sim/nodes.rs explains the exception.
+            found = re.findall(r"panicked at .*\n?.*", self.log_of(node).read_text())
+            panics = [panic for panic in found if "read_log_entries received reversed range" not in panic]
+            assert not panics, f"n{node + 1} has {panics[0]}"
 
     def find_healthy(self):
         """Returns the status if the three running nodes are ready and are the voters, and otherwise `None`."""

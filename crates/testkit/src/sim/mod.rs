@@ -18,6 +18,7 @@ mod node;
 mod nodes;
 mod progress;
 mod scenario;
+mod storage;
 mod voters;
 mod workload;
 mod world;
@@ -32,6 +33,7 @@ use self::world::World;
 
 pub use self::machine::now;
 pub use self::scenario::Scenario;
+pub use self::storage::crash_storage;
 
 /// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +104,9 @@ fn run_to_end(
     while sim.elapsed() < scenario.end() + admin::CHANGE_TIMEOUT {
         inject_faults(sim);
         nodes.supervise(sim)?;
-        if sim.step()? {
+        let has_finished = sim.step()?;
+        nodes.handle_panics(sim)?;
+        if has_finished {
             return Ok(());
         }
     }

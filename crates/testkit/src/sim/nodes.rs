@@ -21,6 +21,10 @@ pub(crate) const FSYNC: Duration = Duration::from_millis(2);
 /// The number of machines on which nodes can run. Each has its own name and addresses.
 pub(crate) const MACHINES: usize = 8;
 
+/// A former leader can see the log of its successor just before its replication stops. A debug build of openraft panics then. A
+/// release build reads no entry, notices the new leader, and sends nothing (`replication/stream_state.rs` in openraft).
+const HARMLESS_ASSERTION: &str = "read_log_entries received reversed range";
+
 #[derive(Clone)]
 pub(crate) struct Nodes {
     world: World,
@@ -139,6 +143,16 @@ impl Nodes {
                 sim.start_server(&name(node), self.world.scenario.node_speed(&name(node)), main);
                 sim.set_frozen(&name(node), machine.is_frozen);
             }
+        }
+        Ok(())
+    }
+
+    /// Fails if a task of a node or a client has panicked.
+    pub(crate) fn handle_panics(&self, sim: &mut Sim) -> Result<(), String> {
+        for (machine, message) in std::mem::take(&mut sim.panics) {
+            let node = node::number(&machine).filter(|_| message.contains(HARMLESS_ASSERTION));
+            self.stop(sim, node.ok_or(format!("{machine} {message}"))?, Stop::Kill);
+            self.world.count("node: failed a debug assertion of openraft");
         }
         Ok(())
     }

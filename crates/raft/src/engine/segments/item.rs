@@ -52,9 +52,8 @@ pub(super) struct Run {
 impl Run {
     /// Returns the entries with their indexes. They share the memory of the frame.
     pub(super) fn records(mut self) -> impl Iterator<Item = Result<(u64, Record), DecodeError>> {
-        (self.first..)
-            .zip(0..self.count)
-            .map(move |(index, _)| Record::get(&mut self.body).map(|record| (index, record)))
+        (self.first..self.first + u64::from(self.count))
+            .map(move |index| Record::get(&mut self.body).map(|record| (index, record)))
     }
 }
 
@@ -87,6 +86,9 @@ impl Item {
         Ok(match &name {
             ENTRIES => {
                 let (first, count) = (get_u64(&mut body, ITEM)?, get_u32(&mut body, ITEM)?);
+                if count == 0 || first.checked_add(count.into()).is_none() {
+                    return Err(DecodeError::damaged(ITEM, "its indexes are wrong"));
+                }
                 Self::Entries(Run { first, count, body })
             }
             TRUNCATED => Self::Truncated(value(&body)?),

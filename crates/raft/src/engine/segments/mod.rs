@@ -89,6 +89,9 @@ pub fn open_segments_on(
     // All checks have passed, so files may be changed from here on. A damaged log must stay as it was found.
     recovery.clear_unused()?;
     let failed = |source| OpenError::io(dir, source);
+    // The previous process may have ended after it had named a new file, and before it had synced the directory. A power failure
+    // would then lose this file, with all entries that this process writes to it.
+    disk.sync_dir(dir).map_err(failed)?;
     let free = std::mem::take(&mut recovery.free);
     let mut supply =
         Supply::start(disk.clone(), dir, segment_bytes, free, recovery.next_name).map_err(failed)?;

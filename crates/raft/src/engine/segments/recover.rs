@@ -206,6 +206,9 @@ impl Recovery {
                     for record in run.records() {
                         record.map_err(|why| why.to_string())?;
                     }
+                    if self.state.purged.is_some_and(|purged| first <= purged.index) {
+                        return Err(format!("it has entry {first}, which was purged before"));
+                    }
                     self.state.append(first, count)?;
                     let indexes = first..first + count;
                     self.index.apply(Change::Entries { indexes, frame: number, bytes: position.clone() });
@@ -294,7 +297,10 @@ impl Recovery {
     pub(super) fn clear_unused(&self) -> Result<(), OpenError> {
         for file in &self.free {
             match file.head()? {
-                HeadStatus::Blank => {}
+                // The previous process may have ended before the cleared header was durable.
+                HeadStatus::Blank => {
+                    file.handle.sync_data().map_err(|source| OpenError::io(&file.path, source))?
+                }
                 HeadStatus::Segment(head)
                     if self.newest.as_ref().is_some_and(|newest| head.sequence < newest.sequence) => {}
                 HeadStatus::Segment(_) | HeadStatus::Unreadable => file.clear_head()?,

@@ -7,6 +7,7 @@ mod clock;
 mod disk;
 mod files;
 mod network;
+mod panics;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -16,7 +17,7 @@ use std::error::Error;
 use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
+use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::time::{Instant, advance, sleep_until};
 
 use self::clock::Timebase;
@@ -46,6 +47,8 @@ pub(crate) struct Sim {
     /// By the name of the machine.
     processes: BTreeMap<String, Process>,
     elapsed: Duration,
+    /// Each machine on which a task has panicked, with the message. The caller of `step` must take them.
+    pub(crate) panics: Vec<(String, String)>,
 }
 
 struct Process {
@@ -66,6 +69,7 @@ impl Sim {
             network,
             processes: BTreeMap::new(),
             elapsed: Duration::ZERO,
+            panics: Vec::new(),
         }
     }
 
@@ -81,7 +85,7 @@ impl Sim {
         main: impl Future<Output = Outcome> + 'static,
     ) {
         let mut builder = Builder::new_current_thread();
-        builder.enable_time().start_paused(true).unhandled_panic(UnhandledPanic::ShutdownRuntime);
+        builder.enable_time().start_paused(true);
         let runtime = builder.rng_seed(RngSeed::from_bytes(&self.dice.next().to_le_bytes())).build();
         let runtime = runtime.expect("a runtime without I/O can be built");
         let timebase =
@@ -122,7 +126,9 @@ impl Sim {
         let mut finished = Vec::new();
         for (name, process) in self.processes.iter_mut().filter(|(_, process)| !process.is_frozen) {
             clock::set_true_time(step.clone(), Some(process.timebase));
-            finished.extend(process.run(step.start, step.end).map(|outcome| (name.clone(), outcome)));
+            let (outcome, panic) = panics::during(|| process.run(step.start, step.end));
+            finished.extend(outcome.map(|outcome| (name.clone(), outcome)));
+            self.panics.extend(panic.map(|message| (name.clone(), message)));
         }
         self.elapsed = step.end;
         clock::set_true_time(step.end..step.end, None);

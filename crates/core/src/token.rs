@@ -10,7 +10,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::ids::{LogIndex, WallTime};
 use crate::limits::{TOKEN_BASE_MAX, TOKEN_MAX};
@@ -19,9 +19,18 @@ use crate::limits::{TOKEN_BASE_MAX, TOKEN_MAX};
 const BASE_STEP_US: u64 = 100_000;
 
 /// The number that is added to a log index to get a token.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub struct TokenBase(u64);
+
+/// Refuses a base that [`TokenBase::new`] refuses. With such a base, different entries would get the same token.
+impl<'de> Deserialize<'de> for TokenBase {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let base = u64::deserialize(deserializer)?;
+        let too_high = || format!("the token base must be at most {TOKEN_BASE_MAX}, but is {base}");
+        Self::new(base).ok_or_else(|| de::Error::custom(too_high()))
+    }
+}
 
 impl TokenBase {
     /// Returns `None` if the base is above 2^53 - 2^50. Tokens must stay below 2^53, so this leaves room for 2^50 log entries.

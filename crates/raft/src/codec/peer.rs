@@ -144,6 +144,7 @@ pub(crate) fn decode_part(mut bytes: Bytes) -> Result<SnapshotPart, DecodeError>
     match bytes.try_get_u8() {
         Ok(HEAD) => decode(&bytes, ITEM, MESSAGE_BYTES_MAX).map(SnapshotPart::Head),
         Ok(CHUNK) => Ok(SnapshotPart::Chunk(bytes)),
+        Ok(END) if bytes.len() > 4 => Err(DecodeError::damaged(ITEM, "it continues after its checksum")),
         Ok(END) => get_u32(&mut bytes, ITEM).map(SnapshotPart::End),
         Ok(kind) => Err(DecodeError::damaged(ITEM, format!("its kind is {kind}"))),
         Err(_) => Err(DecodeError::damaged(ITEM, "it ends early")),

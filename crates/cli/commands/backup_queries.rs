@@ -8,7 +8,8 @@ use palisade_proto::convert::watch::{HistoryQuery, IncidentQuery};
 use palisade_proto::v1;
 
 use super::Failure;
-use super::backup_file::{self, ended_hold};
+use super::backup_file;
+use super::backup_parser::ended_hold;
 
 pub(super) fn history(path: &Path, query: &HistoryQuery) -> Result<v1::GetHistoryResponse, Failure> {
     let mut holds: Vec<v1::EndedHold> = Vec::new();

@@ -7,6 +7,7 @@ pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod backup;
 mod backup_file;
+mod backup_parser;
 mod backup_queries;
 pub(crate) mod bench;
 pub(crate) mod check;

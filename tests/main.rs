@@ -3,5 +3,6 @@
 
 mod cluster;
 mod formats;
+mod fuzz;
 mod model;
 mod tidy;

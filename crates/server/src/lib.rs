@@ -51,6 +51,8 @@ mod stream;
 mod upgrade;
 mod watches;
 
+#[doc(hidden)]
+pub use api::decoders;
 pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage, Timing};
 pub use coordinator::{BackupSource, backup_page};
 pub use failure::{Failure, NodeError};

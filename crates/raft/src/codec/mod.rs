@@ -12,6 +12,8 @@
 pub(crate) mod earlier;
 pub mod log;
 pub(crate) mod peer;
+#[doc(hidden)]
+pub mod round_trip;
 pub(crate) mod snapshot;
 
 use bincode::Options;

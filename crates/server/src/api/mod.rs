@@ -14,6 +14,7 @@ mod authenticate;
 mod batch;
 mod call;
 mod console;
+pub mod decoders;
 mod document;
 mod health;
 pub(crate) mod http;

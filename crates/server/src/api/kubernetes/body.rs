@@ -13,6 +13,12 @@ const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// An [`Envelope`] follows these bytes.
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
 
+#[derive(Clone, Copy)]
+pub(in crate::api) enum Format {
+    Json,
+    Protobuf,
+}
+
 #[derive(Message)]
 struct Envelope {
     #[prost(message, optional, tag = "1")]
@@ -32,7 +38,7 @@ struct Kind {
 
 /// A Lease as its writer wants it to be.
 #[derive(Deserialize, Message)]
-pub(super) struct WantedLease {
+pub(in crate::api) struct WantedLease {
     #[prost(message, optional, tag = "1")]
     metadata: Option<Metadata>,
     #[prost(message, optional, tag = "2")]
@@ -61,7 +67,7 @@ struct Spec {
 
 impl WantedLease {
     /// Returns the name of the Lease, which must agree with the path of the request.
-    pub(super) fn name_in(&self, namespace: &str, name: Option<&str>) -> Result<LeaseName, Status> {
+    pub(in crate::api) fn name_in(&self, namespace: &str, name: Option<&str>) -> Result<LeaseName, Status> {
         let metadata =
             self.metadata.as_ref().ok_or_else(|| Status::bad_request("the Lease has no metadata"))?;
         if name.is_some_and(|name| name != metadata.name())
@@ -74,33 +80,41 @@ impl WantedLease {
         LeaseName::new(namespace, metadata.name())
     }
 
-    pub(super) fn version(&self) -> &str {
+    pub(in crate::api) fn version(&self) -> &str {
         self.metadata.as_ref().map_or("", Metadata::resource_version)
     }
 
     /// Returns an empty text if the writer releases the Lease.
-    pub(super) fn identity(&self) -> &str {
+    pub(in crate::api) fn identity(&self) -> &str {
         self.spec.as_ref().map_or("", Spec::holder_identity)
     }
 
-    pub(super) fn seconds(&self) -> i32 {
+    pub(in crate::api) fn seconds(&self) -> i32 {
         self.spec.as_ref().map_or(0, Spec::lease_duration_seconds)
     }
 }
 
 pub(super) async fn read(api: &Api, headers: &HeaderMap, body: Body) -> Result<WantedLease, Status> {
-    let decode = match input::media_type(headers).to_ascii_lowercase().as_str() {
-        "application/json" => from_json,
-        PROTOBUF => from_protobuf,
+    let format = match input::media_type(headers).to_ascii_lowercase().as_str() {
+        "application/json" => Format::Json,
+        PROTOBUF => Format::Protobuf,
         // Python's client sends no content type. A foreign web page could do so too, but it can't add an access token.
-        "" if headers.contains_key(header::AUTHORIZATION) => from_json,
+        "" if headers.contains_key(header::AUTHORIZATION) => Format::Json,
         _ => {
             let message = format!("the header Content-Type must be application/json or {PROTOBUF}");
             return Err(Status::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
     };
-    let (kind, lease) = decode(&input::read_body(api, headers, body).await?)
-        .map_err(|why| Status::bad_request(format!("the body is not a Lease: {why}")))?;
+    decode(format, &input::read_body(api, headers, body).await?)
+}
+
+pub(in crate::api) fn decode(format: Format, bytes: &[u8]) -> Result<WantedLease, Status> {
+    let decoded = match format {
+        Format::Json => from_json(bytes),
+        Format::Protobuf => from_protobuf(bytes),
+    };
+    let (kind, lease) =
+        decoded.map_err(|why| Status::bad_request(format!("the body is not a Lease: {why}")))?;
     if !["", "Lease"].contains(&kind.kind()) || !["", VERSION].contains(&kind.api_version()) {
         return Err(Status::bad_request(format!(
             "the body must have the kind Lease and the apiVersion {VERSION}"

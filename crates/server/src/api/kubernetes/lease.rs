@@ -19,7 +19,7 @@ const SECONDS_DEFAULT: u32 = 15;
 const TIME_US_MAX: u64 = 253_402_300_799_000_000;
 
 #[derive(Clone)]
-pub(super) struct LeaseName {
+pub(in crate::api) struct LeaseName {
     pub(super) namespace: String,
     pub(super) name: String,
 }
@@ -31,7 +31,7 @@ impl LeaseName {
         Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
     }
 
-    pub(super) fn lock(&self) -> String {
+    pub(in crate::api) fn lock(&self) -> String {
         format!("{PREFIX}{}/{}", self.namespace, self.name)
     }
 }

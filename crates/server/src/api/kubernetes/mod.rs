@@ -3,7 +3,7 @@
 //! The Lease `NAMESPACE/NAME` is the lock `kube/NAMESPACE/NAME`, and the node keeps no other state. This file routes a request.
 //! `lease.rs` shows a lock as a Lease, `write.rs` turns a write into a call, and `body.rs` reads the body of a write.
 
-mod body;
+pub(super) mod body;
 mod lease;
 mod status;
 mod write;

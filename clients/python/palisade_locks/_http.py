@@ -80,10 +80,11 @@ class Connection:
 
     async def _read_chunks(self) -> bytes:
         body = bytearray()
-        while size := int((await self.reader.readline()).partition(b";")[0], 16):
+        # Unlike `readline`, `readuntil` fails if the connection ends before the line does.
+        while size := int((await self.reader.readuntil()).partition(b";")[0], 16):
             body += await self._read_bytes(size, RESPONSE_BYTES_MAX - len(body))
-            await self.reader.readline()
-        while (await self.reader.readline()).strip():
+            await self.reader.readuntil()
+        while (await self.reader.readuntil()).strip():
             pass
         return bytes(body)
 
@@ -194,11 +195,16 @@ class Pool:
 def parse_body(operation: str, status: int, body: bytes) -> Document:
     with contextlib.suppress(ValueError, RecursionError):
         document = json.loads(body)
-        if isinstance(document, dict) and status >= 400 and "title" in document:
+        if isinstance(document, dict) and status >= 400 and is_problem(document):
             return document
         if isinstance(document, dict) and status == 200 and ("granted" in document or operation not in ("batch", "poll")):
             return document
     raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
+
+
+def is_problem(document: Document) -> bool:
+    """Returns whether a document has the fields of an error. Another server, such as a proxy, may give them other types."""
+    return "title" in document and all(isinstance(document.get(name), str | None) for name in ("title", "detail", "advice"))
 
 
 def run_in_thread(work: Callable[[], object]) -> None:

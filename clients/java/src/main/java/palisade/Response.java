@@ -1,6 +1,7 @@
 package palisade;
 
 import java.net.ProtocolException;
+import java.util.List;
 import java.util.Set;
 
 /** The response of a node, and the moment before its request was sent. */
@@ -26,6 +27,8 @@ record Response(Moment sent, int status, Json body) {
     static Response parse(Moment sent, int status, String text) throws ProtocolException {
         try {
             Json body = Json.parse(text);
+            // Another server may give these fields other types. Reading them later would throw into the application.
+            List.of("title", "detail", "advice").forEach(body::text);
             if (status == 200 && (body.has("granted") || body.has("lock")) || status >= 400 && !body.text("title").isEmpty()) {
                 return new Response(sent, status, body);
             }

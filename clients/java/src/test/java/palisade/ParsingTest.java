@@ -61,6 +61,14 @@ public class ParsingTest {
     }
 
     @Test
+    public void anErrorWithOtherTypesIsForeign() {
+        for (String body : List.of("{\"title\":\"A\",\"detail\":1}", "{\"title\":\"A\",\"advice\":[]}")) {
+            assertThrows(ProtocolException.class, () -> Response.parse(Moment.now(), 503, body));
+        }
+        assertThrows(ProtocolException.class, () -> Response.parse(Moment.now(), 200, "{\"granted\":[],\"title\":1}"));
+    }
+
+    @Test
     public void endpointHasOnlyHostAndPort() {
         assertEquals(new Endpoint("::1", 7170), Endpoint.parse("[::1]:7170"));
         assertEquals(new Endpoint("node_1", 7170), Endpoint.parse(" node_1:7170"));

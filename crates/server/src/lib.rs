@@ -52,6 +52,8 @@ mod trace;
 mod upgrade;
 mod watches;
 
+#[doc(hidden)]
+pub use api::decoders;
 pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage, Timing};
 pub use coordinator::{BackupSource, backup_page};
 pub use failure::{Failure, NodeError};

@@ -85,8 +85,9 @@ fn simulate(scenario: Scenario) -> Report {
 fn print_logs() {
     let Ok(filter) = std::env::var("PALISADE_SIM_LOG") else { return };
     let time: fn(&mut Writer<'_>) -> fmt::Result = |to| write!(to, "{:.3}s", now().as_secs_f64());
+    // The audit log has a task with timers of its own, which would change the course of the run.
     tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(format!("{filter},audit=off"))
         .with_timer(time)
         .with_ansi(false)
         .with_writer(std::io::stderr)

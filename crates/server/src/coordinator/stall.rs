@@ -66,18 +66,34 @@ impl Wait {
     }
 }
 
+/// Measures for how long each flush has been slow. A time without flushes doesn't count, but doesn't reset the measurement either.
+/// Otherwise a follower with a slow disk would seem healthy after each snapshot that it has needed to catch up.
+#[derive(Default)]
+struct Slowness(Duration);
+
+impl Slowness {
+    /// Returns whether the disk has been slow for too long. `is_slow` is for the latest flush, and `None` if that one is too old.
+    fn tick(&mut self, is_slow: Option<bool>) -> bool {
+        match is_slow {
+            Some(true) => self.0 += TICK,
+            Some(false) => self.0 = Duration::ZERO,
+            None => return false,
+        }
+        self.0 >= WAIT_MAX
+    }
+}
+
 /// Runs forever.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let (replica, stall) = (&coordinator.replica, &coordinator.stall);
     let (mut commit, mut copy) = (Wait::default(), Wait::default());
     let (mut term, mut has_transferred) = (replica.status().term, false);
-    let mut slow_for = Duration::ZERO;
+    let mut slowness = Slowness::default();
     loop {
         tokio::time::sleep(TICK).await;
-        let is_slow =
-            replica.latest_flush_within(FLUSH_AGE_MAX) > Some(coordinator.config.timing.election_min);
-        slow_for = if is_slow { slow_for + TICK } else { Duration::ZERO };
-        stall.is_disk_too_slow.store(slow_for >= WAIT_MAX, Ordering::Relaxed);
+        let latest_flush = replica.latest_flush_within(FLUSH_AGE_MAX);
+        let is_slow = latest_flush.map(|took| took > coordinator.config.timing.election_min);
+        stall.is_disk_too_slow.store(slowness.tick(is_slow), Ordering::Relaxed);
 
         let status = replica.status();
         if std::mem::replace(&mut term, status.term) != status.term {
@@ -158,5 +174,17 @@ mod tests {
         assert!(!is_ever_too_long(|tick| (tick * 9_000, (tick + 2) * 9_000)), "half a second behind");
         assert!(is_ever_too_long(|_| (7, 8)), "one entry never arrives");
         assert!(is_ever_too_long(|tick| (tick, tick * 10)), "entries arrive too slowly");
+    }
+
+    #[test]
+    fn a_slow_disk_shows_at_once_after_a_time_without_flushes() {
+        let mut slowness = Slowness::default();
+        let mut last_of = |ticks, is_slow| (0..ticks).fold(None, |_, _| Some(slowness.tick(is_slow)));
+        assert_eq!(last_of(8, Some(true)), Some(false), "one slow flush");
+        assert_eq!(last_of(4, Some(true)), Some(true));
+        assert_eq!(last_of(20, None), Some(false));
+        assert_eq!(last_of(1, Some(true)), Some(true));
+        assert_eq!(last_of(1, Some(false)), Some(false));
+        assert_eq!(last_of(1, Some(true)), Some(false));
     }
 }

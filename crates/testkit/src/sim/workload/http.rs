@@ -38,8 +38,9 @@ struct Response {
 
 pub(super) async fn run(actor: Actor, nodes: Nodes) -> Outcome {
     while actor.continues() {
-        let script = Script::new(&actor, &nodes, TTL);
-        let lock = actor.dice.pick(&[PLAIN, DELAYED, "script"]);
+        // With the shortest TTL, the time to commit an expiry would hide a missing allowance for drift.
+        let (lock, ttl) = actor.dice.pick(&[(PLAIN, TTL), (DELAYED, TTL), ("script", 4 * TTL)]);
+        let script = Script::new(&actor, &nodes, ttl);
         let delay_ms = if lock == PLAIN { 0 } else { actor.dice.pick(&[0, 500, 4_000]) };
         if actor.dice.one_in(2) {
             script.use_three_calls(lock, delay_ms).await;

@@ -19,7 +19,7 @@ pub struct StateHash {
 
 impl StateHash {
     /// Hashes a table. Nothing is written to `store`: it only decides where the work runs. With a store on disk, the
-    /// work runs on another thread. With the store in memory, which simulations use, it runs on the current thread.
+    /// work runs on another thread. With a store in memory or on a simulated disk, it runs on the current thread.
     pub async fn of(table: LockTable, store: &dyn SnapshotStore) -> io::Result<Self> {
         let hash = move || {
             let mut writer = Writer(Self::default());

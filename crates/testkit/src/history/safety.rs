@@ -45,10 +45,12 @@ fn check_leases(calls: &[Call], timeline: &Timeline, slowest_clock: f64, errors:
         let lasts_until =
             |held: &Held, time: Duration| held.end.is_none_or(|(end, _)| timeline.time(end) >= time);
         match &call.told {
-            Told::Used { hold, .. } => {
-                if !timeline.holders_of(hold).any(|held| held.was_revoked() || lasts_until(held, call.end)) {
-                    errors.push(format!("a hold ended before its local lease (invariant 5): {call:?}"));
-                }
+            Told::Used { hold, .. }
+                if !timeline
+                    .holders_of(hold)
+                    .any(|held| held.was_revoked() || lasts_until(held, call.end)) =>
+            {
+                errors.push(format!("a hold ended before its local lease (invariant 5): {call:?}"));
             }
             Told::Renewed { hold, ttl_ms } => {
                 let promised = call.start + Duration::from_millis(*ttl_ms).div_f64(slowest_clock);
@@ -68,7 +70,7 @@ fn check_leases(calls: &[Call], timeline: &Timeline, slowest_clock: f64, errors:
 
 /// Checks that two clients never work at the same time, unless both are shared holders with the same token.
 fn check_overlaps(calls: &[Call], errors: &mut Vec<String>) {
-    let mut by_slot: BTreeMap<(&str, u32), Vec<(&Call, Option<u64>)>> = BTreeMap::new();
+    let mut by_slot: BTreeMap<(&str, u32), Vec<_>> = BTreeMap::new();
     for call in calls {
         if let Told::Used { hold, shared } = &call.told {
             by_slot.entry((&hold.lock, hold.slot)).or_default().push((call, shared.then_some(hold.token)));

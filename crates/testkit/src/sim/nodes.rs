@@ -152,7 +152,7 @@ impl Nodes {
         for (machine, message) in std::mem::take(&mut sim.panics) {
             let node = node::number(&machine).filter(|_| message.contains(HARMLESS_ASSERTION));
             self.stop(sim, node.ok_or(format!("{machine} {message}"))?, Stop::Kill);
-            self.world.count("node: failed a debug assertion of openraft");
+            self.world.count("node: failed the harmless assertion");
         }
         Ok(())
     }

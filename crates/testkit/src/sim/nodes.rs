@@ -42,7 +42,7 @@ pub(crate) enum MachineAction {
 
 /// Why a node has ended by itself.
 enum Exit {
-    NotStarted(String),
+    NotStarted { why: String, is_disk_full: bool },
     Failed(Failure),
 }
 
@@ -159,20 +159,20 @@ impl Nodes {
 
     /// A node may only end because the admin has removed it from the cluster, or because its disk has failed or is damaged.
     fn handle_exit(&self, sim: &mut Sim, node: usize) -> Result<(), String> {
-        let (exit, struck, is_damaged, is_full) = {
+        let (exit, struck, is_damaged) = {
             let mut machine = self.machines[node].lock();
             let is_damaged = machine.service.as_ref().is_some_and(|service| service.is_damaged);
-            (machine.exit.take(), machine.disk.struck(), is_damaged, machine.disk.is_full())
+            (machine.exit.take(), machine.disk.struck(), is_damaged)
         };
         let has_failed = struck.is_some();
         let (event, how) = match (struck, exit) {
             (Some(Interruption::Stop(Stop::Kill)), _) => ("was killed during a write", Stop::Kill),
             (Some(Interruption::Stop(how)), _) => ("lost power during a write", how),
             (_, None) => return Ok(()),
-            (_, Some(Exit::NotStarted(_))) if has_failed || is_full => {
+            (_, Some(Exit::NotStarted { is_disk_full, .. })) if has_failed || is_disk_full => {
                 ("could not write at its start", Stop::Kill)
             }
-            (_, Some(Exit::NotStarted(_))) if is_damaged => {
+            (_, Some(Exit::NotStarted { .. })) if is_damaged => {
                 self.enqueue(node, MachineAction::Destroy);
                 self.start_with_first_command(node);
                 ("refused its damaged data", Stop::Kill)
@@ -188,7 +188,9 @@ impl Nodes {
                 self.enqueue(node, MachineAction::Destroy);
                 ("ended after its removal", Stop::Kill)
             }
-            (_, Some(Exit::NotStarted(why))) => return Err(format!("{} does not start: {why}", name(node))),
+            (_, Some(Exit::NotStarted { why, .. })) => {
+                return Err(format!("{} does not start: {why}", name(node)));
+            }
             (_, Some(Exit::Failed(why))) => return Err(format!("{} has ended: {why}", name(node))),
         };
         self.world.note(format!("{} {event}", name(node)));
@@ -212,7 +214,9 @@ impl Nodes {
                 machine.lock().service.iter_mut().for_each(|service| service.id = Some(node.id()));
                 Exit::Failed(node.failed().await)
             }
-            Err(why) => Exit::NotStarted(why.to_string()),
+            Err(why) => {
+                Exit::NotStarted { why: why.to_string(), is_disk_full: machine.lock().disk.is_full() }
+            }
         };
         machine.lock().exit = Some(exit);
         std::future::pending().await

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use palisade_core::ids::{LogIndex, NodeId};
+use palisade_core::ids::{LogIndex, NodeId, Term};
 use palisade_raft::{Members, Replica};
 
 /// The configurations of a run, and what the admin has asked for.
@@ -11,6 +11,8 @@ use palisade_raft::{Members, Replica};
 pub(crate) struct Voters {
     /// All configurations that were checked so far. Each is in this list up to twice: before and after its commit.
     seen: Vec<Members>,
+    /// The terms whose leaders were observed so far.
+    terms: BTreeSet<Term>,
     /// The newest committed configuration, and the commit index of the leader that had it.
     committed: (Members, LogIndex),
     /// All nodes that the admin has asked to remove.
@@ -48,11 +50,13 @@ impl Voters {
     /// that was seen before, and for the initial members of the cluster.
     pub(crate) fn observe(&mut self, leader: &Replica) -> Option<String> {
         let members = leader.membership();
+        // A new leader can have a configuration from its predecessor, which crashed before it was observed.
+        let is_inherited = self.terms.insert(leader.leadership().borrow().term);
         if self.seen.iter().rev().any(|seen| *seen == members) {
             return None;
         }
         let description = describe(&members);
-        if let Err(rule) = self.check(&members, leader) {
+        if let Err(rule) = self.check(&members, Some(leader).filter(|_| !is_inherited)) {
             self.violations.push(format!("{rule}: {description}"));
         }
         let (is_bootstrapped, index) = (!self.committed.0.voters.is_empty(), leader.status().committed);
@@ -63,7 +67,8 @@ impl Voters {
         is_bootstrapped.then_some(description)
     }
 
-    fn check(&self, members: &Members, leader: &Replica) -> Result<(), &'static str> {
+    /// `author` is the leader that has chosen these members, if it is known.
+    fn check(&self, members: &Members, author: Option<&Replica>) -> Result<(), &'static str> {
         let (voters, before) = (&members.voters, &self.committed.0.voters);
         if ![3, 5].contains(&voters.len()) {
             return Err("the number of voters must be 3 or 5");
@@ -83,7 +88,7 @@ impl Voters {
         if voters.len() < before.len() && !self.is_removing {
             return Err("only an admin may lower the number of voters");
         }
-        let followers = leader.followers();
+        let followers = author.map(Replica::followers).unwrap_or_default();
         let has_no_log = |id| followers.get(id).is_some_and(|follower| follower.matched.is_none());
         if !members.is_committed && voters.difference(before).any(has_no_log) {
             return Err("a learner must confirm at least one log entry before it becomes a voter");

@@ -209,6 +209,10 @@ impl Recovery {
                     if self.state.purged.is_some_and(|purged| first <= purged.index) {
                         return Err(format!("it has entry {first}, which was purged before"));
                     }
+                    // An empty log lacks nothing, and may continue at any index.
+                    if self.state.log.is_empty() {
+                        self.missing_end = 0;
+                    }
                     self.state.append(first, count)?;
                     let indexes = first..first + count;
                     self.index.apply(Change::Entries { indexes, frame: number, bytes: position.clone() });

@@ -13,6 +13,7 @@ mod output;
 mod args;
 mod child;
 mod commands;
+mod compat;
 mod exit;
 mod files;
 mod help;
@@ -172,6 +173,8 @@ enum Command {
     /// Execute a command so that the kernel kills it when its parent dies (used by `palisade lock`)
     #[command(hide = true)]
     ExecChild(ExecChildArgs),
+    #[command(flatten)]
+    Earlier(compat::storage::EarlierCommand),
 }
 
 impl Command {
@@ -244,11 +247,13 @@ fn main() -> ExitCode {
 
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut program = help::with_groups(Cli::command());
+    let mut program = compat::add_names(help::with_groups(Cli::command()));
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
-    let matches = program.try_get_matches_from_mut(words)?;
+    let translated = compat::translate(&words, &program)?;
+    let matches = program.try_get_matches_from_mut(translated)?;
+    compat::apply(&matches, &words, &program);
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut program))?;
     // Ignore PALISADE_ENDPOINTS if it is empty, or if `--context` or PALISADE_CONTEXT names a context. The endpoints of such a
     // context can be replaced only by the flag `--endpoints`.
@@ -287,7 +292,9 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
             Command::DemoWorker(arguments) => commands::demo::run_worker(&cli.globals, arguments).await,
             Command::Sessions(arguments) => commands::sessions::run(&cli.globals, arguments).await,
             Command::Top(arguments) => commands::top::run(&cli.globals, arguments).await,
-            Command::Config(command) => commands::config::run(&cli.globals, command, Cli::command()),
+            Command::Config(command) => {
+                commands::config::run(&cli.globals, command, compat::add_names(Cli::command()))
+            }
             Command::Context(arguments) => commands::context::run(&cli.globals, arguments),
             Command::Man(arguments) => commands::man::run(arguments, Cli::command()),
             Command::Completions(arguments) => commands::completions::run(arguments, Cli::command()),
@@ -301,6 +308,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
             Command::Bench(arguments) => commands::bench::run(&cli.globals, arguments).await,
             Command::Conform(arguments) => commands::conform::run(&cli.globals, arguments).await,
             Command::Drill(arguments) => commands::drill::run(&cli.globals, arguments).await,
+            Command::Earlier(command) => compat::storage::run(&cli.globals, command),
             // `main` has already handled this command, which needs neither logging nor a runtime.
             Command::ExecChild(arguments) => Ok(child::exec(arguments)),
         }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::{Color, Format, Globals};
+use crate::compat;
 use crate::stderr::{self, Lines};
 
 /// Prints a line to stderr and ignores errors. `eprintln!` would panic if stderr is closed. In `palisade lock`, that would
@@ -70,8 +71,11 @@ impl Output {
     ) -> io::Result<()> {
         let text = match self.format {
             Format::Table => to_text(self),
-            Format::Json if self.repeated => escape_json(&serde_json::to_string(document)?),
-            Format::Json => escape_json(&serde_json::to_string_pretty(document)?),
+            Format::Json if self.repeated => json_line(document)?.unwrap_or_default(),
+            Format::Json => escape_json(&match compat::json::rewrite(document)? {
+                Some(rewritten) => serde_json::to_string_pretty(&rewritten)?,
+                None => serde_json::to_string_pretty(document)?,
+            }),
         };
         // Move the cursor to the upper left corner and clear the screen.
         let clear = self.repeated && self.format == Format::Table && io::stdout().is_terminal();
@@ -108,6 +112,15 @@ impl Output {
         };
         if self.color { format!("\x1b[{code}m{word}\x1b[0m") } else { word.to_owned() }
     }
+}
+
+/// Returns a document as one line of JSON. `None` means that the chosen format has no line for it.
+pub(crate) fn json_line(document: &impl Serialize) -> io::Result<Option<String>> {
+    Ok(match compat::json::rewrite(document)? {
+        Some(Value::Null) => None,
+        Some(rewritten) => Some(escape_json(&rewritten.to_string())),
+        None => Some(escape_json(&serde_json::to_string(document)?)),
+    })
 }
 
 /// Escapes the characters that JSON allows in strings, but that are invisible or control a terminal. Metadata and

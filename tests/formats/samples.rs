@@ -23,7 +23,7 @@ use palisade_core::payload::Payload;
 use palisade_core::token::{Token, TokenBase};
 
 /// Number of kinds of commands.
-pub(super) const KINDS: usize = 28;
+pub(super) const KINDS: usize = 29;
 
 /// Numbers the kinds of commands. If you add a command, this `match` doesn't compile until you give it a number. Raise `KINDS`
 /// as well. Then `every_kind_of_command_has_a_sample` fails until you add a sample.
@@ -57,6 +57,7 @@ pub(super) fn kind(envelope: &Envelope) -> usize {
         Command::ExpireUnnotified(_) => 25,
         Command::Restore(_) => 26,
         Command::RecordReports(_) => 27,
+        Command::ReopenSession(_) => 28,
     }
 }
 
@@ -178,6 +179,15 @@ pub(super) fn commands() -> Vec<(String, Envelope)> {
         (
             "retire_key",
             Command::RetireKey(RetireKey { key: KeyHash([5; 32]), principal: Principal::anonymous() }),
+        ),
+        (
+            "reopen_session",
+            Command::ReopenSession(OpenSession {
+                key: KeyHash([6; 32]),
+                principal: Principal::anonymous(),
+                client: ClientName::unnamed(),
+                ttl: Millis(10_000),
+            }),
         ),
         ("record_reports", super::reports::command()),
         ("expire_sessions", Command::ExpireSessions(expire)),

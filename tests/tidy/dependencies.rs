@@ -7,7 +7,8 @@ use super::{assert_none, manifests, root};
 
 /// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
 /// `palisade-`.
-const ALLOWED: [(&str, &[&str]); 9] = [
+const ALLOWED: [(&str, &[&str]); 10] = [
+    ("palisade-migrate", &["server", "raft", "proto", "host", "core"]),
     ("palisade", &["server", "client", "fence", "proto", "host", "core"]),
     ("palisade-testkit", &["server", "client", "fence", "raft", "proto", "host", "core"]),
     ("palisade-server", &["raft", "proto", "host", "core"]),
@@ -22,8 +23,8 @@ const ALLOWED: [(&str, &[&str]); 9] = [
 /// Libraries that only some crates may use. Each entry has a prefix of the library's name, and the crates that may use it.
 const RESTRICTED: [(&str, &[&str]); 3] = [
     ("openraft", &["palisade-raft"]),
-    ("sled", &["palisade-raft", "palisade-fence"]),
-    ("bincode", &["palisade-raft"]),
+    ("sled", &["palisade-raft", "palisade-fence", "palisade-migrate"]),
+    ("bincode", &["palisade-raft", "palisade-migrate"]),
 ];
 
 /// One dependency in a manifest.

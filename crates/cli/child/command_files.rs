@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::time::SystemTime;
 
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
+use palisade_proto::convert::common::bytes_to_text;
 use tempfile::NamedTempFile;
 
 use super::private_file::{check_room, private_file};
@@ -12,7 +13,7 @@ use super::private_file::{check_room, private_file};
 /// The temporary files of one command. Dropping this value removes them.
 pub(crate) struct CommandFiles {
     /// The file, and its original content: the checkpoint of the previous holder.
-    checkpoint: Option<(NamedTempFile, String)>,
+    checkpoint: Option<(NamedTempFile, Vec<u8>)>,
     /// The command changes or touches this file to report progress.
     progress: Option<NamedTempFile>,
 }
@@ -20,10 +21,10 @@ pub(crate) struct CommandFiles {
 impl CommandFiles {
     /// Creates the files. `checkpoint` is the checkpoint of the previous holder, or `None` if the command needs no file for it.
     /// `progress` says whether the command needs a progress file.
-    pub(crate) fn new(checkpoint: Option<&str>, progress: bool) -> io::Result<Self> {
+    pub(crate) fn new(checkpoint: Option<&[u8]>, progress: bool) -> io::Result<Self> {
         let checkpoint = checkpoint
             .map(|previous| private_file("checkpoint", previous).map(|file| (file, previous.to_owned())));
-        let progress = progress.then(|| private_file("progress", ""));
+        let progress = progress.then(|| private_file("progress", b""));
         Ok(Self { checkpoint: checkpoint.transpose()?, progress: progress.transpose()? })
     }
 
@@ -51,12 +52,11 @@ impl CommandFiles {
         if text.len() > PAYLOAD_BYTES_MAX {
             return Err(io::Error::other(format!("it has more than {PAYLOAD_BYTES_MAX} bytes")));
         }
-        let text = String::from_utf8(text).map_err(|_| io::Error::other("it isn't text in UTF-8"))?;
         // On a full disk, `echo 7 > file` empties the file and then fails. Saving that would destroy the previous checkpoint.
         if let Some(folder) = file.path().parent().filter(|_| text.is_empty() && !previous.is_empty()) {
             check_room(folder)?;
         }
-        Ok((text != *previous).then_some(text))
+        Ok((text != *previous).then(|| bytes_to_text(&text)))
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn changed_checkpoint_is_returned() {
-        let files = CommandFiles::new(Some("checkpoint 7"), false).unwrap();
+        let files = CommandFiles::new(Some(b"checkpoint 7"), false).unwrap();
         let checkpoint = path(&files, "PALISADE_CHECKPOINT_FILE");
         assert_eq!(std::fs::read(&checkpoint).unwrap(), b"checkpoint 7");
         assert_eq!(files.new_checkpoint().unwrap(), None);
@@ -81,7 +81,7 @@ mod tests {
         std::fs::write(&checkpoint, vec![0; PAYLOAD_BYTES_MAX + 1]).unwrap();
         assert!(files.new_checkpoint().is_err());
         std::fs::write(&checkpoint, [0xff]).unwrap();
-        assert!(files.new_checkpoint().is_err());
+        assert_eq!(files.new_checkpoint().unwrap(), Some(bytes_to_text(&[0xff])));
     }
 
     #[test]

@@ -118,7 +118,7 @@ pub(crate) struct ExposedLock {
 impl ExposedLock {
     /// Writes the private file and opens the pipe.
     pub(crate) fn new(values: LockEnv) -> io::Result<Self> {
-        let file = private_file("sequencer", &format!("{}\n", values.sequencer));
+        let file = private_file("sequencer", format!("{}\n", values.sequencer).as_bytes());
         let (reader, writer) = io::pipe()?;
         // The command inherits only the reading end.
         fcntl_setfd(&reader, FdFlags::empty())?;
@@ -157,6 +157,7 @@ impl ExposedLock {
         environment.extend(self.file.iter().map(|file| ("PALISADE_SEQUENCER_FILE", file.path().into())));
         environment.extend(values.context.iter().map(|path| ("PALISADE_CONTEXT", path.into())));
         environment.extend(values.optional.iter().cloned());
+        crate::compat::names::add_variables(&mut environment);
         environment
     }
 }
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn every_variable_is_documented() {
-        let files = super::super::CommandFiles::new(Some(""), true).unwrap();
+        let files = super::super::CommandFiles::new(Some(b""), true).unwrap();
         let values = LockEnv { optional: files.environment(), ..LockEnv::example() };
         let page = include_str!("../../../docs/use/holder.md");
         for (variable, _) in ExposedLock::new(values).unwrap().environment() {

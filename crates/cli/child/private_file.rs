@@ -20,7 +20,7 @@ const CLEAN_UP_MAX: Duration = Duration::from_millis(200);
 /// Creates a file that other users can't read, in the first folder that has room for it. Dropping it removes it.
 ///
 /// This process holds a `flock` on the file. If it is killed, a later `palisade lock` finds the file unlocked and removes it.
-pub(super) fn private_file(kind: &str, content: &str) -> io::Result<NamedTempFile> {
+pub(super) fn private_file(kind: &str, content: &[u8]) -> io::Result<NamedTempFile> {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let folders = [runtime, Some(std::env::temp_dir()), Some("/dev/shm".into())].into_iter().flatten();
     let mut problems = Vec::new();
@@ -42,11 +42,11 @@ pub(super) fn check_room(folder: &Path) -> io::Result<()> {
     tempfile::tempfile_in(folder)?.write_all(&[0; PAYLOAD_BYTES_MAX])
 }
 
-fn create(folder: &Path, kind: &str, content: &str) -> io::Result<NamedTempFile> {
+fn create(folder: &Path, kind: &str, content: &[u8]) -> io::Result<NamedTempFile> {
     let mut file = tempfile::Builder::new().prefix(PREFIX).suffix(&format!(".{kind}")).tempfile_in(folder)?;
     // The kernel unlocks the file when this process ends. The command doesn't inherit the descriptor.
     flock(file.as_file(), FlockOperation::NonBlockingLockExclusive)?;
-    file.write_all(content.as_bytes())?;
+    file.write_all(content)?;
     Ok(file)
 }
 

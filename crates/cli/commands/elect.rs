@@ -113,7 +113,7 @@ async fn observe(globals: &Globals, name: LockName, count: Option<u64>) -> Resul
                 let leader = leader.as_ref();
                 let text = match globals.output {
                     Format::Table => line(&name, leader),
-                    Format::Json => crate::output::escape_json(&document(&name, leader).to_string()),
+                    Format::Json => crate::output::json_line(&document(&name, leader))?.unwrap_or_default(),
                 };
                 match writeln!(io::stdout().lock(), "{text}") {
                     Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,

@@ -99,10 +99,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &WatchArgs) -> Result<Exit
         let lines = match globals.output {
             Format::Table => text_lines(&update, globals.verbose > 0, position),
             Format::Json => messages(update, position)
-                .map(|event| serde_json::to_string(&v1::WatchResponse { event: Some(event) }))
-                .map(|json| json.map(|json| crate::output::escape_json(&json)))
-                .collect::<Result<_, _>>()
-                .map_err(io::Error::from)?,
+                .filter_map(|event| {
+                    crate::output::json_line(&v1::WatchResponse { event: Some(event) }).transpose()
+                })
+                .collect::<Result<_, _>>()?,
         };
         let mut out = io::stdout().lock();
         for line in lines {

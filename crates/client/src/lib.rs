@@ -31,6 +31,7 @@
 
 mod access;
 mod admin;
+mod aliases;
 mod backup;
 mod check;
 mod client;
@@ -62,6 +63,7 @@ pub mod watch;
 mod wire;
 
 pub use access::CredentialKind;
+pub use aliases::root::*;
 pub use check::{CheckResult, CurrentHold};
 pub use client::Client;
 pub use config::{ClientConfig, ConfigError};

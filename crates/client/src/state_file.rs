@@ -38,6 +38,8 @@ impl StateFile {
     pub(crate) fn read(&self) -> Result<Option<Saved>, OpenError> {
         let Some(bytes) = self.0.read().map_err(|error| self.failed(&error))? else { return Ok(None) };
         match parse(&bytes) {
+            // The release 6f68d71 wrote the same header. Its sessions could only be taken over, so they now expire by themselves.
+            _ if bytes.starts_with(HEADER.as_bytes()) && bytes.ends_with(b"\nend\n") => Ok(None),
             Some(saved) => Ok(Some(saved)),
             None => Err(self.failed(
                 &"its format is unknown; if you remove it, the locks of the earlier process stay locked until its lease \
@@ -95,6 +97,16 @@ mod tests {
     fn a_file_of_the_release_54ec172_can_be_read() {
         let stored = format!("palisade-client-state 1\nsession {} 4e1c\n", "ab".repeat(32));
         assert_eq!(parse(stored.as_bytes()), Some(saved()));
+    }
+
+    #[test]
+    fn a_file_of_the_release_6f68d71_has_no_predecessor() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state");
+        for lines in ["", "session 7 abab 4e1c\n", "session 7 abab -\nopening cdcd 4e1c\n"] {
+            std::fs::write(&path, format!("palisade-client-state 1\n{lines}end\n")).unwrap();
+            assert_eq!(StateFile::take(&path).unwrap().read().unwrap(), None, "{lines}");
+        }
     }
 
     #[test]

@@ -102,6 +102,17 @@ pub struct HistoryPage {
 }
 
 impl History {
+    /// Builds a history from the holds that started a lock-delay, and from all others. Each list starts with its oldest hold, and
+    /// comes with the entry up to which holds were forgotten. `next` is the number of the next hold that ends.
+    pub fn from_holds(sizes: HistorySizes, next: u64, lists: [(LogIndex, Vec<EndedHold>); 2]) -> Self {
+        let [expired, others] = lists.map(|(forgotten, holds)| {
+            let mut ring = Ring { forgotten, ..Ring::default() };
+            holds.into_iter().for_each(|hold| ring.push(hold, u32::MAX));
+            ring
+        });
+        Self { sizes, next, expired, others }
+    }
+
     /// Adds an ended hold and gives it a sequence number.
     pub(crate) fn remember(&mut self, mut hold: EndedHold) {
         hold.number = self.next;

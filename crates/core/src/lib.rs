@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod acquisitions;
+mod aliases;
 pub mod command;
 pub mod event;
 pub mod floors;
@@ -35,3 +36,6 @@ pub mod small_map;
 pub mod table;
 pub mod token;
 pub mod usage;
+
+#[allow(deprecated, reason = "the modules stay deprecated for their users")]
+pub use aliases::{few, holding};

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Millis;
 
+pub use crate::aliases::limits::*;
+
 /// Maximum length of a lock name in bytes (docs/spec.md, section 12).
 pub const NAME_BYTES_MAX: usize = 512;
 /// Maximum length of a client name in bytes. Client names are shown in tables and included in sequencers.

@@ -17,6 +17,8 @@ use crate::mode::Mode;
 use crate::reply::{EndReason, Refusal};
 use crate::token::Token;
 
+pub use crate::aliases::session::*;
+
 /// A client process's registration with the cluster. It owns the locks of that process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {

@@ -11,6 +11,8 @@ use palisade_core::token::Token;
 
 use crate::error::FenceError;
 
+pub use crate::aliases::admit::*;
+
 /// The key under which a high-water mark is stored: each slot of each lock has its own mark.
 ///
 /// A cluster that was restored from a backup keeps its ID and issues higher tokens, so the existing marks stay valid.

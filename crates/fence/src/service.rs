@@ -20,6 +20,8 @@ use crate::error::FenceError;
 use crate::stats::{Decision, FenceStats};
 use crate::verifier::{VerifiedSequencer, Verifier};
 
+pub use crate::aliases::service::*;
+
 /// The HTTP header or gRPC metadata key that contains the sequencer.
 pub const SEQUENCER_HEADER: HeaderName = HeaderName::from_static("palisade-sequencer");
 

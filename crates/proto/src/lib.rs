@@ -3,6 +3,9 @@
 //!
 //! [`convert`] checks each message when it converts it. The `.proto` files describe the API.
 
+mod aliases;
+#[doc(hidden)]
+pub mod compat;
 pub mod convert;
 pub mod json;
 
@@ -11,6 +14,7 @@ pub mod json;
 pub mod v1 {
     tonic::include_proto!("palisade.v1");
     include!(concat!(env!("OUT_DIR"), "/debug.rs"));
+    pub use crate::aliases::v1::*;
 }
 
 /// The protocol between nodes.

@@ -98,8 +98,9 @@ pub enum OpenError {
     TooOld(TooOld),
     /// The release 6f68d71 wrote the data. `cluster_id` is `None` if its node never became part of a cluster.
     #[error(
-        "{path} was written by the earlier release 6f68d71{of}, and this program cannot read its format. Keep the data \
-         directory: that release still opens it (see \"Data of the release 6f68d71\" in docs/operate/repair.md)",
+        "{path} was written by the earlier release 6f68d71{of}. Keep the data directory, and stop all nodes. Then migrate \
+         their directories with this command, in a Git clone of Palisade (see docs/operate/upgrade.md):\n\n  \
+         cargo run --release --package palisade-migrate -- --out NEW_FOLDER DATA_DIR_1 DATA_DIR_2 DATA_DIR_3",
         path = path.display(),
         of = cluster_id.map(|id| format!(" for the cluster with the ID {id}")).unwrap_or_default()
     )]

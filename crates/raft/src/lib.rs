@@ -24,6 +24,7 @@ mod replay;
 mod replica;
 mod run_in_background;
 mod runtime;
+mod seed;
 mod snapshot_data;
 mod snapshot_repair;
 pub mod snapshot_store;
@@ -38,7 +39,7 @@ mod conformance;
 pub mod testing;
 
 pub use engine::memory::MemoryEngine;
-pub use engine::{Engine, EngineKind, Identity, save_identity};
+pub use engine::{Engine, EngineKind, Identity, copy_log, save_identity};
 pub use error::{
     BootstrapError, ConfirmError, IdentifyError, OpenError, ProposeError, ReplicaFailure, StartError, Stopped,
 };
@@ -52,6 +53,7 @@ pub use replica::{
     RaftStatus, ReplicaConfig, Role, Sink,
 };
 pub use runtime::seed_randomness;
+pub use seed::Seed;
 pub use snapshot_store::{FileSnapshots, MemorySnapshots, SnapshotStore};
 pub use state_hash::StateHash;
 pub use version::{TooOld, newest_version, program_version};

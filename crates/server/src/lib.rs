@@ -53,9 +53,9 @@ mod upgrade;
 mod watches;
 
 #[doc(hidden)]
-pub use api::decoders;
+pub use api::{compat::session_key, decoders};
 pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage, Timing};
-pub use coordinator::{BackupSource, backup_page};
+pub use coordinator::{BackupSource, backup_page, hash_key};
 pub use failure::{Failure, NodeError};
 pub use keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
 pub use members::JoinError;
@@ -63,7 +63,7 @@ pub use metrics::Metrics;
 pub use node::Node;
 pub use rejections::RejectionLimits;
 pub use restart::keep_running;
-pub use storage::{NodeStorage, read_stopped_node};
+pub use storage::{NodeStorage, change_engine, read_stopped_node};
 pub use watches::WatchLimits;
 
 pub use palisade_raft::{EngineKind, OpenError};

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{Api, http};
+use crate::api::{Api, compat, http};
 use crate::config::{ServerConfig, Storage};
 use crate::coordinator::links;
 use crate::coordinator::{Coordinator, stall};
@@ -212,9 +212,10 @@ impl Node {
         let (health, health_service) = tonic_health::server::health_reporter();
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
         let grpc = grpc.add_service(health_service).into_axum_router();
-        let routes = port::protect(http::routes(grpc, &api), &self.coordinator, self.client_address);
+        let routes = http::routes(grpc, &api, compat::add_calls);
+        let routes = port::protect(routes, &self.coordinator, self.client_address);
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(routes.into())
+            .add_routes(compat::adapt(routes).into())
             .serve_with_incoming_shutdown(
                 Incoming::at_most(self.coordinator.config.api_limits.connections_max, listener)
                     .with_tls(self.coordinator.keyring.client_port.clone()),
@@ -234,7 +235,7 @@ impl Node {
     ) {
         let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(port::protect(routes, &self.coordinator, address).into())
+            .add_routes(compat::adapt(port::protect(routes, &self.coordinator, address)).into())
             .serve_with_incoming_shutdown(
                 Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
                 self.listeners.clone().cancelled_owned(),

@@ -1,6 +1,7 @@
 //! Opens the storage of a node: its data directory with the log and the snapshots, and its identity.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use palisade_host::Host;
 use palisade_raft::{
     Engine, EngineKind, FileSnapshots, Identity, MemoryEngine, MemorySnapshots, OpenError, SnapshotStore,
 };
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::config::{ServerConfig, Storage};
 use crate::failure::{Failure, NodeError};
@@ -42,6 +44,7 @@ impl NodeStorage {
                     return Err(NodeError::StateDiffered { path: directory.clone(), error });
                 }
                 make_directory(directory)?;
+                let _opening = lock_directory(directory)?;
                 let engine = open_log(directory, *engine)?;
                 let snapshots = Arc::new(FileSnapshots::open(&directory.join("snapshots"))?);
                 Ok(Self { engine, snapshots })
@@ -63,6 +66,44 @@ pub fn read_stopped_node(directory: &Path) -> Result<Option<LockTable>, OpenErro
         .and_then(|snapshots| palisade_raft::replay(&*engine, &snapshots));
     engine.close();
     Ok(Some(table?).filter(|table| table.header().identity.is_some()))
+}
+
+/// Stores the log of a stopped node with another engine. Returns the earlier engine and the number of entries, which is 0 if
+/// nothing had to change. `None` means that the directory has no log. This blocks.
+///
+/// The two logs swap their names in one step, so the directory has a whole log at all times.
+pub fn change_engine(directory: &Path, to: EngineKind) -> Result<Option<(EngineKind, u64)>, NodeError> {
+    let (log, copy) = (directory.join("log"), directory.join("log.new"));
+    let Some(from) = EngineKind::of(&log)? else { return Ok(None) };
+    if from == to {
+        return Ok(Some((from, 0)));
+    }
+    let failed = |source| NodeError::Io { path: copy.clone(), source };
+    let locked = lock_directory(directory)?;
+    let source = from.open(&log)?;
+    if copy.exists() {
+        fs::remove_dir_all(&copy).map_err(failed)?;
+    }
+    let entries = palisade_raft::copy_log(&*source, || to.open(&copy));
+    source.close();
+    let entries = entries?;
+    renameat_with(CWD, &log, CWD, &copy, RenameFlags::EXCHANGE).map_err(|errno| failed(errno.into()))?;
+    locked.sync_all().and_then(|()| fs::remove_dir_all(&copy)).map_err(failed)?;
+    Ok(Some((from, entries)))
+}
+
+/// Keeps a node from opening its log while `change_engine` replaces it. The lock lasts until the file is dropped.
+fn lock_directory(directory: &Path) -> Result<File, NodeError> {
+    let failed = |source| NodeError::Io { path: directory.to_owned(), source };
+    let file = File::open(directory).map_err(failed)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            let why = "another process opens or converts its log".to_owned();
+            Err(OpenError::InUse { path: directory.to_owned(), why }.into())
+        }
+        Err(TryLockError::Error(source)) => Err(failed(source)),
+    }
 }
 
 /// Writes the marker file that keeps a node from starting again after its lock table has differed. Otherwise a supervisor would
@@ -136,13 +177,22 @@ fn check_no_foreign_files(directory: &Path) -> Result<(), NodeError> {
 
 fn make_directory(directory: &Path) -> Result<(), NodeError> {
     let io = |source| NodeError::Io { path: directory.to_owned(), source };
-    let missing: Vec<_> = directory.ancestors().skip(1).take_while(|ancestor| !ancestor.exists()).collect();
+    let is_new = !directory.join("log").exists();
     fs::create_dir_all(directory).map_err(io)?;
-    // Flush all new directories. If they were lost in a power failure, the node would get a new ID under its old name.
-    for created in std::iter::once(directory).chain(missing) {
-        let Some(parent) = created.parent() else { continue };
-        let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
-        File::open(parent).and_then(|parent| parent.sync_all()).map_err(io)?;
+    // Flush the names of all directories on the path. If one were lost in a power failure, the node would get a new ID under its old
+    // name. An earlier start may have created some of them, and was killed before it could flush them.
+    let whole = fs::canonicalize(directory).map_err(io)?;
+    for (depth, parent) in whole.ancestors().skip(1).take(if is_new { usize::MAX } else { 1 }).enumerate() {
+        match File::open(parent).and_then(|parent| parent.sync_all()) {
+            // No node has created a directory that it may not read, or one on a file system that can't flush.
+            Err(why)
+                if depth > 0
+                    && matches!(why.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem) =>
+            {
+                break;
+            }
+            flushed => flushed.map_err(io)?,
+        }
     }
     #[cfg(unix)]
     {

@@ -115,6 +115,13 @@ async fn check_identity(kind: EngineKind) {
             path.display()
         );
     }
+    // An earlier start may have created further directories of the path, and was killed before it could flush them.
+    let above = data_dir(&cluster, 0).ancestors().nth(2).expect("a directory above the parent").to_owned();
+    assert!(
+        trace.flushed_at(&above, 0).is_some_and(|at| at < identified),
+        "{} was not flushed",
+        above.display()
+    );
 }
 
 /// A killed node may have written data without flushing it. After a restart, the node reads this data from the page cache.

@@ -100,7 +100,7 @@ def work_and_cut(disk, store, *, under_load):
         (disk.path / "control").write_text("never synced")
         is_cut.set()
         disk.cut_power()
-        # The process would die with its machine. If it lived on, sled's flush could wait forever for a write that has failed.
+        # The process dies with its machine.
         store.writer.kill()
 
     if not under_load:

@@ -135,7 +135,10 @@ impl Work<'_> {
     /// Prepares the `PALISADE_*` variables of the command, and the files for its checkpoint and its progress.
     async fn environment(&self) -> anyhow::Result<(LockEnv, CommandFiles)> {
         let mut environment = self.lock_environment().await?;
-        let checkpoint = self.plan.checkpoint.then(|| self.guard().checkpoint().unwrap_or_default());
+        let checkpoint = self
+            .plan
+            .checkpoint
+            .then(|| self.guard().previous().map_or(&[][..], |previous| previous.checkpoint.as_bytes()));
         let files = CommandFiles::new(checkpoint, self.options.progress_timeout.is_some())?;
         environment.optional = files.environment();
         let key = self.plan.once.map(|key| format!("{}:{key}", self.guard().lock()));

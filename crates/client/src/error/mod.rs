@@ -13,6 +13,8 @@ use palisade_core::token::Token;
 pub use self::acquire::{AcquireError, DeadlockStep, RequestedLocks};
 pub use self::holding::{HoldError, ReleaseError};
 
+pub use crate::aliases::error::*;
+
 /// The name in a `Refused` error if a certificate is wrong, or if only one side uses TLS. Unlike most error names, it comes
 /// from the client and not from the cluster.
 pub const TLS_FAILED: &str = "TLS_FAILED";

@@ -38,6 +38,8 @@ pub use self::holder::{
 };
 pub use self::restore::{BackupItem, ItemName, ItemValue, Restore};
 
+pub use crate::aliases::command::*;
+
 /// One entry of the log. The codec writes a format version before it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
@@ -111,6 +113,9 @@ pub enum Command {
     Restore(Restore),
     /// Stores the statistics of accepted and rejected writes that resources have reported. Proposed by the leader.
     RecordReports(RecordReports),
+    /// Like `OpenSession`, but it also accepts a retired key. Only for clients that name the ID of their session in each request,
+    /// so that a delayed request can't reach the new session. Needs [`ClusterVersion::REOPENS_SESSIONS`].
+    ReopenSession(OpenSession),
 }
 
 /// Creates the cluster.
@@ -150,6 +155,8 @@ impl ClusterVersion {
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
     /// principal's limit of bytes.
     pub const KEEPS_CHECKPOINTS: Self = Self(3);
+    /// From this version on, all nodes know [`Command::ReopenSession`].
+    pub const REOPENS_SESSIONS: Self = Self(3);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no
@@ -240,6 +247,7 @@ impl Command {
             Self::Bootstrap(_)
             | Self::LeaderReady(_)
             | Self::OpenSession(_)
+            | Self::ReopenSession(_)
             | Self::RetireKey(_)
             | Self::ExpireSessions(_)
             | Self::ExpireUnnotified(_)
@@ -266,7 +274,7 @@ impl Command {
         match self {
             Self::Bootstrap(_) => "bootstrap",
             Self::LeaderReady(_) => "leader_ready",
-            Self::OpenSession(_) => "open_session",
+            Self::OpenSession(_) | Self::ReopenSession(_) => "open_session",
             Self::CloseSession(_) => "close_session",
             Self::RetireKey(_) => "retire_key",
             Self::ExpireSessions(_) => "expire_sessions",

@@ -126,7 +126,7 @@ impl Command {
         let parts = if let Self::Acquire(acquire) = self { acquire.parts.as_slice() } else { &[] };
         let other = match self {
             Self::Acquire(_) => None,
-            Self::OpenSession(_) => Some((Verb::Acquire, Target::NewSession)),
+            Self::OpenSession(_) | Self::ReopenSession(_) => Some((Verb::Acquire, Target::NewSession)),
             // A holder that has lost its right can still finish its work and release the lock.
             Self::CloseSession(_)
             | Self::RetireKey(_)

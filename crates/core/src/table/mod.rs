@@ -10,6 +10,7 @@
 
 mod acquire;
 mod admission;
+mod assemble;
 mod authorize;
 mod backup;
 mod bootstrap;
@@ -60,6 +61,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::assemble::TableContents;
 pub use self::backup::Change;
 pub use self::check::{CheckResult, ClaimedHold};
 pub use self::remembered::{EndedSession, SlotMemory};
@@ -84,6 +86,8 @@ use crate::reports::Reports;
 use crate::session::Session;
 use crate::token::TokenBase;
 use crate::usage::Usages;
+
+pub use crate::aliases::table::*;
 
 /// The complete replicated state of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,6 +193,20 @@ pub(crate) struct ApplyContext {
     search_budget: u32,
 }
 
+impl ApplyContext {
+    fn new(at: EntryMeta, limits: &Limits) -> Self {
+        Self {
+            at,
+            events: Vec::new(),
+            touched: Vec::new(),
+            contended: Vec::new(),
+            unnotified: Vec::new(),
+            silence: None,
+            search_budget: limits.deadlock_search_max,
+        }
+    }
+}
+
 impl Default for LockTable {
     fn default() -> Self {
         Self::new()
@@ -235,15 +253,7 @@ impl LockTable {
         self.header.applied = index;
         self.header.wall_max = self.header.wall_max.max(envelope.wall);
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
-        let mut ctx = ApplyContext {
-            at,
-            events: Vec::new(),
-            touched: Vec::new(),
-            contended: Vec::new(),
-            unnotified: Vec::new(),
-            silence: None,
-            search_budget: self.header.limits.deadlock_search_max,
-        };
+        let mut ctx = ApplyContext::new(at, &self.header.limits);
         let reply = self.run(&mut ctx, envelope);
         // Grant locks only after the entry has ended everything that it ends (docs/spec.md, section 2).
         self.grant_waiters(&mut ctx);
@@ -284,6 +294,7 @@ impl LockTable {
             _ if self.header.identity.is_none() => Reply::Refused(Refusal::NotBootstrapped),
             Command::SetVersion(set) => self.set_version(ctx, set),
             Command::OpenSession(open) => self.open_session(ctx, open),
+            Command::ReopenSession(open) => self.reopen_session(ctx, open),
             Command::CloseSession(close) => self.close_session(ctx, close),
             Command::RetireKey(retire) => self.retire_key(ctx, retire),
             Command::ExpireSessions(expire) => self.expire_sessions(ctx, expire),

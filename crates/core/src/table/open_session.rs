@@ -21,6 +21,25 @@ impl LockTable {
     /// acquires a lock in one step. A delayed copy of that call could otherwise acquire the lock again for a client
     /// that has already finished.
     pub(super) fn open_session(&mut self, ctx: &mut ApplyContext, open: &OpenSession) -> Reply {
+        match self.ended_key(&open.key) {
+            Some(EndedSession { ended, key_is_retired: true, .. })
+                if self.session_of_key(&open.key).is_none() =>
+            {
+                Reply::Refused(Refusal::SessionEnded { ended: *ended, superseded: None })
+            }
+            Some(_) | None => self.open_unless_live(ctx, open),
+        }
+    }
+
+    /// Like `open_session`, but the principal that has retired a key may use it again.
+    pub(super) fn reopen_session(&mut self, ctx: &mut ApplyContext, open: &OpenSession) -> Reply {
+        match self.ended_key(&open.key) {
+            Some(ended) if ended.principal != open.principal => self.open_session(ctx, open),
+            Some(_) | None => self.open_unless_live(ctx, open),
+        }
+    }
+
+    fn open_unless_live(&mut self, ctx: &mut ApplyContext, open: &OpenSession) -> Reply {
         if let Some(id) = self.session_of_key(&open.key)
             && let Some(session) = self.sessions.get(&id)
         {
@@ -28,9 +47,6 @@ impl LockTable {
                 true => Reply::SessionOpened { session: id, ttl: session.ttl },
                 false => Reply::Refused(Refusal::KeyInUse),
             };
-        }
-        if let Some(EndedSession { ended, key_is_retired: true, .. }) = self.ended_key(&open.key) {
-            return Reply::Refused(Refusal::SessionEnded { ended: *ended, superseded: None });
         }
         if !(TTL_MIN..=TTL_MAX).contains(&open.ttl) {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Ttl));

@@ -112,6 +112,14 @@ impl LockTable {
 
     /// Counts the usage of all principals again, and compares it with the counters.
     pub(crate) fn check_usage_counters(&self) -> Result<(), String> {
+        let counted = self.count_usages();
+        if counted != self.usages {
+            return Err(format!("the principals use {counted:?}, but the counters say {:?}", self.usages));
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_usages(&self) -> Usages {
         let mut counted = Usages::default();
         for (_, session) in self.sessions() {
             counted.add(&session.principal, session.usage());
@@ -126,10 +134,7 @@ impl LockTable {
                 }
             }
         }
-        if counted != self.usages {
-            return Err(format!("the principals use {counted:?}, but the counters say {:?}", self.usages));
-        }
-        Ok(())
+        counted
     }
 }
 

@@ -24,6 +24,8 @@ use std::thread::{self, Thread};
 use crate::admit::{HighWaterMark, Step};
 use crate::error::FenceError;
 
+pub use crate::aliases::adapters::*;
+
 /// A store that keeps data together with the high-water marks of its locks.
 ///
 /// The store only has to run `step` atomically. [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock,

@@ -62,41 +62,49 @@ impl<'a, 't> FenceStore<&'a Transaction<'t>> for PostgresMarks {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut ()) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        let number = |token: Token| token.get().cast_signed();
-        let (cluster, lock) = (step.key.cluster.to_string(), step.key.lock.as_str());
-        let slot = i64::from(step.key.slot.0);
-        let mut values: Vec<(&(dyn ToSql + Sync), Type)> =
-            vec![(&cluster, Type::TEXT), (&lock, Type::TEXT), (&slot, Type::INT8)];
-        let (sql, numbers) = match step.change {
-            Change::Admit { act, token, floor } => {
-                let sql = match act {
-                    Act::Claim => "SELECT palisade_claim($1, $2, $3, $4, $5)",
-                    Act::Write => "SELECT palisade_admit($1, $2, $3, $4, $5)",
-                };
-                (sql, vec![Some(number(token)), floor.map(number)])
-            }
-            Change::Read => {
-                ("SELECT mark FROM palisade_marks WHERE cluster = $1 AND lock = $2 AND slot = $3", vec![])
-            }
-            Change::Reset(Some(HighWaterMark(mark))) => (
-                "INSERT INTO palisade_marks (cluster, lock, slot, mark) VALUES ($1, $2, $3, $4)
-                 ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = excluded.mark RETURNING mark",
-                vec![Some(number(mark))],
-            ),
-            Change::Reset(None) => {
-                ("DELETE FROM palisade_marks WHERE cluster = $1 AND lock = $2 AND slot = $3", vec![])
-            }
-        };
-        values.extend(numbers.iter().map(|number| (number as _, Type::INT8)));
-        // `query_typed` needs only one round trip, because it sends the statement without preparing it first.
-        let rows = transaction.query_typed(sql, &values).await.map_err(|error| {
-            match (step.change, error.as_db_error().and_then(lowest_accepted_token)) {
-                (Change::Admit { token, .. }, Some(mark)) => step.stale(token, mark),
-                _ => failed("changing a high-water mark", error),
-            }
-        })?;
-        write(rows.first().map(mark).transpose()?, &mut ())
+        write(apply(transaction, step).await?, &mut ())
     }
+}
+
+/// Carries out a step, and returns the mark after it.
+pub(crate) async fn apply(
+    client: &impl GenericClient,
+    step: &Step,
+) -> Result<Option<HighWaterMark>, FenceError> {
+    let number = |token: Token| token.get().cast_signed();
+    let (cluster, lock) = (step.key.cluster.to_string(), step.key.lock.as_str());
+    let slot = i64::from(step.key.slot.0);
+    let mut values: Vec<(&(dyn ToSql + Sync), Type)> =
+        vec![(&cluster, Type::TEXT), (&lock, Type::TEXT), (&slot, Type::INT8)];
+    let (sql, numbers) = match step.change {
+        Change::Admit { act, token, floor } => {
+            let sql = match act {
+                Act::Claim => "SELECT palisade_claim($1, $2, $3, $4, $5)",
+                Act::Write => "SELECT palisade_admit($1, $2, $3, $4, $5)",
+            };
+            (sql, vec![Some(number(token)), floor.map(number)])
+        }
+        Change::Read => {
+            ("SELECT mark FROM palisade_marks WHERE cluster = $1 AND lock = $2 AND slot = $3", vec![])
+        }
+        Change::Reset(Some(HighWaterMark(mark))) => (
+            "INSERT INTO palisade_marks (cluster, lock, slot, mark) VALUES ($1, $2, $3, $4)
+                 ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = excluded.mark RETURNING mark",
+            vec![Some(number(mark))],
+        ),
+        Change::Reset(None) => {
+            ("DELETE FROM palisade_marks WHERE cluster = $1 AND lock = $2 AND slot = $3", vec![])
+        }
+    };
+    values.extend(numbers.iter().map(|number| (number as _, Type::INT8)));
+    // `query_typed` needs only one round trip, because it sends the statement without preparing it first.
+    let rows = client.query_typed(sql, &values).await.map_err(|error| {
+        match (step.change, error.as_db_error().and_then(lowest_accepted_token)) {
+            (Change::Admit { token, .. }, Some(mark)) => step.stale(token, mark),
+            _ => failed("changing a high-water mark", error),
+        }
+    })?;
+    rows.first().map(mark).transpose()
 }
 
 fn mark(row: &Row) -> Result<HighWaterMark, FenceError> {

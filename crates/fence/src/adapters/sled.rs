@@ -6,6 +6,7 @@
 //! each transaction that claims or writes. [`SledResource`] does that itself.
 
 mod files;
+mod flush;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -18,9 +19,12 @@ use sled::transaction::{
 use sled::{Db, Tree};
 
 use self::files::Files;
+use self::flush::{between_flushes, flush};
 use super::{FenceStore, now};
 use crate::admit::{HighWaterMark, MarkKey, Step};
 use crate::error::FenceError;
+
+pub use crate::aliases::sled::*;
 
 /// The tree of marks.
 const TREE: &str = "palisade_marks";
@@ -31,6 +35,7 @@ const VERSION: &[u8] = b"palisade-marks 1";
 /// The high-water marks of a database, for transactions of your own.
 #[derive(Debug)]
 pub struct SledMarks {
+    db: Db,
     tree: Tree,
     files: Files,
 }
@@ -62,7 +67,7 @@ impl SledMarks {
         let files = Files::open(db, path)?;
         let tree =
             db.open_tree(TREE).map_err(|error| failed("opening the tree of high-water marks", error))?;
-        Ok(Self { tree, files })
+        Ok(Self { db: db.clone(), tree, files })
     }
 
     /// Returns the tree of high-water marks. Your transaction must include it.
@@ -72,7 +77,7 @@ impl SledMarks {
 
     /// Returns when everything that was committed before is on the disk. Acknowledge a claim or a write only then.
     pub fn make_durable(&self) -> Result<(), FenceError> {
-        self.tree.flush().map_err(|error| failed("flushing", error))?;
+        flush(&self.db).map_err(|error| failed("flushing", error))?;
         self.files.sync().map_err(|error| FenceError::storage("syncing sled's files", error))
     }
 
@@ -152,14 +157,15 @@ impl FenceStore for SledResource {
         // sled may run the transaction again after a conflict, and requires an `Fn` closure. `write` is `FnMut`, so it needs a
         // `RefCell`.
         let write = RefCell::new(write);
-        let outcome = self.trees[..].transaction(|trees: &Vec<TransactionalTree>| {
+        let transaction = |trees: &Vec<TransactionalTree>| {
             let Some((marks, mut trees)) = trees.split_first() else {
                 return Err(ConflictableTransactionError::Abort(damaged("it has no trees")));
             };
             let written =
                 SledMarks::apply(marks, step).and_then(|mark| (*write.borrow_mut())(mark, &mut trees));
             written.map_err(ConflictableTransactionError::Abort)
-        });
+        };
+        let outcome = between_flushes(|| self.trees[..].transaction(transaction));
         let written = outcome.map_err(|error| match error {
             TransactionError::Abort(error) => error,
             TransactionError::Storage(error) => failed("the transaction", error),

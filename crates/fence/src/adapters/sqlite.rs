@@ -58,7 +58,11 @@ impl SqliteMarks {
         Ok(Self(()))
     }
 
-    fn apply(&self, transaction: &Transaction<'_>, step: &Step) -> Result<Option<HighWaterMark>, FenceError> {
+    pub(crate) fn apply(
+        &self,
+        transaction: &Connection,
+        step: &Step,
+    ) -> Result<Option<HighWaterMark>, FenceError> {
         if step.change != Change::Read {
             prepare_to_write(transaction)?;
         }
@@ -211,7 +215,7 @@ fn protect(connection: &Connection, scope: &Scope, table: &str) -> Result<(), Fe
 
 /// Checks that the transaction is open and will commit durably. Then takes the write lock of the database, so that nobody else can
 /// raise the mark.
-fn prepare_to_write(transaction: &Transaction<'_>) -> Result<(), FenceError> {
+fn prepare_to_write(transaction: &Connection) -> Result<(), FenceError> {
     // Some errors and a `COMMIT` in a batch end the transaction, although the value still exists.
     if transaction.is_autocommit() {
         let reason =

@@ -71,12 +71,16 @@ impl<S> Fence<S> {
         self.adapter.step(transaction, &step, |mark, _| Ok(mark)).await
     }
 
-    fn key(&self, lock: &LockName, slot: Slot) -> MarkKey {
+    pub(crate) fn key(&self, lock: &LockName, slot: Slot) -> MarkKey {
         MarkKey { cluster: self.scope.cluster, lock: lock.clone(), slot }
     }
 
     /// Checks everything except the token, and returns the cluster's token floor, if it is known.
-    fn check(&self, held: &(impl HeldLock + ?Sized), act: Act) -> Result<Option<Token>, FenceError> {
+    pub(crate) fn check(
+        &self,
+        held: &(impl HeldLock + ?Sized),
+        act: Act,
+    ) -> Result<Option<Token>, FenceError> {
         // A holder that knows that it lost its lock is stopped without a call to the store.
         held.check()?;
         let lock = held.lock();
@@ -121,7 +125,7 @@ impl<S> Fence<S> {
     }
 
     /// Counts a decision. If the token was stale, also notifies the holder and calls `on_stale`.
-    fn record(
+    pub(crate) fn record(
         &self,
         held: &(impl HeldLock + ?Sized),
         act: Act,

@@ -4,6 +4,7 @@
 //! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 200, and `just nightly` sets 10,000.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
+mod aliases;
 mod file;
 mod file_failures;
 mod memory;

@@ -3,8 +3,11 @@
 //!
 //! A function such as `grant` creates a message from a core value, and `grant_from` reads it back.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use palisade_core::ids::{
     AcquisitionId, ClientName, LockName, Millis, RequestNumber, SessionId, Slot, WallTime,
 };
@@ -111,14 +114,27 @@ pub fn millis_from(limit: u64) -> Option<Millis> {
     (limit != 0).then_some(Millis(limit))
 }
 
-/// Converts metadata or a checkpoint to text. The core stores bytes, but they came from a string field, so they are
-/// valid UTF-8.
+/// The protocol has metadata and checkpoints as text. Bytes that aren't UTF-8 are sent as this prefix and their base64.
+const BYTES_PREFIX: &str = "data:application/x-palisade-bytes;base64,";
+
+/// Converts metadata or a checkpoint to text.
 pub fn text(payload: &Payload) -> String {
-    String::from_utf8_lossy(payload.as_bytes()).into_owned()
+    bytes_to_text(payload.as_bytes())
 }
 
 pub fn text_from(text: &str) -> Result<Payload, BadArgument> {
-    Ok(Payload::new(text.as_bytes())?)
+    Ok(Payload::new(&text_to_bytes(text))?)
+}
+
+/// Returns a text from which [`text_to_bytes`] gets the same bytes.
+pub fn bytes_to_text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| format!("{BYTES_PREFIX}{}", STANDARD.encode(bytes)), str::to_owned)
+}
+
+/// Returns bytes from which [`bytes_to_text`] gets the same text.
+pub fn text_to_bytes(text: &str) -> Cow<'_, [u8]> {
+    let decoded = text.strip_prefix(BYTES_PREFIX).and_then(|digits| STANDARD.decode(digits).ok());
+    decoded.filter(|bytes| str::from_utf8(bytes).is_err()).map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
 }
 
 /// Converts a grant. The `sequencer` of each part stays empty, because only the server has the key to sign it.
@@ -308,6 +324,18 @@ mod tests {
     fn acquisition_needs_a_session_and_a_number() {
         assert!(acquisition_from(0, 1).is_err());
         assert!(acquisition_from(1, 0).is_err());
+    }
+
+    #[test]
+    fn any_bytes_and_any_text_survive_both_conversions() {
+        for bytes in [&b""[..], b"row 7", b"\xff\x00", b"\xc3"] {
+            assert_eq!(text_to_bytes(&bytes_to_text(bytes)), bytes);
+        }
+        // These only look like encoded bytes: valid UTF-8, and no base64.
+        for digits in ["cm93", "/w", "!"] {
+            let text = format!("{BYTES_PREFIX}{digits}");
+            assert_eq!(bytes_to_text(&text_to_bytes(&text)), text);
+        }
     }
 
     #[test]

@@ -26,3 +26,5 @@ pub mod view;
 pub mod watch;
 
 pub use self::error::{BadArgument, ErrorName, error_code};
+
+pub use crate::aliases::convert::*;

@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
-use palisade_core::command::{Command, Envelope};
+use palisade_core::command::{ClusterVersion, Command, Envelope};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -43,6 +43,7 @@ pub fn encode_command(envelope: &Envelope) -> Bytes {
     let version = match &envelope.command {
         Command::SetVersion(set) => set.version.0.max(FIRST_VERSION),
         Command::Bootstrap(bootstrap) => bootstrap.version.0.max(FIRST_VERSION),
+        Command::ReopenSession(_) => ClusterVersion::REOPENS_SESSIONS.0,
         _ => FIRST_VERSION,
     };
     Bytes::copy_from_slice(&encode_as(version, envelope))

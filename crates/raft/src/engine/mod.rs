@@ -12,6 +12,7 @@
 //! share three modules: `threaded` implements `Engine` for them, `flusher` runs the thread that writes, and `flushed`
 //! detects a log that has lost its end.
 
+mod copy;
 mod flushed;
 mod flusher;
 mod kind;
@@ -31,6 +32,7 @@ use palisade_core::token::TokenBase;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
+pub use self::copy::copy_log;
 pub use self::kind::EngineKind;
 pub use self::segments::open_segments_on;
 pub use crate::codec::log::{Record, RecordKind};
@@ -187,6 +189,13 @@ pub async fn save_identity(engine: &Arc<dyn Engine>, identity: Identity) -> io::
     };
     engine.save_identity(identity, Box::new(done));
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the storage was closed")))
+}
+
+/// Starts an operation of an engine, and blocks until it is durable.
+pub(crate) fn wait_for(start: impl FnOnce(Done)) -> io::Result<()> {
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    start(Box::new(move |result| drop(sender.send(result))));
+    receiver.recv().unwrap_or_else(|_| Err(io::Error::other("the storage was closed")))
 }
 
 #[cfg(test)]

@@ -43,13 +43,24 @@ impl Api {
         op: Op,
         return_queued_after: Option<Duration>,
     ) -> Result<CallResponse, v1::Error> {
+        self.call_in(0, caller, op, return_queued_after).await
+    }
+
+    /// Like `call`, but the key in the request must belong to the session with this ID, unless that is 0.
+    pub(super) async fn call_in(
+        &self,
+        session: u64,
+        caller: &Caller,
+        op: Op,
+        return_queued_after: Option<Duration>,
+    ) -> Result<CallResponse, v1::Error> {
         let limit = if matches!(op, Op::KeepAlive(_) | Op::Poll(_)) { &self.keepalives } else { &self.calls };
         let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
         // `true` opens the stream for a unary call, so it gets only the events of its own acquisition.
         let stream = self.router.open(&self.coordinator, caller.clone(), true);
         let return_queued_at = return_queued_after.map(|wait| Instant::now() + wait);
         let mut call =
-            UnaryCall { stream, op, return_queued_at, is_sent: false, renewed: false, queued: None };
+            UnaryCall { stream, session, op, return_queued_at, is_sent: false, renewed: false, queued: None };
         match call.run().await? {
             response::Result::Error(error) => Err(error),
             result => Ok(CallResponse { result, renewed: call.renewed }),
@@ -99,6 +110,8 @@ impl Api {
 /// The state of a unary call that waits for its result.
 struct UnaryCall {
     stream: Arc<EdgeStream>,
+    /// 0 if only the key in the request names the session.
+    session: u64,
     op: Op,
     /// When a queued acquire request returns its queue position. `None`: it waits for the grant as long as the caller does.
     return_queued_at: Option<Instant>,
@@ -161,7 +174,7 @@ impl UnaryCall {
             return Err(error::outcome_unknown());
         }
         self.is_sent = true;
-        let request = v1::Request { tag: TAG, session: 0, op: Some(self.op.clone()) };
+        let request = v1::Request { tag: TAG, session: self.session, op: Some(self.op.clone()) };
         let frame = ClientFrame { requests: vec![request], ..ClientFrame::default() };
         // The log takes no frame while too many proposals are pending.
         let sent = timeout(RESPONSE_WAIT, self.stream.frame(frame)).await;

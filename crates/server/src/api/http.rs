@@ -25,15 +25,16 @@ use crate::{error, metrics};
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;
-const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
+pub(super) const PROBLEM: HeaderValue = HeaderValue::from_static("application/problem+json");
 
-/// All paths of the client port.
-pub(crate) fn routes(grpc: Routes, api: &Api) -> Routes {
+/// All paths of the client port. `add_calls` can add further calls, which get the same checks as the operations.
+pub(crate) fn routes(grpc: Routes, api: &Api, add_calls: fn(Routes, &Api) -> Routes) -> Routes {
     let calls = Routes::new()
         .route("/v1/watch", get(sse::watch))
         .route("/v1/{operation}", any(call))
         .merge(kubernetes::routes())
         .with_state(api.clone());
+    let calls = add_calls(calls, api);
     let checked = grpc.merge(calls).layer(axum::middleware::from_fn_with_state(api.clone(), check_request));
     let metrics = Routes::new().route("/metrics", get(show_metrics)).with_state(api.clone());
     let checked =
@@ -114,7 +115,7 @@ async fn not_found(request: Request) -> Response {
     problem(&unknown_call(request.method(), request.uri().path()))
 }
 
-fn unknown_call(method: &Method, path: &str) -> v1::Error {
+pub(super) fn unknown_call(method: &Method, path: &str) -> v1::Error {
     error::unknown_call(format!(
         "there is no {method} {path}; see docs/use/http.md for the list of operations"
     ))
@@ -159,7 +160,11 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
     }
 }
 
-async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::body::Bytes, v1::Error> {
+pub(super) async fn read_body(
+    api: &Api,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<axum::body::Bytes, v1::Error> {
     if !input::media_type(headers).eq_ignore_ascii_case("application/json") {
         return Err(error::bad_argument(
             "the body must be JSON; send the header Content-Type: application/json",
@@ -172,7 +177,10 @@ async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<axum::b
 pub(super) fn problem(error: &v1::Error) -> Response {
     let (_, status) = error_code(&error.name);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    add_error_headers(document(status, PROBLEM, &proto_json::problem(error)), error.retry_after_ms)
+    let mut response = document(status, PROBLEM, &proto_json::problem(error));
+    // A layer around the routes can write the error in another form.
+    response.extensions_mut().insert(error.clone());
+    add_error_headers(response, error.retry_after_ms)
 }
 
 /// Returns a function that reports an error in the form that the sender of this request understands.

@@ -13,6 +13,7 @@ mod access;
 mod authenticate;
 mod batch;
 mod call;
+pub(crate) mod compat;
 mod console;
 pub mod decoders;
 mod document;

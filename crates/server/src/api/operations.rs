@@ -47,6 +47,9 @@ operations! {
         open_session: OpenSession(call, m: OpenSessionRequest) -> OpenSessionResponse {
             access: To(Verb::Acquire, NewSession), load: NewWork, repeatable: true, run: call.open_session(m),
         }
+        reopen_session: ReopenSession(call, m: OpenSessionRequest) {
+            access: To(Verb::Acquire, NewSession), load: NewWork, repeatable: true, run: call.reopen_session(m),
+        }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
             access: Session(&m.key), load: Always, repeatable: true, run: call.keep_alive(m),
         }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use palisade_proto::convert::error::error_of;
 use palisade_proto::json::problem as problem_document;
 use palisade_proto::v1::{self, watch_response::Event};
@@ -72,6 +72,11 @@ async fn open(
             Ok(message) => events(message),
             Err(status) => event("error", None, &problem_document(&from_status(&status))),
         });
+    Ok(respond(events))
+}
+
+/// Returns a response that sends these server-sent events.
+pub(super) fn respond(events: impl Stream<Item = String> + Send + 'static) -> Response {
     let retry_line = futures_util::stream::once(async { format!("retry: {RETRY_MS}\n\n") });
     let body = Body::from_stream(retry_line.chain(events).map(Ok::<_, std::convert::Infallible>));
     let headers = [
@@ -80,10 +85,10 @@ async fn open(
         // Otherwise some proxies collect the body before they pass it on.
         (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
     ];
-    Ok((headers, body).into_response())
+    (headers, body).into_response()
 }
 
-fn from_status(status: &Status) -> v1::Error {
+pub(super) fn from_status(status: &Status) -> v1::Error {
     error_of(status).unwrap_or_else(|| error::internal(status.message()))
 }
 
@@ -144,7 +149,7 @@ fn write_position(position: &v1::LogPosition) -> String {
     format!("{}:{}", position.incarnation, position.index)
 }
 
-fn read_position(text: &str) -> Result<v1::LogPosition, v1::Error> {
+pub(super) fn read_position(text: &str) -> Result<v1::LogPosition, v1::Error> {
     let (incarnation, index) = text.rsplit_once(':').unwrap_or(("", text));
     let index = index.parse().map_err(|_| {
         error::bad_argument(format!("{text:?} is not a position; use the `id` of an event, or an index"))

@@ -66,7 +66,7 @@ fn bind_response(table: &LockTable, id: SessionId, session: &Session) -> v1::Bin
 
 /// Validates a session key and returns its hash. Nodes store only this hash, so reading their data isn't enough to use a
 /// session. The fixed prefix makes the hash differ from the one that another system may store for the same secret.
-pub(super) fn hash_key(key: &str) -> Result<KeyHash, v1::Error> {
+pub fn hash_key(key: &str) -> Result<KeyHash, v1::Error> {
     convert::session::check_key(key)?;
     Ok(KeyHash(Sha256::new().chain_update("palisade session key\0").chain_update(key).finalize().into()))
 }

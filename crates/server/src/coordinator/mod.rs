@@ -14,6 +14,7 @@ mod bind;
 mod budget;
 mod check;
 mod client_stream;
+mod find_session;
 mod floor;
 mod history;
 pub(crate) mod links;
@@ -47,6 +48,7 @@ pub(crate) use client_stream::ClientStream;
 pub(crate) use poll::log_index;
 pub(crate) use requests::Call;
 
+pub use self::bind::hash_key;
 use self::links::Links;
 use crate::audit::Audit;
 use crate::config::ServerConfig;

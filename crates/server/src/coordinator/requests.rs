@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use palisade_core::command::{CloseSession, Command, OpenSession, RetireKey};
-use palisade_core::ids::{KeyHash, Principal, SessionId};
+use palisade_core::command::{CloseSession, ClusterVersion, Command, OpenSession, RetireKey};
+use palisade_core::ids::{Principal, SessionId};
 use palisade_core::reply::{Refusal, Reply};
 use palisade_host::Moment;
 use palisade_proto::convert::{self, BadArgument};
@@ -15,7 +15,7 @@ use palisade_raft::{Committed, Outcome, Proposal, Sink};
 
 use super::bind::hash_key;
 use super::{ClientStream, Coordinator};
-use crate::api::{Access, Operation, operations};
+use crate::api::{Operation, operations};
 use crate::error;
 use crate::lease::PendingActivity;
 
@@ -82,7 +82,7 @@ impl Coordinator {
         });
         match checked {
             Ok((op, Some(session))) => operations::run(Call { session, ..call }, &op),
-            // The session key is unknown. `refuse_unknown_key` sends the response after it has confirmed the leadership.
+            // The session key is unknown. `refuse_unknown` sends the response after it has confirmed the leadership.
             Ok((_, None)) => None,
             Err(error) => call.fail(error),
         }
@@ -106,7 +106,7 @@ impl Call<'_> {
     }
 
     /// Makes all checks that are the same for every operation. Returns the session for `Call::session`.
-    /// Returns `None` if this node doesn't have the session. `refuse_unknown_key` then sends the response.
+    /// Returns `None` if this node doesn't have the session. `refuse_unknown` then sends the response.
     fn check_request(&self, op: &Op) -> Result<Option<SessionId>, v1::Error> {
         let Self { coordinator, session, .. } = self;
         if coordinator.serving().is_none() {
@@ -128,78 +128,18 @@ impl Call<'_> {
         self.find_session(&operation.access, *session)
     }
 
-    fn find_session(&self, access: &Access<'_>, session: SessionId) -> Result<Option<SessionId>, v1::Error> {
-        match access.session_key() {
-            None => Ok(Some(session)),
-            Some("") if self.stream.is_bound_to(session) => Ok(Some(session)),
-            Some("") if self.stream.unary => Err(error::unauthenticated("`key` is missing")),
-            Some("") => Err(error::unauthenticated(
-                "this stream isn't bound to the session; bind it with the session's key",
-            )),
-            Some(key) => self.session_of_key(key),
-        }
-    }
-
-    /// Returns the session of a secret session key, and lets the stream use it. The session may have ended, in which case its
-    /// commands fail with the reason. Returns `None` for an unknown key, and `refuse_unknown_key` then sends the response.
-    pub(super) fn session_of_key(&self, key: &str) -> Result<Option<SessionId>, v1::Error> {
-        let key = hash_key(key)?;
-        let found = self.coordinator.replica.read(|table| {
-            if let Some(id) = table.session_of_key(&key) {
-                let is_own = table
-                    .session(id)
-                    .is_some_and(|session| session.principal == self.stream.caller.principal);
-                return Some((id, is_own));
-            }
-            let id = table.ended_session_of_key(&key)?;
-            let is_own = table
-                .ended_session(id)
-                .is_some_and(|session| session.principal == self.stream.caller.principal);
-            Some((id, is_own))
-        });
-        match found {
-            Some((id, true)) => {
-                self.stream.bind(id);
-                Ok(Some(id))
-            }
-            Some((_, false)) => {
-                let caller = &self.stream.caller;
-                self.coordinator.audit.unauthenticated(
-                    Some(&caller.principal),
-                    caller.address,
-                    "foreign_session",
-                );
-                Err(error::unauthenticated("the session belongs to another principal"))
-            }
-            None => {
-                self.refuse_unknown_key(key);
-                Ok(None)
-            }
-        }
-    }
-
-    /// Refuses a request whose session key this node doesn't know. The node first confirms that it still leads, because a
-    /// leader that was replaced may lack the newest sessions.
-    fn refuse_unknown_key(&self, key: KeyHash) {
-        let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
-        let (tag, session) = (self.tag, self.session.0);
-        self.coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
-            let error = match confirmed {
-                Err(why) => error::not_confirmed(why),
-                Ok(_) if coordinator.replica.read(|table| table.session_of_key(&key).is_some()) => {
-                    // This node has applied the session meanwhile. The error makes the client repeat its request.
-                    error::not_leader()
-                }
-                Ok(_) => {
-                    coordinator.metrics.unknown_session_keys.inc();
-                    convert::refusal::session_unknown()
-                }
-            };
-            stream.answer(error::response(tag, session, error));
-        }));
-    }
-
     pub(crate) fn open_session(&self, open: &v1::OpenSessionRequest) -> Option<Proposal> {
+        self.open_with(open, Command::OpenSession)
+    }
+
+    /// Like `open_session`, but it also accepts a retired key, as soon as all nodes know that command.
+    pub(crate) fn reopen_session(&self, open: &v1::OpenSessionRequest) -> Option<Proposal> {
+        let is_known =
+            self.coordinator.replica.read(|table| table.header().version >= ClusterVersion::REOPENS_SESSIONS);
+        self.open_with(open, if is_known { Command::ReopenSession } else { Command::OpenSession })
+    }
+
+    fn open_with(&self, open: &v1::OpenSessionRequest, kind: fn(OpenSession) -> Command) -> Option<Proposal> {
         let opening = hash_key(&open.key).and_then(|key| Ok((key, convert::session::open_session(open)?)));
         let (key, (ttl, client)) = match opening {
             Ok(opening) => opening,
@@ -215,7 +155,7 @@ impl Call<'_> {
             return self.fail(error::bad_argument(text));
         }
         let command = OpenSession { key, principal: self.principal(), client, ttl };
-        self.command(Ok(Command::OpenSession(command)), convert::session::reply)
+        self.command(Ok(kind(command)), convert::session::reply)
     }
 
     pub(crate) fn close_session(

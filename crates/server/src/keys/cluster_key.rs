@@ -3,12 +3,13 @@
 //! The file `cluster.key` has one secret, or two during a rotation. Each secret is also called a key, and has a key ID. In this
 //! module, "token" means an access token, never a fencing token.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use palisade_core::ids::{ClusterId, NodeName, Principal, WallTime};
+use palisade_core::ids::{ClusterId, KeyId, NodeName, Principal, WallTime};
 use palisade_host::tls::{Certificate, NODE_NAME};
 use palisade_host::{Entropy, Host};
 use palisade_proto::convert::common::wall_time;
@@ -33,6 +34,8 @@ pub struct ClusterKey {
     pub(super) issuing: Arc<Secret>,
     /// During a rotation, everything that this secret has issued is accepted as well.
     pub(super) other: Option<Arc<Secret>>,
+    /// The public keys of sequencers that the cluster has signed before it had this file. The next rotation removes them.
+    pub(super) imported: BTreeMap<KeyId, [u8; 32]>,
 }
 
 /// The content of an access token with a valid MAC. The lock table knows whether the token was revoked.
@@ -66,7 +69,13 @@ impl ClusterKey {
     /// Returns a random key for a cluster that has an ID already.
     pub fn generate_for(cluster: ClusterId, host: &Host) -> Self {
         let created = wall_time(WallTime(host.clock.wall_micros()));
-        Self { cluster, created, issuing: random_secret(cluster, 1, &*host.entropy), other: None }
+        let issuing = random_secret(cluster, 1, &*host.entropy);
+        Self { cluster, created, issuing, other: None, imported: BTreeMap::new() }
+    }
+
+    /// Lets these Ed25519 keys verify sequencers as well, until the next rotation ends.
+    pub fn import_public_keys(&mut self, keys: impl IntoIterator<Item = (KeyId, [u8; 32])>) {
+        self.imported.extend(keys);
     }
 
     pub fn cluster_id(&self) -> ClusterId {
@@ -102,7 +111,10 @@ impl ClusterKey {
                 Some(random_secret(self.cluster, self.issuing.number.saturating_add(1), entropy))
             }
             RotationStep::Switch => self.other.take().map(|new| std::mem::replace(&mut self.issuing, new)),
-            RotationStep::Drop => None,
+            RotationStep::Drop => {
+                self.imported.clear();
+                None
+            }
         };
     }
 
@@ -191,7 +203,7 @@ impl ClusterKey {
 
     /// Returns the public keys that verify sequencers.
     pub(crate) fn public_keys(&self) -> KeySet {
-        KeySet::new(self.cluster, self.secrets().map(|secret| &secret.signer))
+        KeySet::new(self.cluster, self.secrets().map(|secret| &secret.signer)).with(&self.imported)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads and writes `cluster.key`, which is a small JSON document.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
@@ -8,6 +9,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use palisade_core::ids::KeyId;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use zeroize::{Zeroize, Zeroizing};
@@ -23,6 +25,9 @@ struct Document {
     created: String,
     /// The first key issues certificates, access tokens and sequencers. A second one exists only during a rotation.
     keys: Vec<Entry>,
+    /// Ed25519 keys in base64url that only verify sequencers, by their ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    imported_public_keys: BTreeMap<KeyId, String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,7 +72,12 @@ impl ClusterKey {
             [first, second] if first.number != second.number => (secret(first)?, Some(secret(second)?)),
             _ => return Err(malformed("it must have one key, or two keys with different numbers")),
         };
-        Ok(Self { cluster, created: document.created, issuing, other })
+        let imported = document.imported_public_keys.into_iter().map(|(id, text)| {
+            let public = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+            Ok((id, public.ok_or_else(|| malformed("an imported public key doesn't have 32 bytes"))?))
+        });
+        let imported = imported.collect::<Result<_, KeyError>>()?;
+        Ok(Self { cluster, created: document.created, issuing, other, imported })
     }
 
     /// Writes a new file that only its owner can read. Fails if the file exists.
@@ -100,7 +110,13 @@ impl ClusterKey {
             secret: URL_SAFE_NO_PAD.encode(secret.bytes.as_slice()),
         };
         let keys = self.secrets().map(entry).collect();
-        let document = Document { cluster_id: self.cluster.to_string(), created: self.created.clone(), keys };
+        let imported = self.imported.iter().map(|(id, public)| (id.clone(), URL_SAFE_NO_PAD.encode(public)));
+        let document = Document {
+            cluster_id: self.cluster.to_string(),
+            created: self.created.clone(),
+            keys,
+            imported_public_keys: imported.collect(),
+        };
         serde_json::to_writer_pretty(&mut to, &document)?;
         to.write_all(b"\n")
     }

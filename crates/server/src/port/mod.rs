@@ -61,6 +61,10 @@ pub(crate) fn trust_peer<B>(request: http::Request<B>) -> http::Request<B> {
     request
 }
 
+/// An extension of a request: it counts against the same limit as a request with this path.
+#[derive(Clone, Copy)]
+pub(crate) struct CountAs(pub(crate) &'static str);
+
 struct Protection {
     config: Arc<ServerConfig>,
     origins: Origins,
@@ -80,7 +84,7 @@ async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, 
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     remote.connection.note_request();
-    let counted = classify(request.uri().path());
+    let counted = classify(request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path));
     let exchange = Exchange::new(remote.connection.clone(), counted, protection.strangers.clone());
     let response = match protection.origins.check(&request) {
         Err(text) => (StatusCode::FORBIDDEN, text).into_response(),

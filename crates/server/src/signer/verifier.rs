@@ -27,6 +27,11 @@ impl KeySet {
         Self { cluster: Some(cluster), keys: keys.collect() }
     }
 
+    pub(crate) fn with(mut self, more: &BTreeMap<KeyId, [u8; 32]>) -> Self {
+        self.keys.extend(more.iter().map(|(id, public)| (id.clone(), *public)));
+        self
+    }
+
     /// Returns the keys as a JWKS document (RFC 7517).
     pub(crate) fn jwks(&self) -> String {
         sequencer_text::jwks(&self.keys)

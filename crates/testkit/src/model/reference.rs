@@ -242,8 +242,9 @@ impl Reference {
             Command::SetLimits(set) => self.set_limits(set),
             Command::SetVersion(set) => self.set_version(set),
             Command::ConfirmFloor(confirm) => self.confirm(confirm),
-            // `Reference::new` already does the work of `Bootstrap`. The reference doesn't implement the other three.
+            // `Reference::new` already does the work of `Bootstrap`. The reference doesn't implement the other four.
             Command::Bootstrap(_)
+            | Command::ReopenSession(_)
             | Command::ChangeAccess(_)
             | Command::Restore(_)
             | Command::RecordReports(_) => Ok(Reply::Done),

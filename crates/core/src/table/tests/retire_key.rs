@@ -144,3 +144,20 @@ fn client_cannot_push_out_keys_of_others() {
     // The limit is 3: the session of the principal "other", and the last two keys of the flood.
     assert_eq!(known, [false, false, false, true, true]);
 }
+
+#[test]
+fn only_its_own_principal_reopens_a_retired_key() {
+    let mut test = TestTable::new();
+    let opening = test.open_command("a");
+    let first = opened(&mut test, &opening);
+    test.hold(first, 1, "l");
+    test.close(first);
+
+    let foreign = OpenSession { principal: Principal::root(), ..opening.clone() };
+    assert_eq!(refusal(test.apply(Command::ReopenSession(foreign))), session_ended(EndReason::Closed));
+    let Reply::SessionOpened { session, .. } = test.apply(Command::ReopenSession(opening.clone())) else {
+        panic!("no session was opened")
+    };
+    assert_ne!(session, first);
+    assert_eq!(opened(&mut test, &opening), session, "a repeated request finds the new session");
+}

@@ -1,0 +1,9 @@
+//! Deprecated names of the release 6f68d71 (docs/operate/upgrade.md).
+
+/// The earlier name of `LockedFile`.
+#[deprecated = "use LockedFile"]
+pub type OwnFile = crate::LockedFile;
+
+/// The earlier name of `CpuStarvation`.
+#[deprecated = "use CpuStarvation"]
+pub type Withheld = crate::CpuStarvation;

@@ -1,0 +1,109 @@
+//! Finds the session of a request, and checks that the caller owns it.
+
+use palisade_core::ids::SessionId;
+use palisade_core::table::LockTable;
+use palisade_proto::{convert, v1};
+
+use super::Call;
+use super::bind::hash_key;
+use crate::api::Access;
+use crate::error;
+
+impl Call<'_> {
+    pub(super) fn find_session(
+        &self,
+        access: &Access<'_>,
+        session: SessionId,
+    ) -> Result<Option<SessionId>, v1::Error> {
+        match access.session_key() {
+            None => Ok(Some(session)),
+            Some("") if self.stream.is_bound_to(session) => Ok(Some(session)),
+            Some("") if self.stream.unary => Err(error::unauthenticated("`key` is missing")),
+            Some("") => Err(error::unauthenticated(
+                "this stream isn't bound to the session; bind it with the session's key",
+            )),
+            Some(key) if self.stream.unary && session != SessionId(0) => self.session_with_key(session, key),
+            Some(key) => self.session_of_key(key),
+        }
+    }
+
+    /// Returns the session of a secret session key, and lets the stream use it. The session may have ended, in which case its
+    /// commands fail with the reason. Returns `None` for an unknown key, and `refuse_unknown` then sends the response.
+    pub(super) fn session_of_key(&self, key: &str) -> Result<Option<SessionId>, v1::Error> {
+        let key = hash_key(key)?;
+        let found = self.coordinator.replica.read(|table| {
+            if let Some(id) = table.session_of_key(&key) {
+                let is_own = table
+                    .session(id)
+                    .is_some_and(|session| session.principal == self.stream.caller.principal);
+                return Some((id, is_own));
+            }
+            let id = table.ended_session_of_key(&key)?;
+            let is_own = table
+                .ended_session(id)
+                .is_some_and(|session| session.principal == self.stream.caller.principal);
+            Some((id, is_own))
+        });
+        match found {
+            Some((id, true)) => {
+                self.stream.bind(id);
+                Ok(Some(id))
+            }
+            Some((_, false)) => {
+                let caller = &self.stream.caller;
+                self.coordinator.audit.unauthenticated(
+                    Some(&caller.principal),
+                    caller.address,
+                    "foreign_session",
+                );
+                Err(error::unauthenticated("the session belongs to another principal"))
+            }
+            None => {
+                self.refuse_unknown(move |table| table.session_of_key(&key).is_some());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Like `session_of_key`, for a call that also names its session. A later session with the same key doesn't count.
+    fn session_with_key(&self, id: SessionId, key: &str) -> Result<Option<SessionId>, v1::Error> {
+        let (key, principal) = (hash_key(key)?, &self.stream.caller.principal);
+        let is_own = self.coordinator.replica.read(|table| match table.session(id) {
+            Some(live) => Some(live.key == key && live.principal == *principal),
+            // Requests of an ended session only learn how it ended, so they need no proof.
+            None => table.ended_session(id).map(|ended| ended.principal == *principal),
+        });
+        match is_own {
+            Some(true) => self.stream.bind(id),
+            Some(false) => {
+                self.coordinator.metrics.unknown_session_keys.inc();
+                return Err(error::unauthenticated(
+                    "the session has another secret, or belongs to another principal",
+                ));
+            }
+            None => self.refuse_unknown(move |table| table.session(id).is_some()),
+        }
+        Ok(is_own.map(|_| id))
+    }
+
+    /// Refuses a request whose session this node doesn't know. The node first confirms that it still leads, because a
+    /// leader that was replaced may lack the newest sessions.
+    fn refuse_unknown(&self, is_known: impl Fn(&LockTable) -> bool + Send + 'static) {
+        let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
+        let (tag, session) = (self.tag, self.session.0);
+        self.coordinator.leadership_checks.on_confirmed(Box::new(move |confirmed| {
+            let error = match confirmed {
+                Err(why) => error::not_confirmed(why),
+                Ok(_) if coordinator.replica.read(&is_known) => {
+                    // This node has applied the session meanwhile. The error makes the client repeat its request.
+                    error::not_leader()
+                }
+                Ok(_) => {
+                    coordinator.metrics.unknown_session_keys.inc();
+                    convert::refusal::session_unknown()
+                }
+            };
+            stream.answer(error::response(tag, session, error));
+        }));
+    }
+}

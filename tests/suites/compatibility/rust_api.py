@@ -1,5 +1,6 @@
 """Lists the public names of the packaged Rust crates with their signatures, from the JSON output of rustdoc."""
 
+import functools
 import json
 import os
 import subprocess
@@ -22,6 +23,7 @@ esac
 """
 
 
+@functools.cache
 def public_names(checkout, target):
     with tempfile.TemporaryDirectory() as folder:
         rustdoc = Path(folder, "rustdoc")
@@ -31,11 +33,12 @@ def public_names(checkout, target):
         environment = os.environ | variables | {"CARGO_TARGET_DIR": str(target)}
         command = ["cargo", "doc", "--quiet", "--locked", "--workspace", "--lib", "--no-deps", "--all-features"]
         subprocess.run(command, cwd=checkout, env=environment, check=True)
-    return read_names(target)
+    # The first release had no crate for the schema.
+    return read_names(target, CRATES if Path(checkout, "proto/Cargo.toml").exists() else CRATES[:-1])
 
 
-def read_names(target):
-    crates = {name: json.loads((target / f"doc/{name}.json").read_text()) for name in CRATES}
+def read_names(target, names):
+    crates = {name: json.loads((target / f"doc/{name}.json").read_text()) for name in names}
     return sorted({line for name, crate in crates.items() for line in Crate(crates, name).lines(crate["root"], name)})
 
 

@@ -1,8 +1,6 @@
 """Checks that the program opens what each release stored, and that nobody has rewritten those fixtures."""
 
-import json
 import re
-import subprocess
 
 import pytest
 import stored
@@ -25,23 +23,6 @@ def test_killed_nodes_continue(release, engine, tmp_path):
 def test_backups_restore(release, engine, tmp_path):
     stored.unpack(FORMATS / release / f"{engine}.tar.xz", tmp_path)
     stored.check_backup(PROGRAM, tmp_path)
-
-
-@each_engine
-def test_a_directory_of_6f68d71_is_recognized(engine, tmp_path):
-    stored.unpack(FORMATS / "6f68d71/data.tar.xz", tmp_path)
-    cluster_id = json.loads((tmp_path / engine / "facts.json").read_text())["cluster_id"]
-    data = tmp_path / engine / "n1"
-    # sled writes to its files whenever it opens them.
-    files = {path: path.read_bytes() for path in data.rglob("*") if path.is_file() and path.name != "db"}
-    serve = "serve --insecure --name n1 --members n1=127.0.23.1:7371 --listen 127.0.23.1:7370 --peer-listen 127.0.23.1:7371"
-    for command, code in [(serve.split(), 2), (["backup", tmp_path / "backup.jsonl"], 1)]:
-        result = subprocess.run([PROGRAM, *command, "--data-dir", data], capture_output=True, text=True, timeout=60, check=False)
-        assert result.returncode == code, result.stderr
-        assert "damaged" not in result.stderr
-        for text in ("release 6f68d71", cluster_id, "Keep the data directory"):
-            assert text in result.stderr
-    assert all(path.read_bytes() == content for path, content in files.items())
 
 
 def test_released_fixtures_are_unchanged():

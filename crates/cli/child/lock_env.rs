@@ -157,7 +157,6 @@ impl ExposedLock {
         environment.extend(self.file.iter().map(|file| ("PALISADE_SEQUENCER_FILE", file.path().into())));
         environment.extend(values.context.iter().map(|path| ("PALISADE_CONTEXT", path.into())));
         environment.extend(values.optional.iter().cloned());
-        crate::compat::names::add_variables(&mut environment);
         environment
     }
 }

@@ -28,6 +28,7 @@ use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::group::{Group, LeaderState, StopReason};
+use crate::compat::names::with_aliases;
 use crate::exit::Exit;
 
 pub(crate) use self::command_files::CommandFiles;
@@ -235,7 +236,7 @@ pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io:
     for variable in ["PALISADE_SEQUENCER_FILE", "PALISADE_PREVIOUS_TOKEN", "PALISADE_PREVIOUS_ENDED"] {
         command.env_remove(variable);
     }
-    command.envs(exposed.environment());
+    command.envs(with_aliases(exposed.environment()));
     if program.process_group == ProcessGroup::OwnGroup {
         command.process_group(0);
     }
@@ -272,7 +273,7 @@ mod tests {
     fn start(script: &str) -> Script {
         let exposed = ExposedLock::new(LockEnv { token: 813, ..LockEnv::example() }).unwrap();
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", script]).envs(exposed.environment()).process_group(0);
+        command.args(["-c", script]).envs(with_aliases(exposed.environment())).process_group(0);
         Script { child: command.spawn().unwrap(), exposed }
     }
 

@@ -29,7 +29,8 @@ pub(super) const VARIABLES: [(&str, &str, &str); 2] = [
 ];
 
 /// Adds the earlier names to the variables that `palisade lock` sets for its command.
-pub(crate) fn add_variables(environment: &mut Vec<(&'static str, OsString)>) {
+pub(crate) fn with_aliases(mut environment: Vec<(&'static str, OsString)>) -> Vec<(&'static str, OsString)> {
     let checkpoint = environment.iter().find(|(name, _)| *name == "PALISADE_CHECKPOINT_FILE").cloned();
     environment.extend(checkpoint.map(|(_, path)| ("PALISADE_BATON_FILE", path)));
+    environment
 }

@@ -57,7 +57,7 @@ fn mentioned_commands_and_options_exist() {
 fn unknown_commands_and_options_are_found() {
     assert_eq!(unknown_word("admin break nightly --lock-delay=0s"), None);
     assert_eq!(unknown_word("lock nightly -- ls --all"), None);
-    assert_eq!(unknown_word("audit"), Some("audit"));
+    assert_eq!(unknown_word("inspect"), Some("inspect"));
     assert_eq!(unknown_word("admin brake nightly"), Some("brake"));
     assert_eq!(unknown_word("lock nightly --lock-del 0s"), Some("--lock-del"));
 }

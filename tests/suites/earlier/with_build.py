@@ -125,6 +125,17 @@ def test_nodes_that_are_killed_under_load_migrate(engine, tmp_path):
         stored.pack(tmp_path / "old", RECORDED / f"killed-{engine}.tar.xz")
 
 
+def test_the_command_of_the_upgrade_page_migrates(tmp_path):
+    """An optimized build would only take longer."""
+    stored.unpack(RECORDED / "data.tar.xz", tmp_path / "old")
+    paths = {"NEW_FOLDER": tmp_path / "new"} | {f"DATA_DIR_{node}": tmp_path / f"old/segments/n{node}" for node in (1, 2, 3)}
+    page = (REPOSITORY / "docs/operate/upgrade.md").read_text()
+    (command,) = (line.split() for line in page.splitlines() if "palisade-migrate --" in line)
+    subprocess.run([paths.get(word, word) for word in command if word != "--release"], cwd=REPOSITORY, check=True)
+    with running(PROGRAM, tmp_path / "new"):
+        assert get("locks/who", name="tail/held")["held"]
+
+
 def test_its_examples_compile_and_run(tmp_path):
     examples = compiled_examples()
     names = {path.stem for path in (source(RELEASE) / "examples").iterdir()} - {"held"}

@@ -87,7 +87,7 @@ async fn settings_can_be_shown_and_changed() {
     fails(&live, &["settings", "sessions_max=0"], 2);
     fails(&live, &["settings", "cluster_version=0"], 2);
     // An unsupported version must not reach the log, because it would stop every node.
-    fails(&live, &["settings", "cluster_version=2"], 2);
+    fails(&live, &["settings", "cluster_version=99"], 2);
 
     succeeds(&live, &["delay-rule", "orders/", "--min", "1s", "--max", "5s"]);
     let shown = succeeds(&live, &["settings"]);

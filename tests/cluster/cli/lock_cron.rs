@@ -62,12 +62,9 @@ async fn checkpoint_that_is_not_saved_is_an_error() {
         cron(&live, &format!("lock jobs --checkpoint -c 'file=$PALISADE_CHECKPOINT_FILE; {job}'")).await
     };
     assert_eq!(run("printf first > $file").await.0, 0);
-    for (job, expected) in [
-        ("head -c 4097 /dev/zero > $file", 125),
-        (r#"printf "\377" > $file"#, 125),
-        ("rm $file", 125),
-        ("rm $file; exit 7", 7),
-    ] {
+    for (job, expected) in
+        [("head -c 4097 /dev/zero > $file", 125), ("rm $file", 125), ("rm $file; exit 7", 7)]
+    {
         let (code, output) = run(job).await;
         assert!(
             code == expected && output.contains("could not save the checkpoint"),
@@ -75,4 +72,8 @@ async fn checkpoint_that_is_not_saved_is_an_error() {
         );
     }
     assert_eq!(run("cat $file").await, (0, "first".to_owned()));
+
+    // Bytes that aren't UTF-8 are no error.
+    assert_eq!(run(r#"printf "\377" > $file"#).await.0, 0);
+    assert_eq!(run(r#"printf "\377" | cmp - $file"#).await.0, 0);
 }

@@ -48,6 +48,12 @@ def free_port():
     raise RuntimeError("all ports for tests are in use")
 
 
+def release_ports():
+    """Makes all ports of this process free again. Call it between clusters if you start many."""
+    while _reservations:
+        _reservations.pop().close()
+
+
 def memory_folder():
     """Returns /dev/shm if it has 2 GiB free, and otherwise `None`. With less than 1 GiB, nodes would warn about disk space."""
     folder = "/dev/shm"

@@ -24,7 +24,7 @@ import traceback
 from pathlib import Path
 
 import schedule
-from cluster import memory_folder
+from cluster import memory_folder, release_ports
 from trial import Trial
 
 # More power failures would make a history too long for the checker, so they go to further runs.
@@ -48,6 +48,7 @@ def play(actors, kind, seed, cuts, totals):
             return False
         finally:
             totals.update(trial.struck)
+            release_ports()
     print(f"{kind} run with seed {seed}, {time.monotonic() - start:.0f} s: {summary}")
     return True
 

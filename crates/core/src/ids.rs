@@ -271,7 +271,7 @@ macro_rules! id16 {
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 const INVALID: &str = "the ID must have 32 hexadecimal digits";
-                if text.len() != 32 || !text.is_ascii() {
+                if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return Err(INVALID);
                 }
                 let mut bytes = [0; 16];

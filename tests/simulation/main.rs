@@ -173,7 +173,7 @@ fn a_majority_makes_progress_despite_lasting_faults() {
     check_all(
         "a_majority_makes_progress_despite_lasting_faults",
         Scenario::lasting,
-        &["node: refused its damaged data"],
+        &["node: refused its damaged data", "status: disk_full"],
     );
 }
 

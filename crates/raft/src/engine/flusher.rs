@@ -11,6 +11,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::Receiver;
 
+use futures_util::FutureExt;
 use palisade_host::DiskTime;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -103,10 +104,11 @@ impl<S: Store> Flusher<S> {
             let closing = self.add_group(op, &queue);
             if self.needs_commit(closing) {
                 let began = Instant::now();
+                wait_for_room(time, flushes).await;
                 flushes.begin();
                 time.flush().await;
                 self.guard(S::commit);
-                time.pauses().await;
+                wait_for_room(time, flushes).await;
                 flushes.record(began.elapsed());
             }
             self.report();
@@ -160,5 +162,15 @@ impl<S: Store> Flusher<S> {
                 Some(why) => Err(io::Error::other(why.clone())),
             });
         }
+    }
+}
+
+/// `Room::wait` can't block on a simulated disk, and returns at once. This makes up for its wait, and reports it in the same way.
+async fn wait_for_room(time: &dyn DiskTime, flushes: &FlushMeter) {
+    let mut pauses = time.pauses();
+    if (&mut pauses).now_or_never().is_none() {
+        flushes.set_waits_for_room(true);
+        pauses.await;
+        flushes.set_waits_for_room(false);
     }
 }

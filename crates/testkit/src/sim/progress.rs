@@ -61,7 +61,13 @@ impl Prober {
         let (asked, victim) = (any(), self.nodes.leader().filter(|_| any() > 0).unwrap_or_else(any));
         let status =
             timeout(GRANT_WAIT, self.connect(asked)?.get_status(GetStatusRequest { local: false })).await;
-        if !matches!(status, Ok(Ok(status)) if status.get_ref().state() == State::Healthy) {
+        let Ok(Ok(status)) = status else { return Ok(()) };
+        status
+            .get_ref()
+            .problems
+            .iter()
+            .for_each(|problem| self.world.count(&format!("status: {}", problem.code)));
+        if status.get_ref().state() != State::Healthy {
             return Ok(());
         }
         self.world.note(format!("{} says Healthy", name(asked)));

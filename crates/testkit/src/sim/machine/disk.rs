@@ -218,7 +218,6 @@ impl Disk for SimDisk {
 impl DiskTime for SimDisk {
     fn flush(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.pauses().await;
             let began = Instant::now();
             let rest = || self.0.lock().flush_time.saturating_sub(began.elapsed());
             while !rest().is_zero() {

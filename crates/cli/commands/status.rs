@@ -155,10 +155,13 @@ fn state(output: Output, status: &v1::GetStatusResponse) -> String {
     }
 }
 
-/// Returns the lines above the table: the state, and the problems of members and versions.
+/// Returns the lines above the table: the state, its reason, and the problems of members and versions.
 fn summary(output: Output, status: &v1::GetStatusResponse) -> String {
-    let shown =
-        status.problems.iter().filter(|problem| matches!(problem.topic(), Topic::Members | Topic::Versions));
+    // Unless the cluster is healthy, the first problem is the reason. Only a degraded one can have a reason of another topic.
+    let (reason, others) =
+        status.problems.split_at(usize::from(status.state() == State::Degraded).min(status.problems.len()));
+    let others = others.iter().filter(|problem| matches!(problem.topic(), Topic::Members | Topic::Versions));
+    let shown = reason.iter().chain(others);
     let mut lines: Vec<_> =
         shown.flat_map(|problem| [problem.text.clone(), format!("  {}", problem.fix)]).collect();
     match lines.first_mut().filter(|_| status.state() != State::Healthy) {
@@ -261,5 +264,29 @@ mod tests {
         let text = lines(Output::PLAIN, &status);
         assert!(text.starts_with("Degraded: leader n2 (term 4), 2 of 3 voters, commit 18, "), "{text}");
         assert!(text.contains("n3    unreachable  yes"), "{text}");
+    }
+
+    #[test]
+    fn a_disk_is_shown_as_the_reason_for_a_degraded_cluster() {
+        let problem = |topic: Topic, text: &str| v1::Problem {
+            topic: topic.into(),
+            text: text.into(),
+            ..v1::Problem::default()
+        };
+        let problems = vec![
+            problem(Topic::Storage, "full"),
+            problem(Topic::Versions, "differ"),
+            problem(Topic::Clocks, "ahead"),
+        ];
+        let status = v1::GetStatusResponse {
+            state: State::Degraded.into(),
+            problems,
+            ..v1::GetStatusResponse::default()
+        };
+        let text = summary(Output::PLAIN, &status);
+        assert!(
+            text.starts_with("Degraded: full") && text.contains("differ") && !text.contains("ahead"),
+            "{text}"
+        );
     }
 }

@@ -6,12 +6,15 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use palisade_proto::v1::GetStatusRequest;
+use palisade_proto::v1::get_status_response::State;
+use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_raft::EngineKind;
 use palisade_testkit::live::{Live, eventually, hold, name};
 
-/// Starts a node whose data directory has this size. Returns the path under which the test reaches that directory.
-async fn start(megabytes: u64, flags: &[&str]) -> (Live, PathBuf) {
-    let mut live = Live::prepare(1);
+/// Starts a cluster whose first node has a data directory of this size. Returns the path under which the test reaches it.
+async fn start(nodes: usize, megabytes: u64, flags: &[&str]) -> (Live, PathBuf) {
+    let mut live = Live::prepare(nodes);
     let data = live.cluster.data_directory(0);
     let script = format!(
         r#"mkdir -p "$0" && mount -t tmpfs -o size={megabytes}m tmpfs "$0" && exec "$@" {}"#,
@@ -60,7 +63,7 @@ async fn snapshot_problem(live: &Live) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_that_does_not_fit_is_saved_later() {
-    let (live, data) = start(32, &["--snapshot-count", "50"]).await;
+    let (live, data) = start(1, 32, &["--snapshot-count", "50"]).await;
     fill(&data);
     take_locks(&live, "full").await;
     let problem = eventually("the status shows the problem", async || snapshot_problem(&live).await).await;
@@ -77,7 +80,7 @@ async fn snapshot_that_does_not_fit_is_saved_later() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_disk_does_not_fill_with_leftovers() {
     // The first file of the log has 8 MiB, and the second one doesn't fit. The node tries that when the first is half full.
-    let (live, data) = start(12, &[]).await;
+    let (live, data) = start(1, 12, &[]).await;
     for round in 0..14 {
         take_locks(&live, &round.to_string()).await;
     }
@@ -89,7 +92,7 @@ async fn nearly_full_disk_does_not_fill_with_leftovers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
     for kind in EngineKind::ALL {
-        let (mut live, data) = start(64, &["--storage", kind.as_str()]).await;
+        let (mut live, data) = start(1, 64, &["--storage", kind.as_str()]).await;
         let client = live.client(Duration::from_secs(600));
         let session = client.open_session().await.unwrap();
         let kept = hold(&session, "kept").await;
@@ -120,4 +123,22 @@ async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
         assert!(hold(&session, "later").await.token() > kept.token() && kept.check().is_ok());
         assert_eq!(live.cluster.ended(0), None);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_degrades_the_cluster_before_the_log_is_full() {
+    let (live, data) = start(3, 64, &[]).await;
+    let status_with = async |state: State| {
+        let status =
+            LockServiceClient::new(live.channel(1)).get_status(GetStatusRequest { local: false }).await;
+        status.ok().map(tonic::Response::into_inner).filter(|status| status.state() == state)
+    };
+    eventually("the cluster is healthy", async || status_with(State::Healthy).await).await;
+    fill(&data);
+    let status = eventually("the cluster is degraded", async || status_with(State::Degraded).await).await;
+    assert_eq!((status.problems[0].code.as_str(), status.problems[0].node.as_str()), ("disk_space", "n1"));
+    assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 200);
+
+    fs::remove_file(data.join("junk")).unwrap();
+    eventually("the cluster is healthy again", async || status_with(State::Healthy).await).await;
 }

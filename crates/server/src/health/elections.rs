@@ -1,18 +1,22 @@
-//! Finds what could keep the voters from electing a new leader, although each of them is ready now.
+//! Finds what could keep the voters from continuing under a new leader, although each of them is ready now.
 
 use palisade_proto::v1::Problem;
 
+use super::machines::{disk_space, snapshot_failed};
 use super::{Code, Member, Survey, join_names};
 
 /// The others may not have tested their links to a node yet that has run for fewer seconds.
 const UPTIME_MIN_S: u64 = 3;
+/// With less free disk space, no further file of the log fits.
+const LOG_FILE_BYTES: u64 = 8 << 20;
 
 impl Survey {
     pub(super) fn election_problems(&self) -> Vec<Problem> {
         if self.is_local || !self.is_serving() {
             return Vec::new();
         }
-        let checks = |voter| [self.broken_links(voter), self.disk_too_slow(voter)];
+        let checks =
+            |voter| [self.broken_links(voter), self.disk_too_slow(voter), self.runs_out_of_room(voter)];
         self.voting().filter(|voter| voter.node.ready).flat_map(checks).flatten().collect()
     }
 
@@ -31,8 +35,9 @@ impl Survey {
         })
     }
 
+    /// A single voter waits for no vote.
     fn disk_too_slow(&self, voter: &Member) -> Option<Problem> {
-        self.is_too_slow_to_vote(voter).then(|| {
+        (voter.report.is_disk_too_slow && self.voters > 1).then(|| {
             let text = format!(
                 "{}: its disk is too slow for elections. If a voter fails, the cluster may stop.",
                 voter.node.name
@@ -41,8 +46,13 @@ impl Survey {
         })
     }
 
-    /// A single voter waits for no vote.
-    pub(super) fn is_too_slow_to_vote(&self, member: &Member) -> bool {
-        member.report.is_disk_too_slow && member.node.votes && member.node.ready && self.voters > 1
+    /// The files of the log are created in advance, so a voter with a full disk stays ready until they are used up. It can use a
+    /// file again only after a snapshot.
+    fn runs_out_of_room(&self, voter: &Member) -> Option<Problem> {
+        let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < LOG_FILE_BYTES);
+        let problem = disk_space(voter).filter(|_| is_full).or_else(|| snapshot_failed(voter));
+        let mut problem = problem.filter(|_| self.voters > 1)?;
+        problem.text.push_str(" If a voter fails, the cluster may stop.");
+        Some(problem)
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the disks, limits, clocks and keys of the nodes. A cluster with only these problems still counts as healthy.
+//! Checks the disks, limits, clocks and keys of the nodes. These problems leave a cluster healthy, unless `elections` reports them.
 
 use palisade_proto::v1::Problem;
 
@@ -23,7 +23,7 @@ impl Survey {
     pub(super) fn machine_problems(&self) -> Vec<Problem> {
         let checks = |member| {
             [
-                slow_disk(member).filter(|_| self.is_local || !self.is_too_slow_to_vote(member)),
+                slow_disk(member),
                 disk_full(member).or_else(|| disk_space(member)),
                 snapshot_failed(member),
                 log_restarted(member),
@@ -80,7 +80,7 @@ fn slow_disk(member: &Member) -> Option<Problem> {
     })
 }
 
-fn disk_space(member: &Member) -> Option<Problem> {
+pub(super) fn disk_space(member: &Member) -> Option<Problem> {
     let free = member.report.disk_free_bytes.filter(|free| *free < DISK_FREE_MIN_BYTES)?;
     let text = format!(
         "{}: only {} MiB of its disk are free, and the node stores nothing when it is full.",
@@ -100,7 +100,7 @@ fn disk_full(member: &Member) -> Option<Problem> {
     })
 }
 
-fn snapshot_failed(member: &Member) -> Option<Problem> {
+pub(super) fn snapshot_failed(member: &Member) -> Option<Problem> {
     let problem = &member.report.snapshot_problem;
     (!problem.is_empty()).then(|| {
         let fix = "Make room on its disk, or check the disk. Don't restart the node: it writes a new snapshot by itself.";

@@ -144,7 +144,11 @@ impl Survey {
         let mut problems = self.member_problems();
         problems.extend(self.election_problems());
         problems.extend(self.version_problem());
-        problems.extend(self.machine_problems());
+        for problem in self.machine_problems() {
+            if !problems.iter().any(|known| known.code == problem.code && known.node == problem.node) {
+                problems.push(problem);
+            }
+        }
         problems
     }
 

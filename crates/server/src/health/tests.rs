@@ -105,7 +105,7 @@ fn problems_of_machines_leave_the_cluster_healthy() {
     survey.members[1].node.flush_p99_us = 180_000;
     expect(&survey, State::Healthy, &[]);
     let Member { node, report, .. } = &mut survey.members[1];
-    (report.flushes, report.disk_free_bytes, report.open_files_max) = (1_000, Some(1 << 20), 1_024);
+    (report.flushes, report.disk_free_bytes, report.open_files_max) = (1_000, Some(8 << 20), 1_024);
     (node.log_restarts, node.key_ids) = (1, vec!["next".to_owned()]);
     expect(
         &survey,
@@ -150,5 +150,19 @@ fn a_cluster_that_could_not_elect_a_leader_is_degraded() {
         let mut survey = cluster(voters, 0);
         survey.members[0].report.is_disk_too_slow = true;
         expect(&survey, state, problems);
+    }
+}
+
+/// Seed 1708 of the simulation found this: the voter had filled its last file just when another one failed.
+#[test]
+fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
+    for (voters, learners, state) in [(3, 0, State::Degraded), (1, 0, State::Healthy), (3, 1, State::Healthy)]
+    {
+        let (mut survey, last) = (cluster(voters, learners), voters + learners);
+        survey.members[last - 1].report.snapshot_problem = "could not save a snapshot".to_owned();
+        expect(&survey, state, &[&format!("snapshot_failed n{last}")]);
+        let mut survey = cluster(voters, learners);
+        survey.members[last - 1].report.disk_free_bytes = Some((8 << 20) - 1);
+        expect(&survey, state, &[&format!("disk_space n{last}")]);
     }
 }

@@ -128,7 +128,9 @@ impl Nodes {
                     MachineAction::Destroy => {
                         self.stop(sim, node, Stop::PowerFailure);
                         let mut machine = machine.lock();
-                        (machine.service, machine.disk) = (None, new_disk(&machine.dice));
+                        let disk = new_disk(&machine.dice);
+                        disk.copy_faults_of(&machine.disk);
+                        (machine.service, machine.disk) = (None, disk);
                     }
                 }
             }
@@ -321,5 +323,21 @@ impl Nodes {
                 members.voters.len() == count && members.is_committed && !members.is_joint
             })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In seed 2679, a fault vanished with the old disk, and came back together with the next one.
+    #[test]
+    fn a_new_disk_has_the_lasting_faults_of_its_machine() {
+        let world = World::new(Scenario::new(0));
+        let (mut sim, nodes) = (Sim::new(0, world.network.clone()), Nodes::new(&world));
+        nodes.disk(0).set_full(true);
+        nodes.enqueue(0, MachineAction::Destroy);
+        assert_eq!(nodes.supervise(&mut sim), Ok(()));
+        assert!(nodes.disk(0).is_full());
     }
 }

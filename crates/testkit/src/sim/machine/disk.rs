@@ -89,6 +89,12 @@ impl SimDisk {
         self.0.lock().is_full
     }
 
+    /// Makes this disk as slow and as full as the one that it replaces. Only the schedule of a run may end such a fault.
+    pub(crate) fn copy_faults_of(&self, old: &Self) {
+        let (mut new, old) = (self.0.lock(), old.0.lock());
+        (new.flush_time, new.is_full) = (old.flush_time, old.is_full);
+    }
+
     /// Plans an interruption of one of the next operations, or cancels the plan. Most operations are writes of the log, so this
     /// often waits for rarer ones.
     pub(crate) fn plan(&self, interruption: Option<Interruption>) {

@@ -3,7 +3,8 @@
 //! `PALISADE_SIM_SEEDS` sets the number of fixed seeds, which begin at `PALISADE_SIM_FIRST`.
 //! `PALISADE_SIM_SEED` runs a single one and prints what happens.
 //! With `PALISADE_SIM_LOG=info`, it also prints the logs of the nodes.
-//! `PALISADE_SIM_COMMIT` adds seeds that come from the hash of a commit, so that CI tries new ones with each change.
+//! `PALISADE_SIM_COMMIT` adds seeds that come from the hash of a commit, so that CI tries new ones with each change. It
+//! also adds the seeds that have found a bug.
 //!
 //! Seeds run in parallel, each in its own process. The course of a run depends on the IDs of its tasks, and tokio takes them from
 //! one counter per process. So parallel runs in one process would change each other's IDs, and a seed couldn't be replayed.
@@ -32,6 +33,9 @@ use tracing_subscriber::fmt::format::Writer;
 const SEEDS: u64 = 4;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 4;
+/// The seeds that have found a bug with lasting faults. A change of the product can give them another course, so each of these bugs
+/// also has a unit test, which names its seed.
+const LASTING_FINDS: [u64; 3] = [1_708, 2_679, 3_019];
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 16;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.
@@ -148,13 +152,14 @@ fn passes(test: &str, seed: u64, frozen_clock: Option<&TempDir>, total: &Mutex<C
     summary.is_some()
 }
 
-fn seeds() -> Vec<u64> {
+fn seeds(finds: &[u64]) -> Vec<u64> {
     if let Some(seed) = number_from_env("PALISADE_SIM_SEED") {
         return vec![seed];
     }
     let commit = std::env::var("PALISADE_SIM_COMMIT").ok().filter(|commit| !commit.is_empty());
     let first = commit.map(|commit| u64::from_str_radix(&commit[..8], 16).expect("the hash of a commit"));
-    let of_commit = first.into_iter().flat_map(|first| first..first + COMMIT_SEEDS);
+    let of_commit =
+        first.into_iter().flat_map(|first| (first..first + COMMIT_SEEDS).chain(finds.iter().copied()));
     let start = number_from_env("PALISADE_SIM_FIRST").unwrap_or(0);
     (start..start + number_from_env("PALISADE_SIM_SEEDS").unwrap_or(SEEDS)).chain(of_commit).collect()
 }
@@ -164,6 +169,7 @@ fn faults_cause_no_conflicts_and_lose_nothing() {
     check_all(
         "faults_cause_no_conflicts_and_lose_nothing",
         Scenario::new,
+        &[],
         &["command: tick", "command: record_keepalives", "admin: Shrink"],
     );
 }
@@ -173,13 +179,14 @@ fn a_majority_makes_progress_despite_lasting_faults() {
     check_all(
         "a_majority_makes_progress_despite_lasting_faults",
         Scenario::lasting,
+        &LASTING_FINDS,
         &["node: refused its damaged data", "status: disk_full"],
     );
 }
 
 #[test]
 fn crashes_in_a_row_lose_nothing_that_the_storage_promised() {
-    let failed: Vec<u64> = seeds()
+    let failed: Vec<u64> = seeds(&[])
         .into_iter()
         .filter(|seed| std::panic::catch_unwind(|| crash_storage(*seed)).is_err())
         .collect();
@@ -205,12 +212,12 @@ fn far_too_much_drift_lets_holders_overlap_but_not_write() {
 
 /// Checks the scenario of each seed. `test` is the name of the calling test, which each child process runs again.
 /// `more_events` must happen in addition to [`EVENTS`].
-fn check_all(test: &str, scenario: fn(u64) -> Scenario, more_events: &[&str]) {
+fn check_all(test: &str, scenario: fn(u64) -> Scenario, finds: &[u64], more_events: &[&str]) {
     if let Some(seed) = number_from_env(CHILD_SEED) {
         return check(scenario(seed));
     }
     let (seeds, next, frozen_clock) =
-        (seeds(), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
+        (seeds(finds), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
     let total = Mutex::default();
     let work = || {
         let mine = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));

@@ -40,8 +40,7 @@ impl Stall {
         self.is_behind.load(Ordering::Relaxed)
     }
 
-    /// Returns whether, for seconds, each flush has taken longer than a candidate waits for a vote. A node flushes its vote before
-    /// it responds, so no election can count on this one.
+    /// Returns whether, for seconds, each flush has been too slow for a vote, so that no election can count on this node.
     pub(crate) fn is_disk_too_slow(&self) -> bool {
         self.is_disk_too_slow.load(Ordering::Relaxed)
     }
@@ -83,6 +82,12 @@ impl Slowness {
     }
 }
 
+/// A candidate waits `election_min` for a vote, and a node flushes its vote before it responds. A third of that time is left for
+/// the two messages.
+fn is_too_slow_for_a_vote(flush: Duration, election_min: Duration) -> bool {
+    flush > election_min * 2 / 3
+}
+
 /// Runs forever.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let (replica, stall) = (&coordinator.replica, &coordinator.stall);
@@ -92,7 +97,8 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     loop {
         tokio::time::sleep(TICK).await;
         let latest_flush = replica.latest_flush_within(FLUSH_AGE_MAX);
-        let is_slow = latest_flush.map(|took| took > coordinator.config.timing.election_min);
+        let is_slow =
+            latest_flush.map(|took| is_too_slow_for_a_vote(took, coordinator.config.timing.election_min));
         stall.is_disk_too_slow.store(slowness.tick(is_slow), Ordering::Relaxed);
 
         let status = replica.status();
@@ -186,5 +192,13 @@ mod tests {
         assert_eq!(last_of(1, Some(true)), Some(true));
         assert_eq!(last_of(1, Some(false)), Some(false));
         assert_eq!(last_of(1, Some(true)), Some(false));
+    }
+
+    /// In seed 3019 of the simulation, each vote came too late with flushes of 101 ms.
+    #[test]
+    fn a_flush_must_leave_time_for_the_messages_of_a_vote() {
+        let ms = Duration::from_millis;
+        assert!(is_too_slow_for_a_vote(ms(101), ms(105)));
+        assert!(!is_too_slow_for_a_vote(ms(100), ms(150)));
     }
 }

@@ -34,8 +34,8 @@ const SEEDS: u64 = 4;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 4;
 /// The seeds that have found a bug with lasting faults. A change of the product can give them another course, so each of these bugs
-/// also has a unit test, which names its seed.
-const LASTING_FINDS: [u64; 3] = [1_708, 2_679, 3_019];
+/// also has a test of its own, which names its seed.
+const LASTING_FINDS: [u64; 4] = [1_708, 2_679, 3_019, 4_017];
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 16;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.

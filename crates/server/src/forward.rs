@@ -159,7 +159,7 @@ impl relay_server::Relay for RelayService {
         request: Request<NodeStatusRequest>,
     ) -> Result<Response<NodeStatusResponse>, Status> {
         self.coordinator.replica.admit(&request)?;
-        Ok(Response::new(status::own(&self.coordinator, &self.router)))
+        Ok(Response::new(status::own(&self.coordinator, &self.router).await))
     }
 
     async fn echo(&self, request: Request<Padding>) -> Result<Response<Padding>, Status> {

@@ -15,7 +15,7 @@ use tonic::{Request, Status};
 
 use crate::config::Storage;
 use crate::coordinator::Coordinator;
-use crate::coordinator::links::Links;
+use crate::coordinator::links::{self, Links};
 use crate::health::{Member, Survey};
 use crate::leadership;
 use crate::stream::Router;
@@ -76,13 +76,17 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
 }
 
 /// Returns what this node reports to its peers.
-pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
+pub(crate) async fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
+    let Links { reached, unreached, .. } = links::current(coordinator).await;
+    NodeStatusResponse { reached, unreached, ..own_without_links(coordinator, router) }
+}
+
+fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
     let (config, replica) = (&coordinator.config, &coordinator.replica);
     let silences = replica.followers().into_iter().map(|(id, follower)| Silence {
         node: id.0,
         seconds: coordinator.member_progress.lock().silence(Some(&follower)).as_secs(),
     });
-    let Links { reached, unreached } = coordinator.links.lock().clone();
     NodeStatusResponse {
         node: Some(own_node(coordinator, router)),
         wall_us: coordinator.host.clock.wall_micros(),
@@ -101,8 +105,8 @@ pub(crate) fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusRespo
         certificate_problem: coordinator.keyring.expiry_problem(coordinator.wall_time()).unwrap_or_default(),
         is_disk_full: replica.is_disk_full(),
         is_disk_too_slow: coordinator.stall.is_disk_too_slow(),
-        reached,
-        unreached,
+        reached: Vec::new(),
+        unreached: Vec::new(),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
     }
 }
@@ -182,8 +186,12 @@ pub(crate) async fn cluster(
 pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey {
     let members = coordinator.replica.members();
     let others = members.iter().filter(|(id, _, _)| *id != coordinator.node);
-    let others = futures_util::future::join_all(others.map(|member| ask(coordinator, member))).await;
+    let others = futures_util::future::join_all(others.map(|member| ask(coordinator, member)));
+    let (others, Links { reached, unreached, .. }) =
+        futures_util::future::join(others, links::current(coordinator)).await;
     let mut survey = Survey { is_local: false, ..local_survey(coordinator, router, &members) };
+    let own = &mut survey.members[0].report;
+    (own.reached, own.unreached) = (reached, unreached);
     survey.members.extend(others);
     survey.members.sort_by(|a, b| a.node.name.cmp(&b.node.name));
     survey
@@ -193,7 +201,7 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
 fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, PeerNode, bool)]) -> Survey {
     let voters = members.iter().filter(|(_, _, votes)| *votes);
     let votes = voters.clone().any(|(id, _, _)| *id == coordinator.node);
-    let mut report = own(coordinator, router);
+    let mut report = own_without_links(coordinator, router);
     let node = v1::Node { votes, ..report.node.take().unwrap_or_default() };
     let last_quorum = *coordinator.last_quorum.lock();
     Survey {

@@ -127,6 +127,29 @@ async fn an_idle_cluster_notices_a_narrow_path() {
     eventually("the cluster is healthy", async || has_state(State::Healthy).await).await;
 }
 
+/// In seed 4017 of the simulation, the link to a new voter had never worked, but counted as good for five seconds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_has_never_worked_is_reported_at_once() {
+    let (mut live, narrow) = start().await;
+    let (leader, [behind, restarted]) = (live.leader().await, live.followers().await);
+    let name = live.cluster.nodes()[restarted].name.clone();
+    let has_link = |status: &GetStatusResponse| {
+        status.problems.iter().any(|problem| problem.code == "link_broken" && problem.node == name)
+    };
+    narrow[behind].store(true, Ordering::Relaxed);
+    eventually("the status names the link", async || cluster_status(&live, leader).await.filter(has_link))
+        .await;
+    live.cluster.kill(restarted);
+    live.cluster.start(restarted).unwrap();
+    let status = eventually("all nodes are ready", async || {
+        cluster_status(&live, leader)
+            .await
+            .filter(|status| status.serving && status.nodes.iter().all(|node| node.ready))
+    })
+    .await;
+    assert!(has_link(&status), "{:?}", status.problems);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_leader_without_a_successor_says_so_and_recovers() {
     let (mut live, narrow) = start().await;

@@ -24,6 +24,8 @@ const TEST_EVERY: Duration = Duration::from_secs(2);
 /// Replaces `TEST_EVERY` after a failed test.
 const RETRY: Duration = Duration::from_millis(250);
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+/// A status waits this long for the first test of a link. Its caller waits twice as long.
+const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 /// A link is broken once this many tests in a row have failed.
 const FAILURES_MAX: u32 = 3;
 /// The connection needs no pings, because a failed test replaces it.
@@ -36,6 +38,8 @@ pub(crate) struct Links {
     pub(crate) reached: Vec<u64>,
     /// The IDs of the voters whose link is broken.
     pub(crate) unreached: Vec<u64>,
+    /// The IDs of the voters that have passed any test.
+    proven: Vec<u64>,
 }
 
 struct Link {
@@ -43,6 +47,40 @@ struct Link {
     /// `None` until a test has passed.
     channel: Option<Channel>,
     failures: u32,
+    has_passed: bool,
+}
+
+impl Link {
+    fn new(peer: PeerNode) -> Self {
+        Self { peer, channel: None, failures: 0, has_passed: false }
+    }
+}
+
+/// Returns no node unless this one votes.
+fn other_voters(coordinator: &Coordinator) -> BTreeMap<NodeId, PeerNode> {
+    let mut members = coordinator.replica.membership();
+    let votes = members.voters.remove(&coordinator.node);
+    members.nodes.into_iter().filter(|(id, _)| votes && members.voters.contains(id)).collect()
+}
+
+/// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked. So this
+/// function tests such links itself.
+pub(crate) async fn current(coordinator: &Coordinator) -> Links {
+    let (mut links, mut untested) = (coordinator.links.lock().clone(), other_voters(coordinator));
+    untested.retain(|id, _| !links.proven.contains(&id.0) && !links.unreached.contains(&id.0));
+    let tests = untested.into_iter().map(async |(id, peer)| {
+        (
+            id,
+            matches!(
+                timeout(FIRST_RESPONSE_WAIT, echo(coordinator, id, &Link::new(peer))).await,
+                Ok(Some(_))
+            ),
+        )
+    });
+    for (id, has_passed) in join_all(tests).await {
+        if has_passed { &mut links.reached } else { &mut links.unreached }.push(id.0);
+    }
+    links
 }
 
 /// Runs forever, and keeps `Coordinator::links` up to date.
@@ -50,23 +88,25 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
     loop {
         sleep(if links.values().any(|link| link.failures > 0) { RETRY } else { TEST_EVERY }).await;
-        let mut members = coordinator.replica.membership();
-        let votes = members.voters.remove(&coordinator.node);
-        members.nodes.retain(|id, _| votes && members.voters.contains(id));
-        links.retain(|id, link| members.nodes.get(id) == Some(&link.peer));
-        for (id, peer) in members.nodes {
-            links.entry(id).or_insert(Link { peer, channel: None, failures: 0 });
+        let voters = other_voters(&coordinator);
+        links.retain(|id, link| voters.get(id) == Some(&link.peer));
+        for (id, peer) in voters {
+            links.entry(id).or_insert(Link::new(peer));
         }
         join_all(links.iter_mut().map(async |(id, link)| {
             link.channel = echo(&coordinator, *id, link).await;
             link.failures = if link.channel.is_some() { 0 } else { link.failures.saturating_add(1) };
+            link.has_passed |= link.channel.is_some();
         }))
         .await;
-        let ids = |has_failed: fn(u32) -> bool| {
-            links.iter().filter(|(_, link)| has_failed(link.failures)).map(|(id, _)| id.0).collect()
+        let ids = |is_listed: fn(&Link) -> bool| {
+            links.iter().filter(|(_, link)| is_listed(link)).map(|(id, _)| id.0).collect()
         };
-        *coordinator.links.lock() =
-            Links { reached: ids(|times| times == 0), unreached: ids(|times| times >= FAILURES_MAX) };
+        *coordinator.links.lock() = Links {
+            reached: ids(|link| link.failures == 0),
+            unreached: ids(|link| link.failures >= FAILURES_MAX),
+            proven: ids(|link| link.has_passed),
+        };
     }
 }
 

@@ -140,7 +140,7 @@ async fn a_link_that_has_never_worked_is_reported_at_once() {
     eventually("the status names the link", async || cluster_status(&live, leader).await.filter(has_link))
         .await;
     live.cluster.kill(restarted);
-    live.cluster.start(restarted).unwrap();
+    live.cluster.start_node(restarted).unwrap();
     let status = eventually("all nodes are ready", async || {
         cluster_status(&live, leader)
             .await

@@ -33,8 +33,9 @@ use tracing_subscriber::fmt::format::Writer;
 const SEEDS: u64 = 4;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 4;
-/// The seeds that have found a bug with lasting faults. A change of the product can give them another course, so each of these bugs
-/// also has a test of its own, which names its seed.
+/// The seeds that have found a bug, with short and with lasting faults. A change of the product can give them another course, so
+/// each of these bugs also has a test of its own, which names its seed.
+const SHORT_FINDS: [u64; 1] = [6_102];
 const LASTING_FINDS: [u64; 4] = [1_708, 2_679, 3_019, 4_017];
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 16;
@@ -169,7 +170,7 @@ fn faults_cause_no_conflicts_and_lose_nothing() {
     check_all(
         "faults_cause_no_conflicts_and_lose_nothing",
         Scenario::new,
-        &[],
+        &SHORT_FINDS,
         &["command: tick", "command: record_keepalives", "admin: Shrink"],
     );
 }

@@ -156,7 +156,7 @@ async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str)
     let replica = &coordinator.replica;
     for (id, PeerNode { peer_address, .. }) in members.nodes.iter().filter(|(_, member)| member.name == name)
     {
-        let silence = coordinator.member_progress.lock().silence(replica.followers().get(id));
+        let silence = coordinator.member_progress.lock().silence(*id, replica.followers().get(id));
         let found = replica.identify(None, peer_address, IDENTIFY_WAIT).await;
         if *id == coordinator.node || found.as_ref().is_ok_and(|found| found.node_id == id.0) {
             return Err(Denial::Never(format!("{name} already runs at {peer_address}; choose another name")));

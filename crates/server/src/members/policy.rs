@@ -37,7 +37,7 @@ pub(super) struct Member {
     pub(super) votes: bool,
     /// True if the member's removal has begun. A voter is removed in two steps: it first loses its vote, and is then dropped.
     pub(super) is_leaving: bool,
-    /// The time since the member's last response. If it hasn't responded in this term, the time since this leader began to lead.
+    /// The time since the member's last response. If it hasn't responded in this term, the time since this leader knows it.
     pub(super) silence: Duration,
     /// How long it has kept up with the log. `None` if it is behind or silent.
     pub(super) caught_up_for: Option<Duration>,

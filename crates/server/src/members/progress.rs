@@ -20,11 +20,18 @@ pub(crate) struct Progress {
     /// The last committed entry at the last two measurements, the earlier one first.
     committed: [LogIndex; 2],
     caught_up_since: BTreeMap<NodeId, Instant>,
+    /// Since when this leader knows each member. `None` before the first measurement.
+    known_since: Option<BTreeMap<NodeId, Instant>>,
 }
 
 impl Progress {
     pub(crate) fn new(committed: LogIndex) -> Self {
-        Self { leading_since: Instant::now(), committed: [committed; 2], caught_up_since: BTreeMap::new() }
+        Self {
+            leading_since: Instant::now(),
+            committed: [committed; 2],
+            caught_up_since: BTreeMap::new(),
+            known_since: None,
+        }
     }
 
     pub(super) fn measure(&mut self, committed: LogIndex, followers: &BTreeMap<NodeId, Follower>) {
@@ -32,11 +39,17 @@ impl Progress {
         let caught_up = followers.iter().filter(|(_, follower)| self.has_caught_up(follower));
         let since = |id| self.caught_up_since.get(id).copied().unwrap_or_else(Instant::now);
         self.caught_up_since = caught_up.map(|(id, _)| (*id, since(id))).collect();
+        self.known_since = Some(followers.keys().map(|id| (*id, self.known_since(*id))).collect());
     }
 
-    /// Returns the time since a member's last response, or since this node began to lead.
-    pub(crate) fn silence(&self, follower: Option<&Follower>) -> Duration {
-        follower.and_then(|follower| follower.silence).unwrap_or_else(|| self.leading_since.elapsed())
+    /// Returns the time since a member's last response, or since this leader knows the member.
+    pub(crate) fn silence(&self, id: NodeId, follower: Option<&Follower>) -> Duration {
+        follower.and_then(|follower| follower.silence).unwrap_or_else(|| self.known_since(id).elapsed())
+    }
+
+    fn known_since(&self, id: NodeId) -> Instant {
+        let Some(known) = &self.known_since else { return self.leading_since };
+        known.get(&id).copied().unwrap_or_else(Instant::now)
     }
 
     /// Returns how long a member has kept up with the log, or `None` if it is behind or silent.
@@ -48,5 +61,25 @@ impl Progress {
     fn has_caught_up(&self, follower: &Follower) -> bool {
         follower.matched >= Some(self.committed[0])
             && follower.silence.is_some_and(|silence| silence <= MEASURE_EVERY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In seed 6102 of the simulation, a leader removed a learner as gone, 25 ms after it had added it.
+    #[test]
+    fn a_new_member_is_not_silent_since_the_start_of_the_term() {
+        let minute = Duration::from_secs(60);
+        let mut progress = Progress { leading_since: Instant::now() - minute, ..Progress::new(LogIndex(0)) };
+        let followers = |ids: &[u64]| {
+            ids.iter().map(|id| (NodeId(*id), Follower { matched: None, silence: None })).collect()
+        };
+        progress.measure(LogIndex(0), &followers(&[1]));
+        assert!(progress.silence(NodeId(2), None) < minute);
+        progress.measure(LogIndex(0), &followers(&[1, 2]));
+        assert!(progress.silence(NodeId(2), None) < minute);
+        assert!(progress.silence(NodeId(1), None) >= minute);
     }
 }

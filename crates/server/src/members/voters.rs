@@ -110,7 +110,7 @@ fn current_view(coordinator: &Coordinator) -> (Members, View) {
     let seen = members.nodes.iter().map(|(&id, node)| {
         let (silence, caught_up_for) = match followers.get(&id) {
             _ if id == leader => (Duration::ZERO, Some(Duration::MAX)),
-            follower => (progress.silence(follower), progress.caught_up_for(id, follower)),
+            follower => (progress.silence(id, follower), progress.caught_up_for(id, follower)),
         };
         let votes = members.voters.contains(&id);
         Member { id, name: node.name.clone(), votes, is_leaving: node.is_leaving, silence, caught_up_for }

@@ -127,7 +127,7 @@ async fn an_idle_cluster_notices_a_narrow_path() {
     eventually("the cluster is healthy", async || has_state(State::Healthy).await).await;
 }
 
-/// In seed 4017 of the simulation, the link to a new voter had never worked, but counted as good for five seconds.
+/// The periodic tests need five seconds to give up on a link (seed 4017 of the simulation).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_that_has_never_worked_is_reported_at_once() {
     let (mut live, narrow) = start().await;

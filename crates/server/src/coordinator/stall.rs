@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(last_of(1, Some(true)), Some(false));
     }
 
-    /// In seed 3019 of the simulation, each vote came too late with flushes of 101 ms.
+    /// Covers seed 3019 of the simulation.
     #[test]
     fn a_flush_must_leave_time_for_the_messages_of_a_vote() {
         let ms = Duration::from_millis;

@@ -153,7 +153,7 @@ fn a_cluster_that_could_not_elect_a_leader_is_degraded() {
     }
 }
 
-/// Seed 1708 of the simulation found this: the voter had filled its last file just when another one failed.
+/// The voter may fill its last file just when another one fails (seed 1708 of the simulation).
 #[test]
 fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
     for (voters, learners, state) in [(3, 0, State::Degraded), (1, 0, State::Healthy), (3, 1, State::Healthy)]

@@ -68,7 +68,7 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// In seed 6102 of the simulation, a leader removed a learner as gone, 25 ms after it had added it.
+    /// Otherwise the leader removes a new learner as gone before its first response (seed 6102 of the simulation).
     #[test]
     fn a_new_member_is_not_silent_since_the_start_of_the_term() {
         let minute = Duration::from_secs(60);

@@ -330,7 +330,7 @@ impl Nodes {
 mod tests {
     use super::*;
 
-    /// In seed 2679, a fault vanished with the old disk, and came back together with the next one.
+    /// Otherwise the fault returns together with the next one, and two nodes fail at once (seed 2679).
     #[test]
     fn a_new_disk_has_the_lasting_faults_of_its_machine() {
         let world = World::new(Scenario::new(0));

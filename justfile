@@ -29,6 +29,10 @@ seed SEED:
 nightly *ARGUMENTS:
     .ci/run --nightly {{ARGUMENTS}}
 
+# Make a commit a release: record its interfaces and its data, which all later changes must keep
+add-release COMMIT:
+    tests/suites/compatibility/run --record {{COMMIT}}
+
 # Check the benchmark against other services, which is a separate workspace; needs protoc
 peers:
     cargo fmt --check --manifest-path benches/peers/Cargo.toml

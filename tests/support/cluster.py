@@ -188,9 +188,9 @@ class Cluster:
     def headers(self, token=None):
         return {"Authorization": f"Bearer {token or self.root['token']}", "Content-Type": "application/json"}
 
-    def request(self, node, path, fields=None, token=None):
+    def request(self, node, path, fields=None, token=None, method="POST"):
         """Sends one request to one node, and returns status and document. The status is 503 if the node doesn't answer."""
-        method, body = ("GET", None) if fields is None else ("POST", json.dumps(fields))
+        method, body = ("GET", None) if fields is None else (method, json.dumps(fields))
         try:
             with contextlib.closing(self.connect(node)) as connection:
                 connection.request(method, path, body, self.headers(token))

@@ -1,10 +1,11 @@
 """Builds a release, and writes tests/formats/COMMIT with what it offers and what it stores. It never replaces a folder.
 
-tests/suites/compatibility/run --record COMMIT
+just add-release COMMIT
 """
 
 import json
 import os
+import re
 import shutil
 import sys
 import tempfile
@@ -14,7 +15,7 @@ import commands
 import rust_api
 import stored
 from cluster import NODES, REPOSITORY, Cluster
-from releases import FORMATS, build, git, run_in, source
+from releases import FORMATS, PROMISES, build, git, run_in, source
 from replay import Player
 from steps import STEPS
 
@@ -39,7 +40,8 @@ def write_marks(release, folder):
         shutil.copy(REPOSITORY / "tests/suites/stores/released.rs", suite)
         with open(suite / "main.rs", "a") as main:
             main.write("mod released;\n")
-    test = "cargo test --locked -p palisade-fence --features object-store,postgres,redis --test stores marks_of_this_build"
+    # With the packages of `build`, the dependencies aren't compiled again.
+    test = "cargo test --locked --features palisade-fence/examples,palisade-fence/redis --test stores marks_of_this_build"
     run_in(release, *test.split(), PALISADE_WRITE_MARKS=str(folder))
 
 
@@ -61,6 +63,12 @@ def record(release, out):
             stored.pack(Path(folder), out / f"{name}.tar.xz")
 
 
+def add_to_promises(release):
+    text, count = re.subn(r"(the releases are the commits .*?) and (\w+)\.", rf"\1, \2 and {release}.", PROMISES.read_text())
+    assert count == 1, f"{PROMISES} has no list of releases"
+    PROMISES.write_text(text)
+
+
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
@@ -71,3 +79,5 @@ if __name__ == "__main__":
         Path(work, commit).mkdir()
         record(commit, Path(work, commit))
         shutil.move(Path(work, commit), FORMATS)
+    add_to_promises(commit)
+    print(f"recorded {commit}; commit {FORMATS / commit} and {PROMISES}")

@@ -3,8 +3,9 @@
 A step is plain data, so that record.py can store it together with what a release answered:
 
 - `name` identifies the step. A later step can use its JSON as `${name.field.0.field}`.
-- `get` or `post` is a path, and `body` the JSON of a POST request. `run` has the arguments of `palisade`.
+- `get`, `post` or `put` is a path, and `body` the JSON of the request. `run` has the arguments of `palisade`.
 - `background` leaves the command running until the end, and `stop_after` for this number of seconds.
+- `only_status` leaves out the fields of a document whose layout may change.
 - `pause` waits for this number of seconds first.
 - `read` marks a step that can be repeated. That happens until the cluster has the state that the step expects.
 """
@@ -117,10 +118,10 @@ class Player(contextlib.ExitStack):
         return value
 
     def request(self, step):
-        method, path = ("GET", step["get"]) if "get" in step else ("POST", step["post"])
+        method = next(method for method in ("get", "post", "put") if method in step)
         body = json.dumps(step["body"]) if "body" in step else None
         with contextlib.closing(self.cluster.connect(0)) as connection:
-            connection.request(method, path, body, self.cluster.headers(step.get("token")))
+            connection.request(method.upper(), step[method], body, self.cluster.headers(step.get("token")))
             response = connection.getresponse()
             kind = response.headers.get_content_type()
             described = {f"status {response.status}", f"content type {kind}"}
@@ -129,7 +130,7 @@ class Player(contextlib.ExitStack):
             text = response.read().decode()
         if kind == "application/openmetrics-text":
             described |= metrics(text)
-        return described, [json.loads(text)] if kind.endswith("json") else []
+        return described, [json.loads(text)] if kind.endswith("json") and not step.get("only_status") else []
 
     def run(self, step):
         command = [self.program, *map(str, step["run"])]

@@ -29,6 +29,23 @@ HELD = {"key": HOLDER, "number": 1, "token": "${grant.token}"}
 ORDERS = {"lock": "orders", "fenced_by": ["db"], "lock_delay_ms": 60_000}
 CLAIM = {"lock": "orders", "mode": "exclusive", "token": "${grant.token}", "session": "${open_session.session}", "number": 1}
 STALE = {"lock": "lost", "token": "${lost.token}", "lowest_accepted": "${grant.token}", "client": "gone", "count": 3}
+BATCHED = "the key of a batch".ljust(32, ".")
+BATCH = [
+    {"number": 1, "lock": "batched", "capacity": 2, "lock_delay_ms": 0, "metadata": "m"},
+    {"number": 2, "lock": "config", "mode": "shared"},
+    {"number": 3, "lock": "daily", "wait": True},
+]
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
+
+
+def lease(holder, **metadata):
+    return {"metadata": {"name": "leader", **metadata}, "spec": {"holderIdentity": holder, "leaseDurationSeconds": 3600}}
+
+
+def write_lease(name, holder):
+    body = lease(holder, resourceVersion="${created.metadata.resourceVersion}")
+    return {"name": name, "put": f"{LEASES}/leader", "body": body}
+
 
 # These steps give the cluster something of each kind to show.
 SETUP = [
@@ -60,13 +77,24 @@ SETUP = [
     run("lock daily --once monday -- true"),
     run("lock primary --fence-command true --fence-timeout 5s -- true"),
     post("lock", "lease", key="the key of a Lease".ljust(32, "."), lock="kube/default/orders", ttl_ms=HOUR, client="pod"),
-    get("/apis/coordination.k8s.io/v1/namespaces/default/leases/orders"),
+    get(f"{LEASES}/orders"),
+    {"name": "created", "post": LEASES, "body": lease("pod")},
+    write_lease("renewed", "pod"),
+    write_lease("conflict", "another pod"),
+    *map(get, [f"{LEASES}?limit=5", "/apis/coordination.k8s.io/v1/leases", "/apis/coordination.k8s.io/v1", "/apis", "/api"]),
+    write_lease("released", ""),
     post("unlock", key=SIMPLE),
     post("renew", "ended", key=SIMPLE),
     post("lock", "queued", key=SIMPLE + "2", lock="orders", ttl_ms=2000, wait=True, poll=True),
     post("batch", key=SIMPLE + "3", ttl_ms=HOUR, client="many", acquire=[{"number": n, "lock": "many"} for n in (1, 2)]),
     post("poll", key=SIMPLE + "3", after=0, pause_ms=5, remaining_ms=1000),
     post("batch", "closing", key=SIMPLE + "3", release=[{"number": 1}], first_incomplete=3, close=True),
+    post("lock", "blocker", key=BATCHED + "2", lock="daily", ttl_ms=HOUR),
+    post("batch", "waiting", key=BATCHED, ttl_ms=HOUR, acquire=BATCH),
+    post("unlock", "unblocked", key=BATCHED + "2"),
+    post("break_lock", "broken", lock="batched", token="${waiting.granted.0.token}", lock_delay_ms=0),
+    post("poll", "news", key=BATCHED, after="${waiting.queued.0.index}", wait_ms=5000),
+    post("batch", "releasing", key=BATCHED, release=[{"number": 2, "token": "${waiting.granted.1.token}"}], close=True),
     post("set_capacity", lock="pool", capacity=4),
     post("set_delay_rule", prefix="ruled/", rule={"min_ms": 1000, "max_ms": 20_000, "fenced_by": ["db"]}),
     post("set_settings", settings={"waiters_per_lock_max": 500}),
@@ -92,6 +120,7 @@ READS = [
     *map(get, ["/v1/watch?prefix=&snapshot=true", "/v1/watch?prefix=&after=${lost.token}", "/v1/watch?lock=orders&after=1"]),
     *map(get, ["/health", "/livez", "/readyz", "/metrics", "/.well-known/jwks.json", "/.well-known/authority.pem"]),
     *map(get, ["/", "/ui", "/ui/"]),
+    get("/openapi.json") | {"only_status": True},
     get("/v1/get_status?local=true") | {"token": "wrong"},
     post("check", items=[{"sequencer": "${get_sequencer.sequencer}"}, CLAIM]),
     post("get_floor", lock="orders", slot=0),
@@ -103,7 +132,8 @@ READS = [
     *map(read, ["watch --prefix '' --from ${lost.token} --count 5", "check ${get_sequencer.sequencer}", "key status cluster.key"]),
     *map(read, ["doctor --endpoints 127.0.0.1:1,${node.client}", "explain lock_held", "explain 3", "config show"]),
     run("context new test --key cluster.key --endpoints ${node.client}"),
-    *map(read, ["context list", "context show"]),
+    *map(read, ["context list", "context show", "context kubeconfig --server ${node.client} --namespace jobs"]),
+    *map(run, ["context use test", "context authority", "context token", "context curl"]),
 ]
 
 CHANGES = [
@@ -114,6 +144,10 @@ CHANGES = [
     post("confirm_floor", resource="db", lock="lost", slot=0, floor="${grant.token}"),
     run("""lock lost2 --checkpoint --progress-timeout 1m -- sh -c 'env; echo "$PALISADE_HELD"'"""),
     run("lock nightly -- env"),
+    run("lock -x nightly --announce -c env"),
+    run("lock daily --once monday -- false"),
+    run("shards work --count 2 --ttl 5s --lock-delay 0s --kill-after 1s -- sh -c 'env; sleep 60'", stop_after=2, read=True),
+    run("access add saved 'acquire *' --save saved.json"),
     run("access add second 'acquire *'"),
     *map(run, ["access allow second 'fence *'", "access disallow second 'fence *'", "access limit second --locks 5"]),
     *map(run, ["access renew second --overlap 1m", "access revoke second --end-sessions", "access remove second"]),

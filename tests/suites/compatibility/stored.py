@@ -13,6 +13,7 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+import recipes
 from cluster import NODES, CallFailed, Cluster, wait_until
 
 ENGINES = ["segments", "sled"]
@@ -76,7 +77,7 @@ def error_of(cluster, operation, **fields):
 
 
 def fill(cluster, part):
-    """Stores something of each kind. Returns what its holder knows, and the process that waits for its lock."""
+    """Stores something of each kind. Returns what its holders know, and the processes that must run until the end."""
     call, held = cluster.call, f"{part}/held"
     key, released, broken, expired = (f"{part} {name}".ljust(32, ".") for name in ("held", "released", "broken", "expired"))
     call("lock", key=expired, lock=f"{part}/expired", ttl_ms=2000, lock_delay_ms=0)
@@ -105,7 +106,8 @@ def fill(cluster, part):
     wait_until(lambda: cluster.lock(held)["queue"], "a request waits")
     wait_until(lambda: not cluster.lock(f"{part}/expired")["held"], "a lease ends")
     wait_until(lambda: call("list_writes", lock=held)["writes"], "the report is in the log")
-    return {"request": request, "token": token, "sequencer": sequencer, "released": released}, waiter
+    lease, member = recipes.fill(cluster, part)
+    return {"request": request, "token": token, "sequencer": sequencer, "released": released, "lease": lease}, [waiter, member]
 
 
 def reads():
@@ -113,8 +115,9 @@ def reads():
     yield from [("list_incidents", {}), ("list_rejections", {})]
     for part in PARTS:
         yield "list_writes", {"lock": f"{part}/held"}
-        for name in ("held", "pool", "read", "released", "broken", "expired"):
-            yield from ((read, {"lock": f"{part}/{name}"}) for read in ("get_lock", "get_history"))
+        own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired")]
+        for lock in [*own, *recipes.locks(part)]:
+            yield from ((read, {"lock": lock}) for read in ("get_lock", "get_history"))
 
 
 def snapshots(folder):
@@ -124,19 +127,24 @@ def snapshots(folder):
 def write(program, engine, folder):
     options = ["--storage", engine, "--snapshot-count", str(SNAPSHOT_COUNT), "--snapshot-catchup-entries", "0"]
     with StoredCluster(program, folder, *options) as cluster:
-        first, first_waiter = fill(cluster, "snapshot")
+        first, first_processes = fill(cluster, "snapshot")
         assert not any(snapshots(folder)), "raise SNAPSHOT_COUNT"
         while not all(taken := snapshots(folder)):
             cluster.call("set_capacity", lock="snapshot/pool", capacity=4)
-        second, second_waiter = fill(cluster, "log")
+        second, second_processes = fill(cluster, "log")
         cluster.run("backup", folder / "backup.jsonl")
         answers = [[operation, fields, stored_part(cluster.call(operation, **fields))] for operation, fields in reads()]
         facts = {"holders": {"snapshot": first, "log": second}, "reads": answers}
         (folder / "facts.json").write_text(json.dumps(facts, indent=1))
-        for waiter in (first_waiter, second_waiter):
-            waiter.send_signal(signal.SIGKILL)
-            waiter.wait()
+        for process in first_processes + second_processes:
+            process.send_signal(signal.SIGKILL)
+            process.wait()
     assert snapshots(folder) == taken, "raise SNAPSHOT_COUNT"
+
+
+def has_recipes(holder):
+    """54ec172 had none of them."""
+    return "lease" in holder
 
 
 def check_nodes(program, folder):
@@ -156,6 +164,10 @@ def check_nodes(program, folder):
             assert cluster.lock(held)["held"] and cluster.lock(held)["token"] > token, "the waiter must get the lock"
             cluster.run("--context", folder / f"{part}-worker.json", "lock", f"{part}/new", "true")
             assert not any(cluster.accepted_by(json.loads((folder / f"{part}-revoked.json").read_text())["token"]))
+            if has_recipes(holder):
+                recipes.check_once(cluster, part)
+                recipes.check_lease(cluster, part, holder["lease"])
+                recipes.check_shards(cluster, part)
         cluster.run("status", "--wait-ready")
 
 
@@ -173,10 +185,13 @@ def check_backup(program, folder):
         shutil.rmtree(folder / f"n{node + 1}")
     with StoredCluster(program, folder) as cluster:
         cluster.run("restore", folder / "backup.jsonl", "--yes")
-        settings = next(was for read, _, was in json.loads((folder / "facts.json").read_text())["reads"] if read == "get_settings")
+        facts = json.loads((folder / "facts.json").read_text())
+        settings = next(was for read, _, was in facts["reads"] if read == "get_settings")
         # A new cluster starts with the newest cluster version.
         del settings["settings"]["cluster_version"]
         assert not (lost := differences(settings, cluster.call("get_settings"))), "\n".join(lost)
         for part in PARTS:
             script = 'test "$(cat "$PALISADE_CHECKPOINT_FILE")" = "row 7"'
             cluster.run("--context", folder / f"{part}-worker.json", "lock", f"{part}/held", "--checkpoint", "sh", "-c", script)
+            if has_recipes(facts["holders"][part]):
+                recipes.check_once(cluster, part)

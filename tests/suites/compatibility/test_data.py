@@ -5,7 +5,7 @@ import re
 import pytest
 import stored
 from cluster import PROGRAM, REPOSITORY
-from releases import FORMATS, RELEASES, assert_kept, git
+from releases import FORMATS, PROMISES, RELEASES, assert_kept, git
 
 each_release = pytest.mark.parametrize("release", RELEASES)
 each_engine = pytest.mark.parametrize("engine", stored.ENGINES)
@@ -23,6 +23,11 @@ def test_killed_nodes_continue(release, engine, tmp_path):
 def test_backups_restore(release, engine, tmp_path):
     stored.unpack(FORMATS / release / f"{engine}.tar.xz", tmp_path)
     stored.check_backup(PROGRAM, tmp_path)
+
+
+@each_release
+def test_the_promises_name_the_release(release):
+    assert release in PROMISES.read_text()
 
 
 def test_released_fixtures_are_unchanged():

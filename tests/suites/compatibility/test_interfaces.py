@@ -9,6 +9,7 @@ import pytest
 from cluster import PROGRAM, REPOSITORY, Cluster
 from releases import RELEASES, assert_kept, recorded, source
 from replay import Player
+from steps import STEPS
 
 each_release = pytest.mark.parametrize("release", RELEASES)
 # The source code of the program and of each library.
@@ -51,6 +52,17 @@ def test_requests_and_commands_have_their_results(release):
         for step in calls["steps"]:
             assert_kept(step["result"], player.play(step, step["result"]), f"results of {step['name']!r}")
         assert_kept(calls["audit"], player.audit_fields(), "fields of the audit log")
+
+
+def test_the_next_release_will_record_each_command_and_route():
+    played = {step["run"][2] for step in STEPS if "run" in step}
+    played |= {step[method].partition("?")[0] for step in STEPS for method in ("get", "post") if method in step}
+    # `Cluster` runs `serve`, and the other commands print nothing for programs.
+    played |= {"serve", "dev", "completions", "man"}
+    offered = {line for line in commands.command_lines(PROGRAM) if line.isalpha()}
+    with Cluster() as cluster:
+        offered |= cluster.request(0, "/openapi.json")[1]["paths"].keys()
+    assert not offered - played, "add these to steps.py"
 
 
 def literals(checkout):

@@ -1,9 +1,9 @@
 """What the tests of all databases share. OLD is the token of an earlier holder, and NEW that of the next one."""
 
 import re
-import subprocess
 
 from cluster import REPOSITORY
+from releases import RELEASES, source
 
 from palisade_locks.fence import Sequencer
 
@@ -17,10 +17,13 @@ def holder(token, lock=LOCK, slot=0):
     return Sequencer(lock, token, slot, False, "worker", "")
 
 
-def released(name):
-    """Returns the SQL file as the release 54ec172 had it."""
-    command = ["git", "-C", REPOSITORY, "show", f"54ec172:crates/fence/src/adapters/{name}"]
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+def released(name, release="54ec172"):
+    """Returns an SQL file as a release had it."""
+    return (source(release) / "crates/fence/src/adapters" / name).read_text()
+
+
+def releases_with(name):
+    return [release for release in RELEASES if (source(release) / "crates/fence/src/adapters" / name).exists()]
 
 
 def blocks(page, language="sql"):

@@ -12,7 +12,8 @@ import mysql.connector
 import pymysql
 import pytest
 from cluster import PROGRAM, Cluster
-from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, blocks, holder
+from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, blocks, holder, released, releases_with
+from releases import assert_kept
 
 from palisade_locks.fence import FenceError, MysqlFence, StaleToken
 
@@ -290,3 +291,39 @@ for token in (NEW, OLD):
 def test_fence_accepts_the_connection_of_django(socket, empty):
     result = subprocess.run([sys.executable, "-c", DJANGO, socket, empty.name], capture_output=True, text=True, timeout=120)
     assert result.stdout.split() == ["accepted", "stale"], result.stderr
+
+
+def interface(db):
+    """Lists the parameters of the procedures, and the columns of the marks."""
+    parameters = """SELECT concat_ws(' ', specific_name, group_concat(parameter_mode, ' ', data_type ORDER BY ordinal_position))
+        FROM information_schema.parameters WHERE specific_schema = database() GROUP BY specific_name"""
+    columns = """SELECT concat_ws(' ', table_name, column_name, data_type) FROM information_schema.columns
+        WHERE table_schema = database() AND table_name LIKE 'palisade%'"""
+    return [line for (line,) in run(db, parameters) + run(db, columns)]
+
+
+def install_release(socket, connect, release):
+    installed = client(socket, connect.name, released("mysql.sql", release))
+    assert installed.returncode == 0, installed.stderr
+
+
+@pytest.mark.parametrize("release", releases_with("mysql.sql"))
+def test_a_new_database_has_the_procedures_of_each_release(socket, empty, release):
+    install_release(socket, empty, release)
+    offered = interface(empty(autocommit=True))
+    run(empty(), f"DROP DATABASE {empty.name}", f"CREATE DATABASE {empty.name}")
+    fence.create(empty())
+    assert_kept(offered, interface(empty()), "procedures and columns")
+
+
+@pytest.mark.parametrize("release", releases_with("mysql.sql"))
+def test_marks_and_triggers_of_each_release_still_reject(socket, empty, release):
+    install_release(socket, empty, release)
+    protect(empty())
+    run(empty(), f"CALL palisade_claim('{CLUSTER}', '{LOCK}', 0, {NEW})", "COMMIT")
+    with pytest.raises(StaleToken):
+        write(empty(), OLD, "old")
+    with pytest.raises(ERRORS, match="palisade"):
+        run(empty(autocommit=True), "UPDATE orders SET body = 'unchecked'")
+    write(empty(), NEW, "new")
+    assert run(empty(), "SELECT body FROM orders") == [("new",)]

@@ -5,7 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 from cluster import wait_until
-from common import CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, holder, released
+from common import CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, holder, released, releases_with
+from releases import assert_kept
 
 from palisade_locks.fence import FenceError, PostgresFence, StaleToken
 
@@ -111,6 +112,42 @@ def test_upgrade_keeps_marks_and_triggers(connect):
         write(db, "DELETE FROM orders", OLD)
     assert_protected(db, "orders", 1)
     assert write(db, "DELETE FROM orders") == 1
+
+
+def interface(db):
+    """Lists the columns of the marks, and each way to call a function. So a later release may add arguments with defaults."""
+    calls = """SELECT format('%s(%s) %s %s',
+            proname, (proargtypes::regtype[])[0:count - 1], proargnames[1:count], prorettype::regtype)
+        FROM pg_proc, generate_series(pronargs::int - pronargdefaults, pronargs) count WHERE proname LIKE 'palisade%'"""
+    columns = "SELECT column_name || ' ' || data_type FROM information_schema.columns WHERE table_name LIKE 'palisade%'"
+    return [line for (line,) in db.execute(f"{calls} UNION {columns}")]
+
+
+@pytest.mark.parametrize("release", releases_with("postgres.sql"))
+def test_a_new_database_has_the_functions_of_each_release(connect, release):
+    db = connect()
+    with db.transaction(force_rollback=True):
+        db.execute(released("postgres.sql", release))
+        offered = interface(db)
+    fence.create(db)
+    assert_kept(offered, interface(db), "functions and columns")
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("release", releases_with("postgres.sql"))
+def test_marks_and_triggers_of_each_release_still_reject(connect, release, is_upgraded):
+    db = connect()
+    db.execute(released("postgres.sql", release))
+    db.execute(f"""CREATE TABLE orders (shard int, body text);
+        CREATE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON orders
+            FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{CLUSTER}', '{LOCK}')""")
+    db.execute(f"SELECT palisade_claim('{CLUSTER}', '{LOCK}', 0, {NEW})")
+    if is_upgraded:
+        db.execute(PostgresFence.SCHEMA)
+    with pytest.raises(StaleToken):
+        write(db, "DELETE FROM orders", OLD)
+    assert write(db, "INSERT INTO orders VALUES (1, 'new')") == 1
+    assert_protected(db, "orders", 1)
 
 
 def test_schema_does_not_replace_lost_marks(connect):

@@ -5,7 +5,8 @@ import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, holder, released
+from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, holder, released, releases_with
+from releases import assert_kept
 
 from palisade_locks.fence import FenceError, SqliteFence, StaleToken
 
@@ -93,8 +94,21 @@ def test_values_that_are_no_tokens_are_refused(connect):
             fence.claim(db, holder(value))
 
 
-def test_upgrade_keeps_the_marks(connect):
-    db = connect(released("sqlite.sql"))
+def columns(schema):
+    with contextlib.closing(sqlite3.connect(":memory:")) as db:
+        db.executescript(schema)
+        query = "SELECT printf('%s %d %s', t.name, c.cid, c.name) FROM sqlite_schema t, pragma_table_info(t.name) c"
+        return [line for (line,) in db.execute(query)]
+
+
+@pytest.mark.parametrize("release", releases_with("sqlite.sql"))
+def test_a_new_database_has_the_tables_and_views_of_each_release(release):
+    assert_kept(columns(released("sqlite.sql", release)), columns(SqliteFence.SCHEMA), "columns")
+
+
+@pytest.mark.parametrize("release", releases_with("sqlite.sql"))
+def test_upgrade_keeps_the_marks(connect, release):
+    db = connect(released("sqlite.sql", release))
     write(db, NEW, "before")
     db.executescript((ADAPTERS / "sqlite_upgrade.sql").read_text())
     with pytest.raises(StaleToken):

@@ -5,11 +5,13 @@ import json
 import os
 import shutil
 import subprocess
+import tempfile
 
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
-# The releases whose programs and data must work with this checkout. record.py has written a folder for each of them.
+PROMISES = REPOSITORY / "docs/compatibility.md"
+# The releases whose programs and data must work with this checkout. `just add-release` has written a folder for each of them.
 RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
 
 
@@ -28,11 +30,14 @@ def source(release):
     if not folder.exists():
         if subprocess.run(["git", "-C", REPOSITORY, "cat-file", "-e", release], check=False).returncode:
             raise RuntimeError(f"this clone lacks the commit {release}; run `git fetch --unshallow`")
-        unfinished = folder.with_suffix(".part")
-        shutil.rmtree(unfinished, ignore_errors=True)
-        unfinished.mkdir(parents=True)
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        unfinished = tempfile.mkdtemp(dir=folder.parent)
         subprocess.run(["tar", "-x", "-C", unfinished], input=git("archive", release), check=True)
-        unfinished.rename(folder)
+        try:
+            os.rename(unfinished, folder)
+        except OSError:
+            # Another suite was faster.
+            shutil.rmtree(unfinished)
     return folder
 
 

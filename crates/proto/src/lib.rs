@@ -8,6 +8,9 @@ mod aliases;
 pub mod compat;
 pub mod convert;
 pub mod json;
+mod second_copy;
+
+pub use second_copy::SecondCopy;
 
 /// The client protocol, version 1.
 #[allow(missing_docs, clippy::all, unreachable_pub)]

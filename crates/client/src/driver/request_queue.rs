@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_host::Moment;
-use palisade_proto::v1;
+use palisade_proto::{SecondCopy, v1};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -97,18 +97,7 @@ impl Op {
 impl CallOp {
     /// Returns whether a second copy could undo what another admin has done since the first one.
     pub(super) fn overwrites(&self) -> bool {
-        use v1::request::Op::{
-            ChangePrincipal, EndSessions, RevokePrincipal, SetCapacity, SetDelayRule, SetSettings,
-        };
-        matches!(
-            self.message,
-            SetCapacity(_)
-                | SetDelayRule(_)
-                | SetSettings(_)
-                | ChangePrincipal(_)
-                | RevokePrincipal(_)
-                | EndSessions(_)
-        )
+        SecondCopy::of(&self.message) == SecondCopy::Overwrites
     }
 
     /// Tells the caller that the outcome is unknown.

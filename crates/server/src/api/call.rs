@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::access::Caller;
+use palisade_proto::SecondCopy;
 use palisade_proto::v1::{self, ClientFrame, request::Op, response};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Api;
 use super::access::Access;
-use super::table::Operation;
+use super::table::{Limit, Operation};
 use crate::error;
 use crate::stream::EdgeStream;
 
@@ -54,7 +55,10 @@ impl Api {
         op: Op,
         return_queued_after: Option<Duration>,
     ) -> Result<CallResponse, v1::Error> {
-        let limit = if matches!(op, Op::KeepAlive(_) | Op::Poll(_)) { &self.keepalives } else { &self.calls };
+        let limit = match Operation::of(&op).limit {
+            Limit::Calls => &self.calls,
+            Limit::Keepalives => &self.keepalives,
+        };
         let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
         // `true` opens the stream for a unary call, so it gets only the events of its own acquisition.
         let stream = self.router.open(&self.coordinator, caller.clone(), true);
@@ -170,7 +174,7 @@ impl UnaryCall {
         if leader.client_address.is_empty() && !leader.is_self {
             return Err(if self.is_sent { error::outcome_unknown() } else { error::no_quorum() });
         }
-        if self.is_sent && !Operation::of(&self.op).repeatable {
+        if self.is_sent && SecondCopy::of(&self.op) != SecondCopy::Harmless {
             return Err(error::outcome_unknown());
         }
         self.is_sent = true;

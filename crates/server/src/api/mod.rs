@@ -1,8 +1,7 @@
 //! The gRPC and HTTP API that every node offers to clients.
 //!
 //! Read [`operations`] first. It is a table with one row for each operation, from which the gRPC methods, HTTP paths and metric
-//! labels are generated. A row also says at which load the request is refused, and whether a node may send it again after a
-//! change of the leader.
+//! labels are generated. A row also says which limits apply to the request, and when it is refused.
 //!
 //! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
 //! stream, with any number of requests. A unary call becomes a frame with one request ([`call`]), so both take the same path to
@@ -44,7 +43,7 @@ use tokio::time::Instant;
 use tonic::service::Routes;
 
 pub(crate) use self::access::{Access, Locks};
-pub(crate) use self::table::Operation;
+pub(crate) use self::table::{Operation, WhileStalled};
 
 use crate::coordinator::Coordinator;
 use crate::error;

@@ -14,10 +14,13 @@
 //!
 //! - `access`: the session and the right that the caller needs (`access.rs`).
 //! - `load`: how early the request is refused when the log is overloaded (`Load` in `table.rs`).
-//! - `repeatable`: whether a node may send the request again when the leader changes. Some requests are repeatable only if the
-//!   client has numbered them (`number`, `revision`, `report` or `request_id`). Otherwise the cluster would not recognize the
-//!   second copy, and would execute both.
+//! - `limit`: the limit of the node that a unary call counts against while it waits for the leader (`Limit`).
+//! - `stalled`: whether a leader that can't commit entries accepts the request (`WhileStalled`).
+//! - `large_read`: whether the request is a read that can have a large response. A node refuses these while the caller's
+//!   principal has too many unread responses.
 //! - `run`: the handler.
+//!
+//! Clients must also know whether a request may be sent twice, so `palisade_proto::SecondCopy` has that property.
 
 use axum::http::Extensions;
 use palisade_core::command::Command;
@@ -34,7 +37,7 @@ use super::access::Locks::{Cluster, Filtered, NewSession, OfSession, One, Parts,
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{HttpOperation, Load, Operation, operations, reply};
+use super::table::{HttpOperation, Limit, Load, Operation, WhileStalled, operations, reply};
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::{error, watches};
@@ -42,172 +45,194 @@ use crate::{error, watches};
 operations! {
     leader {
         bind: Bind(call, m: BindRequest) {
-            access: Anyone, load: Always, repeatable: true, run: call.bind(m),
+            access: Anyone, load: Always, limit: Calls, stalled: Accepted, large_read: false,
+            run: call.bind(m),
         }
         open_session: OpenSession(call, m: OpenSessionRequest) -> OpenSessionResponse {
-            access: To(Verb::Acquire, NewSession), load: NewWork, repeatable: true, run: call.open_session(m),
+            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
+            run: call.open_session(m),
         }
         reopen_session: ReopenSession(call, m: OpenSessionRequest) {
-            access: To(Verb::Acquire, NewSession), load: NewWork, repeatable: true, run: call.reopen_session(m),
+            access: To(Verb::Acquire, NewSession), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
+            run: call.reopen_session(m),
         }
         keep_alive: KeepAlive(call, m: KeepAliveRequest) -> KeepAliveResponse {
-            access: Session(&m.key), load: Always, repeatable: true, run: call.keep_alive(m),
+            access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false,
+            run: call.keep_alive(m),
         }
         // Clients call `poll` in the section `node`, which sends this request for a renewal, or when the session has news.
         poll_at_leader: Poll(call, m: PollRequest) {
-            access: Session(&m.key), load: Always, repeatable: true, run: call.poll(m),
+            access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false,
+            run: call.poll(m),
         }
         close_session: CloseSession(call, m: CloseSessionRequest) -> CloseSessionResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: true,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.close_session(m, reply!(Reply::SessionClosed | Reply::Done => CloseSession(CloseSessionResponse {}))),
         }
         unlock: Unlock(call, m: UnlockRequest) -> UnlockResponse {
-            access: Anyone, load: WorkUnderWay, repeatable: true,
+            access: Anyone, load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.retire_key(&m.key, reply!(Reply::SessionClosed => Unlock(UnlockResponse {}))),
         }
         acquire: Acquire(call, m: AcquireRequest) -> Grant {
-            access: Acquire(&m.key, Parts(&m.locks)), load: NewWork, repeatable: m.number != 0, run: call.acquire(m),
+            access: Acquire(&m.key, Parts(&m.locks)), load: NewWork, limit: Calls, stalled: Refused, large_read: false,
+            run: call.acquire(m),
         }
         release: Release(call, m: ReleaseRequest) -> ReleaseResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: true,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.session_command(lock::release(call.session, m).map(Command::Release), convert::session::reply),
         }
         cancel: Cancel(call, m: CancelRequest) -> CancelResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: true,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.session_command(lock::cancel(call.session, m).map(Command::Cancel), convert::session::reply),
         }
         set_metadata: SetMetadata(call, m: SetMetadataRequest) -> SetMetadataResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: m.revision != 0,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.session_command(
                 lock::set_metadata(call.session, m).map(Command::SetMetadata),
                 reply!(Reply::Written { revision } => SetMetadata(SetMetadataResponse { revision: *revision })),
             ),
         }
         set_checkpoint: SetCheckpoint(call, m: SetCheckpointRequest) -> SetCheckpointResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: m.revision != 0,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.session_command(
                 lock::set_checkpoint(call.session, m).map(Command::SetCheckpoint),
                 reply!(Reply::Written { revision } => SetCheckpoint(SetCheckpointResponse { revision: *revision })),
             ),
         }
         report_progress: ReportProgress(call, m: ReportProgressRequest) -> ReportProgressResponse {
-            access: Session(&m.key), load: WorkUnderWay, repeatable: m.report != 0,
+            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.session_command(
                 lock::report_progress(call.session, m).map(Command::ReportProgress), convert::session::reply,
             ),
         }
         get_sequencer: GetSequencer(call, m: GetSequencerRequest) -> GetSequencerResponse {
-            access: Session(&m.key), load: Always, repeatable: true, run: call.get_sequencer(m),
+            access: Session(&m.key), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.get_sequencer(m),
         }
         get_lock: GetLock(call, m: GetLockRequest) -> GetLockResponse {
-            access: To(Observe, One(&m.lock)), load: Always, repeatable: true, run: call.get_lock(m),
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.get_lock(m),
         }
         list_locks: ListLocks(call, m: ListLocksRequest) -> ListLocksResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, repeatable: true, run: call.list_locks(m),
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_locks(m),
         }
         list_sessions: ListSessions(call, m: ListSessionsRequest) -> ListSessionsResponse {
-            access: To(Observe, Filtered("")), load: Always, repeatable: true, run: call.list_sessions(m),
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_sessions(m),
         }
         get_history: GetHistory(call, m: GetHistoryRequest) -> GetHistoryResponse {
-            access: To(Observe, One(&m.lock)), load: Always, repeatable: true, run: call.get_history(m),
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.get_history(m),
         }
         list_incidents: ListIncidents(call, m: ListIncidentsRequest) -> ListIncidentsResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, repeatable: true, run: call.list_incidents(m),
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_incidents(m),
         }
         // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
         check_at_leader: Check(call, m: CheckRequest) {
-            access: To(Observe, Unsigned(&m.items)), load: Always, repeatable: true, run: call.check(m),
+            access: To(Observe, Unsigned(&m.items)), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.check(m),
         }
         confirm_floor: ConfirmFloor(call, m: ConfirmFloorRequest) -> ConfirmFloorResponse {
-            access: To(Fence, One(&m.lock)), load: WorkUnderWay, repeatable: true,
+            access: To(Fence, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 admin::confirm_floor(call.principal(), m).map(Command::ConfirmFloor),
                 reply!(Reply::Done => ConfirmFloor(ConfirmFloorResponse {})),
             ),
         }
         report_rejections: ReportRejections(call, m: ReportRejectionsRequest) -> ReportRejectionsResponse {
-            access: To(Fence, Reported(m)), load: Always, repeatable: true, run: call.report_rejections(m),
+            access: To(Fence, Reported(m)), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.report_rejections(m),
         }
         list_rejections: ListRejections(call, m: ListRejectionsRequest) -> ListRejectionsResponse {
-            access: To(Observe, Filtered(&m.prefix)), load: Always, repeatable: true, run: call.list_rejections(m),
+            access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_rejections(m),
         }
         list_writes: ListWrites(call, m: ListWritesRequest) -> ListWritesResponse {
-            access: To(Observe, One(&m.lock)), load: Always, repeatable: true, run: call.list_writes(m),
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_writes(m),
         }
         break_lock: BreakLock(call, m: BreakLockRequest) -> BreakLockResponse {
-            access: To(Break, One(&m.lock)), load: WorkUnderWay, repeatable: true,
+            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 admin::break_lock(call.principal(), m).map(Command::BreakLock), convert::session::reply,
             ),
         }
         end_session: EndSession(call, m: EndSessionRequest) -> EndSessionResponse {
-            access: To(Break, OfSession(m.session)), load: WorkUnderWay, repeatable: true,
+            access: To(Break, OfSession(m.session)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 admin::end_session(call.principal(), m).map(Command::EndSession), convert::session::reply,
             ),
         }
         remove_nodes: RemoveNodes(call, m: RemoveNodesRequest) -> RemoveNodesResponse {
-            access: To(Admin, Cluster), load: Always, repeatable: true, run: call.remove_nodes(m),
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.remove_nodes(m),
         }
         move_leader: MoveLeader(call, m: MoveLeaderRequest) -> MoveLeaderResponse {
-            access: To(Admin, Cluster), load: Always, repeatable: true, run: call.move_leader(m),
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.move_leader(m),
         }
-        // The next three are not repeatable. If the first copy has taken effect and another admin has changed the value since,
-        // a second copy would overwrite that change.
         set_capacity: SetCapacity(call, m: SetCapacityRequest) -> SetCapacityResponse {
-            access: To(Break, One(&m.lock)), load: WorkUnderWay, repeatable: false,
+            access: To(Break, One(&m.lock)), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 admin::set_capacity(m).map(Command::SetCapacity),
                 reply!(Reply::Done => SetCapacity(SetCapacityResponse {})),
             ),
         }
         set_delay_rule: SetDelayRule(call, m: SetDelayRuleRequest) -> SetDelayRuleResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 admin::set_delay_rule(m).map(Command::SetDelayRule),
                 reply!(Reply::Done => SetDelayRule(SetDelayRuleResponse {})),
             ),
         }
         set_settings: SetSettings(call, m: SetSettingsRequest) -> SetSettingsResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.set_settings(m, reply!(Reply::Done => SetSettings(SetSettingsResponse {}))),
         }
         get_settings: GetSettings(call, m: GetSettingsRequest) -> GetSettingsResponse {
-            access: To(Observe, Filtered("")), load: Always, repeatable: true, run: call.get_settings(),
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: false,
+            run: call.get_settings(),
         }
         backup: Backup(call, m: BackupRequest) -> BackupResponse {
-            access: To(Admin, Cluster), load: Always, repeatable: true, run: call.backup(m),
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.backup(m),
         }
         restore: Restore(call, m: RestoreRequest) -> RestoreResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: true, run: call.restore(m),
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            run: call.restore(m),
         }
         add_principal: AddPrincipal(call, m: AddPrincipalRequest) -> AddPrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: m.request_id != 0, run: call.add_principal(m),
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            run: call.add_principal(m),
         }
         renew_principal: RenewPrincipal(call, m: RenewPrincipalRequest) -> RenewPrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: m.request_id != 0, run: call.renew_principal(m),
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            run: call.renew_principal(m),
         }
         change_principal: ChangePrincipal(call, m: ChangePrincipalRequest) -> ChangePrincipalResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(access::change(m), reply!(Reply::Done => ChangePrincipal(ChangePrincipalResponse {}))),
         }
         // A principal that overloads the log must not be able to prevent its own revocation.
         revoke_principal: RevokePrincipal(call, m: RevokePrincipalRequest) -> RevokePrincipalResponse {
-            access: To(Admin, Cluster), load: Always, repeatable: false,
+            access: To(Admin, Cluster), load: Always, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 access::revoke(m),
                 reply!(Reply::SessionsEnded { sessions } => RevokePrincipal(RevokePrincipalResponse { sessions: *sessions })),
             ),
         }
         end_sessions: EndSessions(call, m: EndSessionsRequest) -> EndSessionsResponse {
-            access: To(Admin, Cluster), load: WorkUnderWay, repeatable: false,
+            access: To(Admin, Cluster), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
             run: call.command(
                 access::end_sessions(m),
                 reply!(Reply::SessionsEnded { sessions } => EndSessions(EndSessionsResponse { sessions: *sessions })),
             ),
         }
         list_principals: ListPrincipals(call, m: ListPrincipalsRequest) -> ListPrincipalsResponse {
-            access: Access::Status, load: Always, repeatable: true, run: call.list_principals(m),
+            access: Access::Status, load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_principals(m),
         }
     }
     node {

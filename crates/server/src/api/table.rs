@@ -10,8 +10,10 @@ pub(crate) struct Operation<'a> {
     pub(crate) name: &'static str,
     pub(crate) access: Access<'a>,
     pub(crate) load: Load,
-    /// True if a second copy of the request has no further effect.
-    pub(crate) repeatable: bool,
+    pub(crate) limit: Limit,
+    pub(crate) stalled: WhileStalled,
+    /// True for a read that can have a large response. Refusing it costs the client no lease or lock.
+    pub(crate) is_large_read: bool,
 }
 
 /// An operation that has the path `/v1/NAME`.
@@ -45,6 +47,22 @@ impl Load {
     }
 }
 
+/// The limit of a node that counts a unary call while it waits for the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    Calls,
+    /// Renewals have their own limit, so that calls that wait for locks can't block them.
+    Keepalives,
+}
+
+/// What a leader does with a request while it can't commit entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WhileStalled {
+    /// Holders can keep their sessions, because that needs no log entry.
+    Accepted,
+    Refused,
+}
+
 /// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
@@ -56,7 +74,8 @@ macro_rules! operations {
     (
         leader { $(
             $name:ident: $Op:ident($call:ident, $m:ident: $Request:ident) $(-> $Response:ident)? {
-                access: $access:expr, load: $load:ident, repeatable: $repeatable:expr, run: $run:expr $(,)?
+                access: $access:expr, load: $load:ident, limit: $limit:ident, stalled: $stalled:ident,
+                large_read: $large_read:literal, run: $run:expr $(,)?
             }
         )* }
         node { $(
@@ -108,7 +127,9 @@ macro_rules! operations {
                         name: stringify!($name),
                         access: $access,
                         load: Load::$load,
-                        repeatable: $repeatable,
+                        limit: Limit::$limit,
+                        stalled: WhileStalled::$stalled,
+                        is_large_read: $large_read,
                     },
                 )* }
             }

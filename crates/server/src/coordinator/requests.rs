@@ -15,7 +15,7 @@ use palisade_raft::{Committed, Outcome, Proposal, Sink};
 
 use super::bind::hash_key;
 use super::{ClientStream, Coordinator};
-use crate::api::{Operation, operations};
+use crate::api::{Operation, WhileStalled, operations};
 use crate::error;
 use crate::lease::PendingActivity;
 
@@ -112,12 +112,11 @@ impl Call<'_> {
         if coordinator.serving().is_none() {
             return Err(error::not_leader());
         }
-        // Holders can keep their sessions at a stalled leader, because that needs no log entry.
-        let keeps_session = matches!(op, Op::KeepAlive(_) | Op::Bind(_) | Op::Poll(_));
-        if !coordinator.has_quorum() || (coordinator.stall.is_stalled() && !keeps_session) {
+        let operation = Operation::of(op);
+        let is_stalled = operation.stalled == WhileStalled::Refused && coordinator.stall.is_stalled();
+        if is_stalled || !coordinator.has_quorum() {
             return Err(error::no_quorum());
         }
-        let operation = Operation::of(op);
         coordinator.metrics.request(operation.name);
         if !operation.load.is_accepted(coordinator.replica.load_level()) {
             let error = error::overloaded();

@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::{ClientQueue, Deliver};
+use crate::api::Operation;
 use crate::coordinator::{ClientStream, Coordinator};
 use crate::error;
 
@@ -347,23 +348,8 @@ impl EdgeStream {
     }
 }
 
-/// Returns whether a request is a read that can have a large response. Refusing it costs the client no lease or lock.
 fn is_large_read(request: &v1::Request) -> bool {
-    use v1::request::Op::{
-        GetHistory, GetLock, ListIncidents, ListLocks, ListRejections, ListSessions, ListWrites,
-    };
-    matches!(
-        request.op,
-        Some(
-            GetHistory(_)
-                | GetLock(_)
-                | ListIncidents(_)
-                | ListLocks(_)
-                | ListRejections(_)
-                | ListSessions(_)
-                | ListWrites(_)
-        )
-    )
+    request.op.as_ref().is_some_and(|op| Operation::of(op).is_large_read)
 }
 
 impl Drop for EdgeStream {
@@ -378,5 +364,22 @@ impl Drop for EdgeStream {
         };
         // Don't wait if the relay is full. The leader also forgets the stream when the relay ends.
         let _ = relay.try_send(self.to_relay_frame(relay_frame::What::Closed(true)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use v1::request::Op;
+
+    use super::*;
+
+    #[test]
+    fn a_full_buffer_refuses_all_pages_but_no_renewal() {
+        let is_refused = |op| is_large_read(&v1::Request { op: Some(op), ..v1::Request::default() });
+        assert!(is_refused(Op::ListLocks(v1::ListLocksRequest::default())));
+        assert!(is_refused(Op::Backup(v1::BackupRequest::default())));
+        assert!(is_refused(Op::ListPrincipals(v1::ListPrincipalsRequest::default())));
+        assert!(!is_refused(Op::Bind(v1::BindRequest::default())));
+        assert!(!is_refused(Op::KeepAlive(v1::KeepAliveRequest::default())));
     }
 }

@@ -33,7 +33,7 @@ use crate::leadership;
 use crate::members;
 use crate::shares::{Buffered, Share};
 use crate::status;
-use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Route, Router, refuse_without_room};
+use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Route, Router, StreamKind, refuse_without_room};
 
 /// Frames of clients that can wait to be sent to the leader.
 const RELAY_QUEUE: usize = 1_024;
@@ -220,8 +220,9 @@ impl Link {
         let caller = Caller { principal, generation, address: frame.address.parse().ok() };
         let (shares, queue) = (&self.coordinator.shares, self.queue.clone());
         let share = shares.of(Some(&caller.principal));
-        let to = RelayedStream { stream, unary, queue, share, has_overflowed: AtomicBool::new(false) };
-        let client_stream = ClientStream::new(shares, Arc::new(to), caller, unary);
+        let kind = if unary { StreamKind::Unary } else { StreamKind::Client };
+        let to = RelayedStream { stream, kind, queue, share, has_overflowed: AtomicBool::new(false) };
+        let client_stream = ClientStream::new(shares, Arc::new(to), caller, kind);
         self.coordinator.attach(&client_stream);
         self.streams.insert(stream, client_stream.clone());
         Some(client_stream)
@@ -334,7 +335,7 @@ impl RelayQueue {
 /// Sends the leader's messages for one client stream into the relay of the follower that the client is connected to.
 struct RelayedStream {
     stream: u64,
-    unary: bool,
+    kind: StreamKind,
     queue: Arc<RelayQueue>,
     share: Arc<Share>,
     /// True once an item was dropped: it was too large to relay, or it was large and the principal's buffer was full. `Closed`
@@ -370,7 +371,7 @@ impl Deliver for RelayedStream {
     }
 
     fn renewed(&self, renewed: v1::SessionsRenewed) {
-        if self.unary {
+        if self.kind.is_unary() {
             // Don't overtake earlier messages: if binding the session failed, a unary call must get that error first.
             let frame = v1::ServerFrame { renewed: Some(renewed), ..v1::ServerFrame::default() };
             return self.queue.push(self.stream, What::Server(frame));

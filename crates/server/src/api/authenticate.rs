@@ -18,7 +18,7 @@ use palisade_core::access::Caller;
 use palisade_core::ids::Principal;
 use palisade_host::Remote;
 use palisade_proto::convert::access::unauthenticated;
-use palisade_proto::v1::{self, request::Op};
+use palisade_proto::v1;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Api, client_of, http, operations};
@@ -143,7 +143,7 @@ impl Api {
     pub(super) async fn catch_up(&self) -> Result<(), v1::Error> {
         let root = Caller { principal: Principal::root(), generation: Some(0), address: None };
         // The lock name doesn't matter: every read of a lock is linearizable, and returns the leader's applied index.
-        let read = Op::GetLock(v1::GetLockRequest { lock: "-".to_owned() });
+        let read = v1::GetLockRequest { lock: "-".to_owned() };
         let called = Instant::now();
         let catching_up = async {
             // A caller with a revoked certificate gets here with every request, before any rate limit applies, and could flood
@@ -154,9 +154,7 @@ impl Api {
                 return Some(());
             }
             let asked = Instant::now();
-            let v1::response::Result::GetLock(read) = self.call(&root, read, None).await.ok()?.result else {
-                return None;
-            };
+            let read = self.call(&root, read).await.ok()?;
             self.coordinator.watches.caught_up(read.lock?.index).await.then(|| *last = Some(asked))
         };
         if timeout(CATCH_UP_WAIT, catching_up).await.ok().flatten().is_none() {

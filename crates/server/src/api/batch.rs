@@ -3,9 +3,6 @@
 //! The call becomes one frame on an internal stream, so its requests share their way through the log. Each of them can be
 //! repeated. So if the leader changes or the session ends, the whole call fails, and the client sends it again or gives up.
 
-use std::future::poll_fn;
-use std::time::Duration;
-
 use palisade_core::access::Caller;
 use palisade_core::ids::{AcquisitionId, RequestNumber, SessionId};
 use palisade_core::lease;
@@ -14,7 +11,9 @@ use palisade_proto::convert::{self, ErrorName, error_code};
 use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
 use tokio::time::timeout;
 
-use super::call::RESPONSE_WAIT;
+use super::call::OpenedLease;
+use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
+use super::table::Limit;
 use super::{Api, poll};
 use crate::error;
 
@@ -33,9 +32,8 @@ pub(super) async fn batch(
     }
     let mut response = v1::BatchResponse::default();
     if request.ttl_ms != 0 {
-        // Until its first renewal, a session lives for at most a minute, even if its TTL is longer.
-        let ttl = open(api, caller, &request).await?;
-        response.safe_ms = lease::safe_for(lease::first_lease(ttl)).as_millis() as u64;
+        let OpenedLease { ttl, safe_for } = open(api, caller, &request).await?;
+        response.safe_ms = safe_for.as_millis() as u64;
         response.renew_ms = lease::renew_after(ttl).as_millis() as u64;
     }
     let exchange = timeout(RESPONSE_WAIT, exchange(api, caller, operations(request)));
@@ -68,21 +66,18 @@ fn check(request: &v1::BatchRequest) -> Result<Vec<u64>, v1::Error> {
     Ok(numbers)
 }
 
-/// Opens the session or renews it, and returns its TTL.
-async fn open(api: &Api, caller: &Caller, request: &v1::BatchRequest) -> Result<Duration, v1::Error> {
+/// Opens the session or renews it.
+async fn open(api: &Api, caller: &Caller, request: &v1::BatchRequest) -> Result<OpenedLease, v1::Error> {
     let key = &request.key;
     let open =
         v1::OpenSessionRequest { key: key.clone(), ttl_ms: request.ttl_ms, client: request.client.clone() };
-    let ResponseBody::OpenSession(opened) = api.call(caller, Op::OpenSession(open), None).await?.result
-    else {
-        return Err(error::internal("the response belongs to another operation"));
-    };
+    let opened = api.open_or_renew(caller, open).await?;
     if !api.router.leader().is_self {
         // An older leader would grant the locks, but the client couldn't renew them.
         let poll = v1::PollRequest { key: key.clone(), after: u64::MAX, wait_ms: 1, ..Default::default() };
         poll::ask_leader(api, caller, poll).await?;
     }
-    Ok(Duration::from_millis(opened.ttl_ms))
+    Ok(opened)
 }
 
 fn operations(batch: v1::BatchRequest) -> Vec<Op> {
@@ -110,23 +105,15 @@ fn operations(batch: v1::BatchRequest) -> Vec<Op> {
 
 /// Sends the requests to the leader as one frame, and returns their responses. The tag of each is its position.
 async fn exchange(api: &Api, caller: &Caller, operations: Vec<Op>) -> Result<Vec<v1::Response>, v1::Error> {
-    let _permit = api.calls.try_acquire().map_err(|_| error::overloaded())?;
-    let (stream, count) = (api.router.open(&api.coordinator, caller.clone(), true), operations.len());
+    let count = operations.len();
     let requests =
         operations.into_iter().zip(0..).map(|(op, tag)| v1::Request { tag, session: 0, op: Some(op) });
-    let mut unsent = Some(v1::ClientFrame { requests: requests.collect(), ..Default::default() });
+    let mut stream = InternalStream::open(api, caller, Limit::Calls, requests.collect(), OnNewLeader::Fail)?;
     let mut responses = Vec::with_capacity(count);
     while responses.len() < count {
-        let Some(Ok(frame)) = poll_fn(|context| stream.queue.poll_frame(context)).await else {
-            return Err(error::outcome_unknown());
-        };
-        // The first frame names the leader, and so does a frame after each change of the leader.
-        if frame.leader.is_some() {
-            let requests = unsent.take().ok_or_else(error::outcome_unknown)?;
-            stream.frame(requests).await.map_err(|_| error::overloaded())?;
-        }
+        let items = stream.receive(None).await?.unwrap_or_default();
         // Events are skipped, because `poll` reports them.
-        responses.extend(frame.items.into_iter().filter_map(|item| match item.item? {
+        responses.extend(items.into_iter().filter_map(|item| match item {
             v1::item::Item::Response(response) => Some(response),
             v1::item::Item::Event(_) => None,
         }));

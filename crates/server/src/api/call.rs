@@ -1,74 +1,113 @@
-//! Runs a unary call as an internal client stream that sends one message (a *frame*) with one request. So the call takes the
-//! same path to the leader as the requests on a client's stream. `Api::call` is the entry point, and `UnaryCall` acts as the
-//! client on the internal stream.
+//! Runs unary calls. `Api::call` sends one request to the leader on an internal stream (`internal.rs`), and returns the response
+//! in the type that the request's row names.
 
-use std::future::poll_fn;
-use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::access::Caller;
-use palisade_proto::SecondCopy;
-use palisade_proto::v1::{self, ClientFrame, request::Op, response};
-use tokio::time::{Instant, timeout, timeout_at};
+use palisade_core::lease;
+use palisade_proto::v1::{self, item::Item, request::Op, response};
+use tokio::time::Instant;
 
 use super::Api;
 use super::access::Access;
-use super::table::{Limit, Operation};
+use super::internal::{InternalStream, OnNewLeader, RESPONSE_WAIT};
+use super::table::{LeaderRequest, Operation};
 use crate::error;
-use crate::stream::EdgeStream;
 
-/// The tag of the stream's only request. A response has the same tag as its request.
-const TAG: u64 = 1;
 /// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
 pub(super) const WAIT_GRACE: Duration = Duration::from_secs(5);
-/// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
-pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(30);
 
-pub(crate) struct CallResponse {
-    pub(crate) result: response::Result,
+pub(super) struct CallResponse<T> {
+    pub(super) result: T,
     /// True if the call renewed the lease. The new lease starts when the caller sent the call (`docs/spec.md`, section 3).
-    pub(crate) renewed: bool,
+    pub(super) renewed: bool,
+}
+
+impl CallResponse<response::Result> {
+    fn into_typed<T>(self, extract: fn(response::Result) -> Option<T>) -> Result<CallResponse<T>, v1::Error> {
+        let result = extract(self.result)
+            .ok_or_else(|| error::internal("the response belongs to another operation"))?;
+        Ok(CallResponse { result, renewed: self.renewed })
+    }
+}
+
+/// The result of an acquire request whose caller doesn't wait for as long as the request does.
+pub(super) enum Acquired {
+    Granted(v1::Grant),
+    Queued(v1::Queued),
+}
+
+/// The lease of a session that a call has opened or renewed.
+pub(super) struct OpenedLease {
+    pub(super) ttl: Duration,
+    /// How long the caller can rely on the lease, counted from the moment when it sent the call.
+    pub(super) safe_for: Duration,
 }
 
 impl Api {
-    /// Sends a request to the leader, and returns its response.
+    /// Sends a request to the leader, and returns its response. If an acquire request has to queue, the call waits for the grant.
     ///
-    /// If an acquire request has to queue, the call waits for the grant. With `return_queued_after`, it returns the queue
-    /// position after that time instead, and the request stays in the queue.
-    ///
-    /// If the leader changes meanwhile, a repeatable request (see `operations.rs`) is sent again. Any other request fails with
+    /// If the leader changes meanwhile, the request is sent again if a second copy is harmless. Any other request fails with
     /// `OUTCOME_UNKNOWN`, and so does a request that gets no response in time.
-    pub(crate) async fn call(
+    pub(super) async fn call<R: LeaderRequest>(
         &self,
         caller: &Caller,
-        op: Op,
-        return_queued_after: Option<Duration>,
-    ) -> Result<CallResponse, v1::Error> {
-        self.call_in(0, caller, op, return_queued_after).await
+        request: R,
+    ) -> Result<R::Response, v1::Error> {
+        Ok(self.call_in(0, caller, request).await?.result)
     }
 
     /// Like `call`, but the key in the request must belong to the session with this ID, unless that is 0.
-    pub(super) async fn call_in(
+    pub(super) async fn call_in<R: LeaderRequest>(
+        &self,
+        session: u64,
+        caller: &Caller,
+        request: R,
+    ) -> Result<CallResponse<R::Response>, v1::Error> {
+        self.run(session, caller, request.into_op(), None).await?.into_typed(R::response_of)
+    }
+
+    /// Like `call_in`, but returns the queue position if the request still waits after `wait`. It then stays in the queue.
+    pub(super) async fn acquire_within(
+        &self,
+        session: u64,
+        caller: &Caller,
+        request: v1::AcquireRequest,
+        wait: Duration,
+    ) -> Result<CallResponse<Acquired>, v1::Error> {
+        let response = self.run(session, caller, Op::Acquire(request), Some(Instant::now() + wait)).await?;
+        response.into_typed(|result| match result {
+            response::Result::Queued(queued) => Some(Acquired::Queued(queued)),
+            other => v1::AcquireRequest::response_of(other).map(Acquired::Granted),
+        })
+    }
+
+    async fn run(
         &self,
         session: u64,
         caller: &Caller,
         op: Op,
-        return_queued_after: Option<Duration>,
-    ) -> Result<CallResponse, v1::Error> {
-        let limit = match Operation::of(&op).limit {
-            Limit::Calls => &self.calls,
-            Limit::Keepalives => &self.keepalives,
-        };
-        let _permit = limit.try_acquire().map_err(|_| error::overloaded())?;
-        // `true` opens the stream for a unary call, so it gets only the events of its own acquisition.
-        let stream = self.router.open(&self.coordinator, caller.clone(), true);
-        let return_queued_at = return_queued_after.map(|wait| Instant::now() + wait);
-        let mut call =
-            UnaryCall { stream, session, op, return_queued_at, is_sent: false, renewed: false, queued: None };
-        match call.run().await? {
+        return_queued_at: Option<Instant>,
+    ) -> Result<CallResponse<response::Result>, v1::Error> {
+        let mut call = UnaryCall::new(&op, return_queued_at);
+        let limit = Operation::of(&op).limit;
+        let request = v1::Request { tag: 0, session, op: Some(op) };
+        let mut stream = InternalStream::open(self, caller, limit, vec![request], OnNewLeader::Repeat)?;
+        match call.wait(&mut stream).await? {
             response::Result::Error(error) => Err(error),
             result => Ok(CallResponse { result, renewed: call.renewed }),
         }
+    }
+
+    /// Opens the session of a key, or renews it if it is open.
+    pub(super) async fn open_or_renew(
+        &self,
+        caller: &Caller,
+        request: v1::OpenSessionRequest,
+    ) -> Result<OpenedLease, v1::Error> {
+        let ttl = Duration::from_millis(self.call(caller, request).await?.ttl_ms);
+        // Until its first renewal, a session lives for at most a minute, even if its TTL is longer.
+        Ok(OpenedLease { ttl, safe_for: lease::safe_for(lease::first_lease(ttl)) })
     }
 
     /// Fails if the caller lacks a right for a call that this node answers itself. Also counts the call in the metrics.
@@ -99,10 +138,7 @@ impl Api {
         if let Some(response) = self.coordinator.check_without_leader(&items) {
             return Ok(response);
         }
-        match self.call(caller, Op::Check(request), None).await?.result {
-            response::Result::Check(response) => Ok(response),
-            _ => Err(error::internal("the response belongs to another operation")),
-        }
+        self.call(caller, request).await
     }
 
     pub(super) async fn keys(&self) -> Result<v1::GetKeysResponse, v1::Error> {
@@ -113,76 +149,55 @@ impl Api {
 
 /// The state of a unary call that waits for its result.
 struct UnaryCall {
-    stream: Arc<EdgeStream>,
-    /// 0 if only the key in the request names the session.
-    session: u64,
-    op: Op,
+    /// When the call gives up if the leader hasn't responded.
+    response_ends: Instant,
+    /// When an acquire request with `wait_ms` gives up. Each new leader starts the timer of a wait again, so this node needs its
+    /// own.
+    wait_ends: Option<Instant>,
     /// When a queued acquire request returns its queue position. `None`: it waits for the grant as long as the caller does.
     return_queued_at: Option<Instant>,
-    /// True once the request was sent to a leader, so that it may be in the log.
-    is_sent: bool,
     renewed: bool,
     /// The queue position of an acquire request that waits.
     queued: Option<v1::Queued>,
 }
 
 impl UnaryCall {
-    async fn run(&mut self) -> Result<response::Result, v1::Error> {
+    fn new(op: &Op, return_queued_at: Option<Instant>) -> Self {
         let began = Instant::now();
-        // Each new leader starts the timer of a wait again, so this node needs its own.
-        let wait_ends = match &self.op {
+        let wait_ends = match op {
             Op::Acquire(acquire) if acquire.wait_ms > 0 => {
                 began.checked_add(Duration::from_millis(acquire.wait_ms) + WAIT_GRACE)
             }
             _ => None,
         };
-        loop {
-            let next = poll_fn(|context| self.stream.queue.poll_frame(context));
-            let deadline = match self.queued {
-                Some(_) => self.return_queued_at.or(wait_ends),
-                None => wait_ends.into_iter().chain([began + RESPONSE_WAIT]).min(),
-            };
-            let frame = match deadline {
-                Some(deadline) => timeout_at(deadline, next).await,
-                None => Ok(next.await),
-            };
-            let Ok(frame) = frame else {
-                let position = self.return_queued_at.and(self.queued);
-                return position.map(response::Result::Queued).ok_or_else(error::outcome_unknown);
-            };
-            let Some(Ok(frame)) = frame else { return Err(error::outcome_unknown()) };
-            // The first frame names the leader, and so does a frame after each change of the leader.
-            if let Some(leader) = frame.leader {
-                self.send(&leader).await?;
-            }
-            for item in frame.items {
-                let result = match item.item {
-                    Some(v1::item::Item::Response(response)) => self.on_response(response),
-                    Some(v1::item::Item::Event(event)) => self.on_event(event),
-                    None => None,
-                };
-                if let Some(result) = result {
-                    return Ok(result);
-                }
-            }
+        Self {
+            response_ends: began + RESPONSE_WAIT,
+            wait_ends,
+            return_queued_at,
+            renewed: false,
+            queued: None,
         }
     }
 
-    /// Sends the request to the current leader: the first time, and again whenever the leader changes.
-    async fn send(&mut self, leader: &v1::Leader) -> Result<(), v1::Error> {
-        // An empty address means that no leader is known, unless this node leads.
-        if leader.client_address.is_empty() && !leader.is_self {
-            return Err(if self.is_sent { error::outcome_unknown() } else { error::no_quorum() });
+    async fn wait(&mut self, stream: &mut InternalStream<'_>) -> Result<response::Result, v1::Error> {
+        while let Some(items) = stream.receive(self.deadline()).await? {
+            let result = items.into_iter().find_map(|item| match item {
+                Item::Response(response) => self.on_response(response),
+                Item::Event(event) => self.on_event(event),
+            });
+            if let Some(result) = result {
+                return Ok(result);
+            }
         }
-        if self.is_sent && SecondCopy::of(&self.op) != SecondCopy::Harmless {
-            return Err(error::outcome_unknown());
+        let position = self.return_queued_at.and(self.queued);
+        position.map(response::Result::Queued).ok_or_else(error::outcome_unknown)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        match self.queued {
+            Some(_) => self.return_queued_at.or(self.wait_ends),
+            None => self.wait_ends.into_iter().chain([self.response_ends]).min(),
         }
-        self.is_sent = true;
-        let request = v1::Request { tag: TAG, session: self.session, op: Some(self.op.clone()) };
-        let frame = ClientFrame { requests: vec![request], ..ClientFrame::default() };
-        // The log takes no frame while too many proposals are pending.
-        let sent = timeout(RESPONSE_WAIT, self.stream.frame(frame)).await;
-        sent.map_err(|_| error::outcome_unknown())?.map_err(|_| error::overloaded())
     }
 
     /// Returns the result of the call, or `None` if the request was queued and the call must keep waiting.
@@ -191,11 +206,6 @@ impl UnaryCall {
         match response.result {
             Some(response::Result::Queued(queued)) => {
                 self.queued = Some(queued);
-                // If the client sent no request number, the cluster has chosen one. With this number, the next leader
-                // recognizes a second copy of the request, so it can be sent again.
-                if let Op::Acquire(acquire) = &mut self.op {
-                    acquire.number = queued.number;
-                }
                 None
             }
             Some(result) => Some(result),

@@ -4,7 +4,7 @@
 //! labels are generated. A row also says which limits apply to the request, and when it is refused.
 //!
 //! A client sends requests either on a long-lived gRPC [`stream`], or as unary calls. A *frame* is one message of such a
-//! stream, with any number of requests. A unary call becomes a frame with one request ([`call`]), so both take the same path to
+//! stream, with any number of requests. A unary [`call`] becomes a frame on an [`internal`] stream, so both take the same path to
 //! the leader. [`http`] offers the same operations as JSON, and [`simple`] implements `lock` and `renew` for scripts.
 //! The client libraries that use HTTP call [`batch`] and [`poll`], and [`kubernetes`] serves locks as Leases.
 
@@ -19,6 +19,7 @@ mod document;
 mod health;
 pub(crate) mod http;
 mod input;
+mod internal;
 mod kubernetes;
 mod openapi;
 mod openapi_schemas;

@@ -9,8 +9,8 @@
 //! - `streams`: methods that send many messages. Their code is in `stream.rs`.
 //!
 //! A row in `leader` begins with `method: Variant(call, m: Request) -> Response`. `Variant` is its variant of `Op`, `call` is
-//! the `Call` at the leader, and `m` is the request message. A row without a response type has no gRPC method or HTTP path of
-//! its own, and can only be sent on a stream. The fields of a row are:
+//! the `Call` at the leader, and `m` is the request message. A row with `=>` in place of `->` has no gRPC method or HTTP path
+//! of its own, and neither has a row without a response type. The fields of a row are:
 //!
 //! - `access`: the session and the right that the caller needs (`access.rs`).
 //! - `load`: how early the request is refused when the log is overloaded (`Load` in `table.rs`).
@@ -37,7 +37,9 @@ use super::access::Locks::{Cluster, Filtered, NewSession, OfSession, One, Parts,
 use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
-use super::table::{HttpOperation, Limit, Load, Operation, WhileStalled, operations, reply};
+use super::table::{
+    HttpOperation, LeaderRequest, Limit, Load, Operation, WhileStalled, leader_request, operations, reply,
+};
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
 use crate::{error, watches};
@@ -61,7 +63,7 @@ operations! {
             run: call.keep_alive(m),
         }
         // Clients call `poll` in the section `node`, which sends this request for a renewal, or when the session has news.
-        poll_at_leader: Poll(call, m: PollRequest) {
+        poll_at_leader: Poll(call, m: PollRequest) => PollResponse {
             access: Session(&m.key), load: Always, limit: Keepalives, stalled: Accepted, large_read: false,
             run: call.poll(m),
         }
@@ -130,7 +132,7 @@ operations! {
             run: call.list_incidents(m),
         }
         // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
-        check_at_leader: Check(call, m: CheckRequest) {
+        check_at_leader: Check(call, m: CheckRequest) => CheckResponse {
             access: To(Observe, Unsigned(&m.items)), load: Always, limit: Calls, stalled: Refused, large_read: false,
             run: call.check(m),
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use palisade_core::access::Caller;
-use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
+use palisade_proto::v1;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -52,14 +52,8 @@ pub(super) async fn ask_leader(
     caller: &Caller,
     request: v1::PollRequest,
 ) -> Result<v1::PollResponse, v1::Error> {
-    match api.call(caller, Op::Poll(request), None).await {
-        Ok(answer) => match answer.result {
-            ResponseBody::Poll(response) => Ok(response),
-            _ => Err(error::internal("the response belongs to another operation")),
-        },
-        Err(error) if error == error::no_operation() => Err(error::leader_too_old()),
-        Err(error) => Err(error),
-    }
+    let response = api.call(caller, request).await;
+    response.map_err(|error| if error == error::no_operation() { error::leader_too_old() } else { error })
 }
 
 /// Returns false if the wait has ended without news.

@@ -18,10 +18,11 @@ use palisade_core::ids::{Millis, SessionId};
 use palisade_core::lease;
 use palisade_core::limits::WAIT_MAX;
 use palisade_proto::convert::{ErrorName, lock as convert};
-use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
+use palisade_proto::v1;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Api, call};
+use super::Api;
+use super::call::{Acquired, CallResponse, OpenedLease, WAIT_GRACE};
 use crate::error;
 
 const TTL_DEFAULT_MS: u64 = 30_000;
@@ -49,7 +50,7 @@ pub(super) async fn lock(
                 // Close the session, so that the caller can use the key again. By now, the key may belong to a newer session in
                 // which another copy waits or got the lock. `if_unused` leaves such a session open.
                 let close = v1::CloseSessionRequest { key: request.key.clone(), if_unused: true };
-                let _ = api.call(caller, Op::CloseSession(close), None).await;
+                let _ = api.call(caller, close).await;
                 return Err(error);
             }
             result => return result,
@@ -99,12 +100,8 @@ pub(super) async fn renew(
     request: v1::RenewRequest,
 ) -> Result<v1::RenewResponse, v1::Error> {
     let renew = v1::KeepAliveRequest { key: request.key, number: NUMBER };
-    match api.call(caller, Op::KeepAlive(renew), None).await?.result {
-        ResponseBody::KeepAlive(v1::KeepAliveResponse { safe_ms, renew_ms }) => {
-            Ok(v1::RenewResponse { safe_ms, renew_ms })
-        }
-        _ => Err(error::internal("the response belongs to another operation")),
-    }
+    let v1::KeepAliveResponse { safe_ms, renew_ms } = api.call(caller, renew).await?;
+    Ok(v1::RenewResponse { safe_ms, renew_ms })
 }
 
 /// One attempt of a `lock` call: an open session, and what the caller may assume about its lease.
@@ -135,48 +132,42 @@ impl<'a> LockAttempt<'a> {
         let ttl_ms = if request.ttl_ms == 0 { TTL_DEFAULT_MS } else { request.ttl_ms };
         let open =
             v1::OpenSessionRequest { key: request.key.clone(), ttl_ms, client: request.client.clone() };
-        let ResponseBody::OpenSession(opened) = api.call(caller, Op::OpenSession(open), None).await?.result
-        else {
-            return Err(error::internal("the response belongs to another operation"));
-        };
-        let ttl = Duration::from_millis(opened.ttl_ms);
-        // Until its first renewal, a session lives for at most a minute, even if its TTL is longer.
-        let safe_for = lease::safe_for(lease::first_lease(ttl));
+        let OpenedLease { ttl, safe_for } = api.open_or_renew(caller, open).await?;
         Ok(Self { api, caller, request, ttl, arrived, safe_for, last_renewal: Duration::ZERO })
     }
 
     async fn lock(mut self, acquire: v1::AcquireRequest) -> Result<v1::LockResponse, v1::Error> {
         let waits = acquire.wait || acquire.wait_ms > 0;
         let answer = if waits && !self.request.poll {
-            self.wait(acquire).await?
+            let CallResponse { result, renewed } = self.wait(acquire).await?;
+            CallResponse { result: Acquired::Granted(result), renewed }
         } else {
-            self.api.call(self.caller, Op::Acquire(acquire), Some(lease::renew_after(self.ttl))).await?
+            self.api.acquire_within(0, self.caller, acquire, lease::renew_after(self.ttl)).await?
         };
         if answer.renewed {
             // The acquire request has renewed the lease. It was sent after `arrived`, so counting from `arrived` is safe.
             self.record_renewal(Duration::ZERO);
         }
         match answer.result {
-            ResponseBody::Acquire(grant) => Ok(self.response(grant)),
-            ResponseBody::Queued(queued) => Ok(v1::LockResponse {
+            Acquired::Granted(grant) => Ok(self.response(grant)),
+            Acquired::Queued(queued) => Ok(v1::LockResponse {
                 safe_ms: millis(self.safe_for),
                 // The caller needs no `renew` while it polls, because its next call of `lock` renews the session.
                 renew_ms: 0,
                 queue_position: queued.queue_position,
                 ..v1::LockResponse::default()
             }),
-            _ => Err(error::internal("the response belongs to another operation")),
         }
     }
 
     /// Waits for the grant, and renews the session meanwhile. Stops if the caller disconnects.
-    async fn wait(&mut self, acquire: v1::AcquireRequest) -> Result<call::CallResponse, v1::Error> {
+    async fn wait(&mut self, acquire: v1::AcquireRequest) -> Result<CallResponse<v1::Grant>, v1::Error> {
         let (api, caller, key) = (self.api, self.caller, &acquire.key);
         let renew_interval = lease::renew_after(self.ttl);
         let acquiring = async {
             // Repeating the request, for example after a change of the leader, keeps its position in the queue.
             loop {
-                match api.call(caller, Op::Acquire(acquire.clone()), None).await {
+                match api.call_in(0, caller, acquire.clone()).await {
                     Err(error) if is_transient(&error) => sleep(Duration::from_millis(50)).await,
                     done => return done,
                 }
@@ -184,8 +175,8 @@ impl<'a> LockAttempt<'a> {
         };
         tokio::pin!(acquiring);
         // The leader ends the wait after `wait_ms`. If it doesn't respond, this node can't know whether the lock was granted.
-        let give_up_at = (!acquire.wait)
-            .then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + call::WAIT_GRACE);
+        let give_up_at =
+            (!acquire.wait).then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + WAIT_GRACE);
         loop {
             let next_renewal = Instant::now() + renew_interval;
             let limit = give_up_at.map_or(next_renewal, |give_up_at| give_up_at.min(next_renewal));
@@ -197,8 +188,8 @@ impl<'a> LockAttempt<'a> {
             }
             let sent = self.arrived.elapsed();
             // Number 0 skips the check that the acquisition holds its lock, which it doesn't yet.
-            let renew = Op::KeepAlive(v1::KeepAliveRequest { key: key.clone(), number: 0 });
-            match timeout(renew_interval, api.call(caller, renew, None)).await {
+            let renew = v1::KeepAliveRequest { key: key.clone(), number: 0 };
+            match timeout(renew_interval, api.call(caller, renew)).await {
                 Ok(Ok(_)) => self.record_renewal(sent),
                 Ok(Err(error)) if !is_transient(&error) => return Err(error),
                 Ok(Err(_)) | Err(_) => {}

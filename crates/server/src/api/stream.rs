@@ -12,7 +12,7 @@ use tonic::{Response, Status, Streaming};
 use super::Api;
 use crate::coordinator::Authenticated;
 use crate::error;
-use crate::stream::{EdgeStream, Frames};
+use crate::stream::{EdgeStream, Frames, StreamKind};
 use crate::watches::{self, FloorFormat, StreamFormat, WatchFormat};
 
 impl Api {
@@ -46,8 +46,7 @@ pub(super) fn open(
     if api.router.stream_count() >= api.coordinator.config.api_limits.streams_max {
         return Err(Status::resource_exhausted("this node has reached its limit of client streams"));
     }
-    // `false` means that this is a real client stream, and not the internal stream of a unary call.
-    let stream = api.router.open(&api.coordinator, authenticated.caller.clone(), false);
+    let stream = api.router.open(&api.coordinator, authenticated.caller.clone(), StreamKind::Client);
     let response_dropped = CancellationToken::new();
     let queue = stream.queue.clone();
     tokio::spawn(read(api.clone(), authenticated, stream, frames, response_dropped.clone()));

@@ -1,5 +1,6 @@
 //! Defines the macro that turns each row of [`operations`](super::operations) into the code of an API method.
 
+use palisade_proto::v1::{request::Op, response::Result as ResponseBody};
 use palisade_raft::LoadLevel;
 
 use super::access::Access;
@@ -14,6 +15,16 @@ pub(crate) struct Operation<'a> {
     pub(crate) stalled: WhileStalled,
     /// True for a read that can have a large response. Refusing it costs the client no lease or lock.
     pub(crate) is_large_read: bool,
+}
+
+/// The message of a request that the leader answers. Its row ties it to its response.
+pub(super) trait LeaderRequest {
+    type Response;
+
+    fn into_op(self) -> Op;
+
+    /// Returns `None` if the result belongs to another operation.
+    fn response_of(result: ResponseBody) -> Option<Self::Response>;
 }
 
 /// An operation that has the path `/v1/NAME`.
@@ -63,17 +74,18 @@ pub(crate) enum WhileStalled {
     Refused,
 }
 
-/// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `Operation::of`, `run`, the gRPC service and `call_json` from the table of operations.
+/// Generates `NAMES`, `PUBLIC_PATHS`, `http_operations`, `Operation::of`, `run`, each `LeaderRequest`, the gRPC service and
+/// `call_json` from the table of operations.
 ///
 /// - A row of `leader` is a request that the leader answers. It can be sent on a stream. If the row names a response
-///   type, the request is also a unary gRPC method and an HTTP method.
+///   type, this node can send it with `Api::call`. With `->`, it is also a unary gRPC method and an HTTP method.
 /// - A row of `node` is a method that the called node answers.
 /// - A row of `public` is like a row of `node`, but its method needs no credential.
 /// - `streams` names the methods that send many messages. Their code is in [`stream`](super::stream).
 macro_rules! operations {
     (
         leader { $(
-            $name:ident: $Op:ident($call:ident, $m:ident: $Request:ident) $(-> $Response:ident)? {
+            $name:ident: $Op:ident($call:ident, $m:ident: $Request:ident) $(-> $Response:ident)? $(=> $Internal:ident)? {
                 access: $access:expr, load: $load:ident, limit: $limit:ident, stalled: $stalled:ident,
                 large_read: $large_read:literal, run: $run:expr $(,)?
             }
@@ -135,6 +147,11 @@ macro_rules! operations {
             }
         }
 
+        $(
+            $(leader_request!($Op: $Request -> $Response);)?
+            $(leader_request!($Op: $Request -> $Internal);)?
+        )*
+
         /// Runs a request at the leader. Returns the proposal for the log if it has one.
         pub(crate) fn run(call: Call<'_>, op: &Op) -> Option<Proposal> {
             #[allow(unused_variables, reason = "not every row looks at its message")]
@@ -144,11 +161,8 @@ macro_rules! operations {
         #[tonic::async_trait]
         impl LockService for Api {
             $($(async fn $name(&self, request: Request<v1::$Request>) -> Result<Response<v1::$Response>, Status> {
-                let (caller, op) = (grpc_caller(&request)?.caller, Op::$Op(request.into_inner()));
-                match self.call(&caller, op, None).await.map_err(|error| error::status(&error))?.result {
-                    ResponseBody::$Op(response) => Ok(Response::new(response)),
-                    _ => Err(Status::internal("the response belongs to another operation")),
-                }
+                let caller = grpc_caller(&request)?.caller;
+                self.call(&caller, request.into_inner()).await.map(Response::new).map_err(|error| error::status(&error))
             })?)*
             $(async fn $node_name(&self, request: Request<v1::$NodeRequest>) -> Result<Response<v1::$NodeResponse>, Status> {
                 let ($api, $caller, $node_m) = (self, &grpc_caller(&request)?.caller, request.into_inner());
@@ -194,12 +208,11 @@ macro_rules! operations {
         ) -> Option<Result<axum::response::Response, v1::Error>> {
             Some(match name {
                 $($(stringify!($name) => json::<v1::$Response>(async {
-                    let op = Op::$Op(input.read::<v1::$Request>()?);
-                    input.check_method(&Operation::of(&op).access)?;
-                    match api.call(&authenticated(extensions)?.caller, op, None).await?.result {
-                        ResponseBody::$Op(response) => Ok(response),
-                        _ => Err(error::internal("the response belongs to another operation")),
-                    }
+                    let request = input.read::<v1::$Request>()?;
+                    #[allow(unused_variables, reason = "not every row looks at its message")]
+                    let $m = &request;
+                    input.check_method(&$access)?;
+                    api.call(&authenticated(extensions)?.caller, request).await
                 }).await,)?)*
                 $(stringify!($node_name) => json::<v1::$NodeResponse>(async {
                     let $caller = &authenticated(extensions)?.caller;
@@ -219,6 +232,22 @@ macro_rules! operations {
     };
 }
 
+macro_rules! leader_request {
+    ($Op:ident: $Request:ident -> $Response:ident) => {
+        impl LeaderRequest for v1::$Request {
+            type Response = v1::$Response;
+
+            fn into_op(self) -> Op {
+                Op::$Op(self)
+            }
+
+            fn response_of(result: ResponseBody) -> Option<Self::Response> {
+                if let ResponseBody::$Op(response) = result { Some(response) } else { None }
+            }
+        }
+    };
+}
+
 /// Creates a closure that converts the reply of the lock table to the response of an operation:
 /// `reply!(pattern => Variant(Response { fields }))`. A reply that doesn't match the pattern, such as a refusal, gets the
 /// conversion that all operations share.
@@ -231,4 +260,4 @@ macro_rules! reply {
     };
 }
 
-pub(crate) use {operations, reply};
+pub(crate) use {leader_request, operations, reply};

@@ -101,7 +101,7 @@ impl ClientStream {
     /// the whole stream is about to end with `UNAUTHENTICATED`. So the client keeps its sessions, and can repeat the requests
     /// on a new stream with a renewed access token.
     pub(super) fn revoked_error(&self) -> v1::Error {
-        if self.unary { unauthenticated() } else { error::overloaded() }
+        if self.kind.is_unary() { unauthenticated() } else { error::overloaded() }
     }
 }
 

@@ -15,7 +15,7 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 
 use crate::shares::{Share, Shares};
-use crate::stream::Deliver;
+use crate::stream::{Deliver, StreamKind};
 
 /// Maximum number of pending keepalives of one stream. A client normally waits for one at a time.
 const KEEPALIVES_MAX: u32 = 64;
@@ -29,8 +29,7 @@ pub(crate) struct ClientStream {
     pub(crate) caller: Caller,
     /// The part of this node's limits that the caller's principal may use.
     pub(super) share: Arc<Share>,
-    /// True for a unary call. It gets only the events of its own acquisition, not those of the session.
-    pub(crate) unary: bool,
+    pub(crate) kind: StreamKind,
     state: Mutex<State>,
 }
 
@@ -57,12 +56,17 @@ struct OpenRequest {
 }
 
 impl ClientStream {
-    pub(crate) fn new(shares: &Shares, output: Arc<dyn Deliver>, caller: Caller, unary: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        shares: &Shares,
+        output: Arc<dyn Deliver>,
+        caller: Caller,
+        kind: StreamKind,
+    ) -> Arc<Self> {
         Arc::new(Self {
             output,
             share: shares.of(Some(&caller.principal)),
             caller,
-            unary,
+            kind,
             state: Mutex::default(),
         })
     }

@@ -18,11 +18,13 @@ impl Call<'_> {
         match access.session_key() {
             None => Ok(Some(session)),
             Some("") if self.stream.is_bound_to(session) => Ok(Some(session)),
-            Some("") if self.stream.unary => Err(error::unauthenticated("`key` is missing")),
+            Some("") if self.stream.kind.is_unary() => Err(error::unauthenticated("`key` is missing")),
             Some("") => Err(error::unauthenticated(
                 "this stream isn't bound to the session; bind it with the session's key",
             )),
-            Some(key) if self.stream.unary && session != SessionId(0) => self.session_with_key(session, key),
+            Some(key) if self.stream.kind.is_unary() && session != SessionId(0) => {
+                self.session_with_key(session, key)
+            }
             Some(key) => self.session_of_key(key),
         }
     }

@@ -305,12 +305,12 @@ impl Coordinator {
             Reply::SessionOpened { session: opened, .. } => {
                 session = *opened;
                 stream.bind(*opened);
-                if !stream.unary {
+                if !stream.kind.is_unary() {
                     self.event_routes.bind(*opened, stream);
                 }
             }
             Reply::Queued { acquisition, .. } => {
-                if stream.unary {
+                if stream.kind.is_unary() {
                     stream.add_wait(*acquisition);
                     self.event_routes.wait(*acquisition, stream);
                 }

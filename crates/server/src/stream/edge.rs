@@ -21,7 +21,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::{ClientQueue, Deliver};
+use super::{ClientQueue, Deliver, StreamKind};
 use crate::api::Operation;
 use crate::coordinator::{ClientStream, Coordinator};
 use crate::error;
@@ -114,7 +114,7 @@ impl Router {
         }
         let streams: Vec<_> = self.streams.lock().values().filter_map(Weak::upgrade).collect();
         // Skip unary calls. They would mistake the message for a change of the leader, and send their request again.
-        for stream in streams.iter().filter(|stream| !stream.unary) {
+        for stream in streams.iter().filter(|stream| !stream.kind.is_unary()) {
             let current = self.current.read();
             // A stream of an earlier generation gets the members when it is rerouted.
             if stream.link.lock().generation == current.leader.generation {
@@ -128,7 +128,7 @@ impl Router {
         self: &Arc<Self>,
         coordinator: &Arc<Coordinator>,
         caller: Caller,
-        unary: bool,
+        kind: StreamKind,
     ) -> Arc<EdgeStream> {
         let current = self.current.read();
         let window = coordinator.config.api_limits.stream_requests_max;
@@ -137,7 +137,7 @@ impl Router {
             id: self.next_stream.fetch_add(1, Ordering::Relaxed),
             queue: Arc::new(ClientQueue::new(window, current.leader.clone(), share)),
             caller,
-            unary,
+            kind,
             coordinator: coordinator.clone(),
             router: self.clone(),
             unanswered: AtomicUsize::new(0),
@@ -182,7 +182,7 @@ pub(crate) struct EdgeStream {
     /// Frames to the client.
     pub(crate) queue: Arc<ClientQueue>,
     caller: Caller,
-    unary: bool,
+    kind: StreamKind,
     coordinator: Arc<Coordinator>,
     router: Arc<Router>,
     /// Requests without a response, as of the last frame.
@@ -209,7 +209,7 @@ impl EdgeStream {
             let new = matches!(current.route, Route::Local).then(|| {
                 let to: Arc<dyn Deliver> = self.queue.clone();
                 let client_stream =
-                    ClientStream::new(&coordinator.shares, to, self.caller.clone(), self.unary);
+                    ClientStream::new(&coordinator.shares, to, self.caller.clone(), self.kind);
                 coordinator.attach(&client_stream);
                 client_stream
             });
@@ -343,7 +343,7 @@ impl EdgeStream {
             principal: self.caller.principal.as_str().to_owned(),
             generation: self.caller.generation,
             address: self.caller.address.map(|address| address.to_string()).unwrap_or_default(),
-            unary: self.unary,
+            unary: self.kind.is_unary(),
         }
     }
 }

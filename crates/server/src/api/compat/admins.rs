@@ -2,15 +2,16 @@
 
 use palisade_core::command::ClusterVersion;
 use palisade_proto::compat::{self, wide};
-use palisade_proto::v1::{self, request::Op, response::Result as Body};
+use palisade_proto::v1;
 use serde_json::{Value, json};
 
 use super::fields::Fields;
-use super::{Answer, Call, ok, unexpected};
+use super::{Answer, Call, ok};
+use crate::api::table::LeaderRequest;
 
 impl Call {
-    async fn set(&self, op: Op) -> Answer {
-        self.run(op).await?;
+    async fn set(&self, request: impl LeaderRequest) -> Answer {
+        self.run(request).await?;
         ok(&json!({ "set": true }))
     }
 
@@ -22,23 +23,20 @@ impl Call {
             token: fields.required("token")?,
             lock_delay_ms: fields.optional("closed_ms")?,
         };
-        let Body::BreakLock(broken) = self.run(Op::BreakLock(request)).await? else {
-            return Err(unexpected());
-        };
+        let broken = self.run(request).await?;
         let holders: Value = broken.holders.iter().map(compat::holder).collect();
         ok(&json!({ "holders": holders, "closed_ms": wide(broken.lock_delay_ms) }))
     }
 
     pub(super) async fn end_session(mut self) -> Answer {
         let (session, lock_delay_ms) = (self.fields.required("session")?, self.fields.optional("closed_ms")?);
-        let op = Op::EndSession(v1::EndSessionRequest { session, lock_delay_ms });
-        let Body::EndSession(ended) = self.run(op).await? else { return Err(unexpected()) };
+        let ended = self.run(v1::EndSessionRequest { session, lock_delay_ms }).await?;
         ok(&json!({ "held": ended.holding, "waited": ended.waiting }))
     }
 
     pub(super) async fn set_capacity(mut self) -> Answer {
         let (lock, capacity) = (self.fields.required("lock")?, self.fields.required("capacity")?);
-        self.set(Op::SetCapacity(v1::SetCapacityRequest { lock, capacity })).await
+        self.set(v1::SetCapacityRequest { lock, capacity }).await
     }
 
     pub(super) async fn set_delay_rule(mut self) -> Answer {
@@ -53,7 +51,7 @@ impl Call {
         };
         let (prefix, rule) =
             (self.fields.required("prefix")?, self.fields.optional("rule")?.map(read).transpose()?);
-        self.set(Op::SetDelayRule(v1::SetDelayRuleRequest { prefix, rule })).await
+        self.set(v1::SetDelayRuleRequest { prefix, rule }).await
     }
 
     pub(super) async fn set_settings(mut self) -> Answer {
@@ -79,7 +77,7 @@ impl Call {
             history_others_max: fields.optional("history_others_max")?,
             cluster_version: version.filter(|version| *version != u32::from(ClusterVersion::UNUSED.0)),
         };
-        self.set(Op::SetSettings(v1::SetSettingsRequest { settings: Some(settings) })).await
+        self.set(v1::SetSettingsRequest { settings: Some(settings) }).await
     }
 
     pub(super) async fn confirm_floor(mut self) -> Answer {
@@ -90,7 +88,7 @@ impl Call {
             slot: fields.or_default("slot")?,
             floor: fields.required("floor")?,
         };
-        self.run(Op::ConfirmFloor(request)).await?;
+        self.run(request).await?;
         ok(&json!({ "confirmed": true }))
     }
 
@@ -111,7 +109,7 @@ impl Call {
             ago_ms: fields.or_default("ago_ms")?,
             accepted: Vec::new(),
         };
-        self.run(Op::ReportRejections(request)).await?;
+        self.run(request).await?;
         ok(&json!({ "taken": true }))
     }
 }

@@ -12,9 +12,10 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::fields::{Bytes, Fields, Secret};
-use super::{Answer, Call, ok, removed, unexpected};
-use crate::api::call::CallResponse;
+use super::{Answer, Call, ok, removed};
+use crate::api::call::{Acquired, CallResponse};
 use crate::api::document::{JSON, document};
+use crate::api::table::LeaderRequest;
 use crate::error::bad_argument;
 
 const POLL_DEFAULT_MS: u64 = 30_000;
@@ -28,6 +29,21 @@ pub fn session_key(secret_hash: &[u8; 32]) -> String {
 
 fn key_of(secret: &Secret) -> String {
     session_key(&Sha256::digest(&secret.0).into())
+}
+
+/// Opens a session with a key whose earlier session has ended. Only the request differs from `open_session`.
+struct Reopen(v1::OpenSessionRequest);
+
+impl LeaderRequest for Reopen {
+    type Response = v1::OpenSessionResponse;
+
+    fn into_op(self) -> Op {
+        Op::ReopenSession(self.0)
+    }
+
+    fn response_of(result: Body) -> Option<Self::Response> {
+        v1::OpenSessionRequest::response_of(result)
+    }
 }
 
 impl Call {
@@ -51,7 +67,16 @@ impl Call {
         (caller.principal == Principal::anonymous()).then_some(root)
     }
 
-    async fn run_in(&self, session: u64, op: Op, wait: Option<Duration>) -> Result<CallResponse, v1::Error> {
+    async fn run_in<R: LeaderRequest>(
+        &self,
+        session: u64,
+        request: R,
+    ) -> Result<CallResponse<R::Response>, v1::Error> {
+        self.api.call_in(session, &self.caller_in(session)?, request).await
+    }
+
+    /// Returns the caller for a request of this session. The route must have taken all fields that it knows.
+    fn caller_in(&self, session: u64) -> Result<Caller, v1::Error> {
         self.fields.finish()?;
         if session == 0 {
             return Err(refusal::session_unknown());
@@ -62,7 +87,7 @@ impl Call {
             live.or_else(ended).is_some_and(|owner| owner.as_str() == Principal::ROOT)
         });
         let root = self.root_instead().filter(|_| is_of_root);
-        self.api.call_in(session, root.as_ref().unwrap_or(&self.authenticated.caller), op, wait).await
+        Ok(root.unwrap_or_else(|| self.authenticated.caller.clone()))
     }
 
     pub(super) async fn open(mut self) -> Answer {
@@ -77,36 +102,33 @@ impl Call {
         });
         let (ttl_ms, client) = (self.fields.or_default("ttl_ms")?, self.fields.or_default("client")?);
         let request = v1::OpenSessionRequest { key: key_of(&secret), ttl_ms, client };
-        let mut opened = self.run(Op::OpenSession(request.clone())).await;
+        let mut opened = self.run(request.clone()).await;
         match opened.as_ref().err().and_then(|error| ErrorName::parse(&error.name)) {
             // A script may use its secret again after its session has ended.
             Some(ErrorName::SessionClosed | ErrorName::SessionExpired | ErrorName::SessionEnded) => {
-                opened = self.run(Op::ReopenSession(request)).await;
+                opened = self.run(Reopen(request)).await;
             }
             Some(ErrorName::KeyInUse) if let Some(root) = self.root_instead() => {
-                opened =
-                    self.api.call(&root, Op::OpenSession(request), None).await.map(|answer| answer.result);
+                opened = self.api.call(&root, request).await;
             }
             _ => {}
         }
-        let Body::OpenSession(opened) = opened? else { return Err(unexpected()) };
+        let opened = opened?;
         let (session, ttl_ms) = (wide(opened.session), wide(opened.ttl_ms));
         ok(&json!({ "session": session, "ttl_ms": ttl_ms, "secret": hex(&secret.0), "took_over": null }))
     }
 
     pub(super) async fn keep_alive(mut self) -> Answer {
         let (session, key) = self.session()?;
-        self.run_in(session, Op::KeepAlive(v1::KeepAliveRequest { key, number: 0 }), None).await?;
+        self.run_in(session, v1::KeepAliveRequest { key, number: 0 }).await?;
         ok(&json!({ "session": wide(session), "renewed": true }))
     }
 
     pub(super) async fn close(mut self) -> Answer {
         let (session, key) = self.session()?;
         // Unlike today's operation, this route fails for a session that is closed already, as a keepalive does.
-        self.run_in(session, Op::KeepAlive(v1::KeepAliveRequest { key: key.clone(), number: 0 }), None)
-            .await?;
-        self.run_in(session, Op::CloseSession(v1::CloseSessionRequest { key, if_unused: false }), None)
-            .await?;
+        self.run_in(session, v1::KeepAliveRequest { key: key.clone(), number: 0 }).await?;
+        self.run_in(session, v1::CloseSessionRequest { key, if_unused: false }).await?;
         ok(&json!({ "session": wide(session), "closed": true }))
     }
 
@@ -141,14 +163,13 @@ impl Call {
             progress_timeout_ms: fields.or_default("progress_every_ms")?,
             metadata: fields.or_default::<Bytes>("metadata")?.0,
         };
-        let answer = self.run_in(session, Op::Acquire(request), Some(poll_time)).await?;
+        let answer = self.api.acquire_within(session, &self.caller_in(session)?, request, poll_time).await?;
         let (status, mut value) = match answer.result {
-            Body::Acquire(grant) => (StatusCode::OK, compat::grant(&grant)),
-            Body::Queued(v1::Queued { number, queue_position }) => (
+            Acquired::Granted(grant) => (StatusCode::OK, compat::grant(&grant)),
+            Acquired::Queued(v1::Queued { number, queue_position }) => (
                 StatusCode::ACCEPTED,
                 json!({ "state": "queued", "session": wide(session), "number": wide(number), "place": queue_position }),
             ),
-            _ => return Err(unexpected()),
         };
         value["renewed"] = answer.renewed.into();
         Ok(document(status, JSON, &value))
@@ -160,16 +181,16 @@ impl Call {
         let (number, token) = (fields.required("number")?, fields.required("token")?);
         let request =
             v1::ReleaseRequest { key, number, token, slot: (!lock.is_empty()).then_some(slot), lock };
-        let answer = self.run_in(session, Op::Release(request), None).await?;
-        let Body::Release(released) = answer.result else { return Err(unexpected()) };
+        let answer = self.run_in(session, request).await?;
+        let released = answer.result;
         ok(&json!({ "ended": compat::ended(released.ended), "renewed": answer.renewed }))
     }
 
     pub(super) async fn cancel(mut self) -> Answer {
         let (session, key) = self.session()?;
         let request = v1::CancelRequest { key, number: self.fields.required("number")? };
-        let answer = self.run_in(session, Op::Cancel(request), None).await?;
-        let Body::Cancel(cancelled) = answer.result else { return Err(unexpected()) };
+        let answer = self.run_in(session, request).await?;
+        let cancelled = answer.result;
         let was: State = cancelled.state();
         ok(&json!({ "was": was, "ended": compat::ended(cancelled.ended), "renewed": answer.renewed }))
     }
@@ -183,8 +204,8 @@ impl Call {
             metadata: fields.required::<Bytes>("metadata")?.0,
             revision: fields.or_default("revision")?,
         };
-        let answer = self.run_in(session, Op::SetMetadata(request), None).await?;
-        let Body::SetMetadata(written) = answer.result else { return Err(unexpected()) };
+        let answer = self.run_in(session, request).await?;
+        let written = answer.result;
         ok(&json!({ "revision": wide(written.revision), "renewed": answer.renewed }))
     }
 
@@ -199,8 +220,8 @@ impl Call {
             checkpoint: fields.required::<Bytes>("baton")?.0,
             revision: fields.or_default("revision")?,
         };
-        let answer = self.run_in(session, Op::SetCheckpoint(request), None).await?;
-        let Body::SetCheckpoint(written) = answer.result else { return Err(unexpected()) };
+        let answer = self.run_in(session, request).await?;
+        let written = answer.result;
         ok(&json!({ "revision": wide(written.revision), "renewed": answer.renewed }))
     }
 
@@ -212,7 +233,7 @@ impl Call {
             token: fields.required("token")?,
             report: fields.or_default("report")?,
         };
-        let answer = self.run_in(session, Op::ReportProgress(request), None).await?;
+        let answer = self.run_in(session, request).await?;
         ok(&json!({ "reported": true, "renewed": answer.renewed }))
     }
 
@@ -224,8 +245,8 @@ impl Call {
             lock: fields.or_default("lock")?,
             slot: fields.or_default("slot")?,
         };
-        let answer = self.run_in(session, Op::GetSequencer(request), None).await?;
-        let Body::GetSequencer(signed) = answer.result else { return Err(unexpected()) };
+        let answer = self.run_in(session, request).await?;
+        let signed = answer.result;
         ok(&json!({ "sequencer": signed.sequencer }))
     }
 }

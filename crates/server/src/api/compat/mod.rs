@@ -17,16 +17,16 @@ use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::any;
 use palisade_proto::compat;
-use palisade_proto::v1::{self, request::Op, response::Result as Body};
+use palisade_proto::v1;
 use serde_json::Value;
 
 use self::fields::Fields;
 pub use self::holders::session_key;
 use super::authenticate::authenticated;
 use super::document::{JSON, add_error_headers, document};
+use super::table::LeaderRequest;
 use super::{Api, http};
 use crate::coordinator::Authenticated;
-use crate::error;
 use crate::port::CountAs;
 
 /// All paths below `/v1/`, except `watch`, which today's API has as well.
@@ -153,18 +153,14 @@ struct Call {
 
 impl Call {
     /// Runs an operation that needs no session. The route must have taken all fields that it knows.
-    async fn run(&self, op: Op) -> Result<Body, v1::Error> {
+    async fn run<R: LeaderRequest>(&self, request: R) -> Result<R::Response, v1::Error> {
         self.fields.finish()?;
-        Ok(self.api.call(&self.authenticated.caller, op, None).await?.result)
+        self.api.call(&self.authenticated.caller, request).await
     }
 }
 
 fn ok(value: &Value) -> Answer {
     Ok(document(StatusCode::OK, JSON, value))
-}
-
-fn unexpected() -> v1::Error {
-    error::internal("the response belongs to another operation")
 }
 
 fn removed(what: &str, replacement: &str) -> v1::Error {

@@ -2,23 +2,25 @@
 
 use palisade_core::rights::Verb;
 use palisade_proto::compat::{self, wide};
-use palisade_proto::v1::{self, request::Op, response::Result as Body};
+use palisade_proto::v1;
 use serde_json::{Value, json};
 
-use super::{Answer, Call, ok, unexpected};
+use super::{Answer, Call, ok};
+use crate::api::table::LeaderRequest;
 use crate::api::{Access, Locks};
+use crate::error;
 
 impl Call {
     /// Runs a request for a list. As in today's API, each principal has only one at a time, because writing its JSON takes long.
-    async fn list(&self, op: Op, write: impl FnOnce(Body) -> Option<Value>) -> Answer {
+    async fn list<R: LeaderRequest>(&self, request: R, write: impl FnOnce(&R::Response) -> Value) -> Answer {
         let share = self.api.coordinator.shares.of(Some(&self.authenticated.caller.principal));
         let _turn = share.json_list.lock().await;
-        ok(&write(self.run(op).await?).ok_or_else(unexpected)?)
+        ok(&write(&self.run(request).await?))
     }
 
     pub(super) async fn who(mut self) -> Answer {
-        let op = Op::GetLock(v1::GetLockRequest { lock: self.fields.required("name")? });
-        let Body::GetLock(response) = self.run(op).await? else { return Err(unexpected()) };
+        let request = v1::GetLockRequest { lock: self.fields.required("name")? };
+        let response = self.run(request).await?;
         ok(&compat::lock(&response.lock.unwrap_or_default()))
     }
 
@@ -30,8 +32,7 @@ impl Call {
             after: fields.or_default("after")?,
             busiest: false,
         };
-        let write = |body| if let Body::ListLocks(list) = body { Some(compat::locks(&list)) } else { None };
-        self.list(Op::ListLocks(request), write).await
+        self.list(request, compat::locks).await
     }
 
     pub(super) async fn sessions(mut self) -> Answer {
@@ -41,18 +42,15 @@ impl Call {
             limit: fields.or_default("limit")?,
             after: fields.or_default("after")?,
         };
-        let write =
-            |body| if let Body::ListSessions(list) = body { Some(compat::sessions(&list)) } else { None };
-        self.list(Op::ListSessions(request), write).await
+        self.list(request, compat::sessions).await
     }
 
     pub(super) async fn history(mut self) -> Answer {
         let fields = &mut self.fields;
         let lock: String = fields.required("name")?;
         let (limit, before) = (fields.or_default("limit")?, fields.or_default("before")?);
-        let write =
-            |body| if let Body::GetHistory(page) = body { Some(compat::history(&lock, &page)) } else { None };
-        self.list(Op::GetHistory(v1::GetHistoryRequest { lock: lock.clone(), limit, before }), write).await
+        let request = v1::GetHistoryRequest { lock: lock.clone(), limit, before };
+        self.list(request, |page| compat::history(&lock, page)).await
     }
 
     pub(super) async fn audit(mut self) -> Answer {
@@ -63,9 +61,7 @@ impl Call {
             limit: fields.or_default("limit")?,
             before: fields.or_default("before")?,
         };
-        let write =
-            |body| if let Body::ListIncidents(page) = body { Some(compat::audit(&page)) } else { None };
-        self.list(Op::ListIncidents(request), write).await
+        self.list(request, compat::audit).await
     }
 
     pub(super) async fn rejections(mut self) -> Answer {
@@ -75,15 +71,11 @@ impl Call {
             since_us: fields.or_default("since_us")?,
             limit: fields.or_default("limit")?,
         };
-        let write =
-            |body| if let Body::ListRejections(list) = body { Some(compat::rejections(&list)) } else { None };
-        self.list(Op::ListRejections(request), write).await
+        self.list(request, compat::rejections).await
     }
 
     pub(super) async fn settings(self) -> Answer {
-        let response = self.run(Op::GetSettings(v1::GetSettingsRequest {})).await?;
-        let Body::GetSettings(settings) = response else { return Err(unexpected()) };
-        ok(&compat::settings(&settings))
+        ok(&compat::settings(&self.run(v1::GetSettingsRequest {}).await?))
     }
 
     pub(super) async fn status(mut self) -> Answer {
@@ -104,6 +96,7 @@ impl Call {
             (&self.authenticated.caller, vec![v1::CheckItem { sequencer, lock, ..v1::CheckItem::default() }]);
         self.api.authorize(caller, "check", &Access::To(Verb::Observe, Locks::Unsigned(&items))).await?;
         let response = self.api.check_sequencers(caller, v1::CheckRequest { items }).await?;
-        ok(&compat::verdict(response.results.first().ok_or_else(unexpected)?))
+        let result = response.results.first().ok_or_else(|| error::internal("the check has no result"))?;
+        ok(&compat::verdict(result))
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{Answer, Call, ok, unexpected};
+use super::{Answer, Call, ok};
 use crate::api::sse;
 use crate::error::{self, bad_argument};
 
@@ -74,7 +74,9 @@ impl Call {
                     frames = self.api.open_watch(self.authenticated.clone(), &request).await?;
                     event = event_of(frames.next().await)?;
                 }
-                Event::Snapshot(_) => return Err(unexpected()),
+                Event::Snapshot(_) => {
+                    return Err(error::internal("the watch got a snapshot without a resync"));
+                }
             }
         };
         ok(&json!({
@@ -88,7 +90,7 @@ impl Call {
 
 fn event_of(message: Option<Result<v1::WatchResponse, Status>>) -> Result<Event, v1::Error> {
     let message = message.ok_or_else(error::no_quorum)?.map_err(|status| sse::from_status(&status))?;
-    message.event.ok_or_else(unexpected)
+    message.event.ok_or_else(|| error::internal("the watch got an empty message"))
 }
 
 /// Formats server-sent events. `missing` keeps the reason of a gap for the snapshot that follows it.

@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use palisade_core::access::Caller;
-use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
+use palisade_proto::v1;
 use serde_json::{Value, json};
 
 pub(super) use self::status::Status;
@@ -144,9 +144,7 @@ impl Leases<'_> {
         let share = self.api.coordinator.shares.of(Some(&self.caller.principal));
         let _turn = share.json_list.lock().await;
         let request = v1::ListLocksRequest { prefix: lease::prefix(namespace)?, ..page };
-        let ResponseBody::ListLocks(list) = self.call(Op::ListLocks(request)).await? else {
-            return Err(unexpected().into());
-        };
+        let list = self.api.call(self.caller, request).await?;
         let next = list.locks.last().filter(|_| list.more).map_or("", |last| &last.name);
         let metadata = json!({ "resourceVersion": list.index.to_string(), "continue": next });
         let leases: Vec<Lease> =
@@ -160,12 +158,9 @@ impl Leases<'_> {
 
     /// Returns `None` if the cluster knows nothing about the lock.
     async fn read(&self, name: &LeaseName) -> Result<Option<Lease>, Status> {
-        match self.call(Op::GetLock(v1::GetLockRequest { lock: name.lock() })).await? {
-            ResponseBody::GetLock(v1::GetLockResponse { lock: Some(lock) }) => {
-                Ok(Lease::of(&lock, self.now_us()))
-            }
-            _ => Err(unexpected().into()),
-        }
+        let read = self.api.call(self.caller, v1::GetLockRequest { lock: name.lock() }).await?;
+        let lock = read.lock.ok_or_else(|| error::internal("the response has no lock"))?;
+        Ok(Lease::of(&lock, self.now_us()))
     }
 
     /// Like `read`, but fails if the request names the token of a hold that has ended. So a leader that was frozen can't take the
@@ -182,10 +177,6 @@ impl Leases<'_> {
         }
     }
 
-    async fn call(&self, op: Op) -> Result<ResponseBody, v1::Error> {
-        Ok(self.api.call(self.caller, op, None).await?.result)
-    }
-
     fn now_us(&self) -> u64 {
         self.api.coordinator.host.clock.wall_micros()
     }
@@ -195,8 +186,4 @@ impl Leases<'_> {
         let accepted = self.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
         accepted.is_some_and(|accepted| accepted.contains("as=Table;v=v1;"))
     }
-}
-
-fn unexpected() -> v1::Error {
-    error::internal("the response belongs to another operation")
 }

@@ -9,12 +9,12 @@ use palisade_core::ids::ClientName;
 use palisade_core::limits::{TTL_MAX, TTL_MIN};
 use palisade_core::rights::Verb;
 use palisade_proto::convert::{ErrorName, error_code};
-use palisade_proto::v1::{self, request::Op, response::Result as ResponseBody};
+use palisade_proto::v1;
 use serde_json::json;
 
 use super::body::WantedLease;
 use super::lease::{Lease, LeaseName, Notes, State};
-use super::{Leases, Status, ok, unexpected};
+use super::{Leases, Status, ok};
 use crate::api::{Access, Locks, simple};
 
 pub(super) const TOKEN_HEADER: &str = "palisade-token";
@@ -104,9 +104,8 @@ impl Leases<'_> {
             lock: name.lock(),
             slot: 0,
         };
-        match self.call(Op::GetSequencer(request)).await {
-            Ok(ResponseBody::GetSequencer(signed)) => Ok(signed.sequencer),
-            Ok(_) => Err(unexpected().into()),
+        match self.api.call(self.caller, request).await {
+            Ok(signed) => Ok(signed.sequencer),
             Err(error) if ErrorName::parse(&error.name) == Some(ErrorName::NoClusterKey) => Ok(String::new()),
             Err(error) => Err(session_error(name, error)),
         }
@@ -114,7 +113,7 @@ impl Leases<'_> {
 
     async fn release(&self, name: &LeaseName, notes: &Notes) -> Result<Response, Status> {
         self.sequencer(name, notes).await?;
-        let unlocked = self.call(Op::Unlock(v1::UnlockRequest { key: notes.key.clone() })).await;
+        let unlocked = self.api.call(self.caller, v1::UnlockRequest { key: notes.key.clone() }).await;
         unlocked.map_err(|error| session_error(name, error))?;
         Ok(ok(&self.read(name).await?.ok_or_else(|| Status::no_lease(name))?.to_json()))
     }

@@ -1,0 +1,117 @@
+//! Sends the requests of one call to the leader, as one *frame* of an internal stream. So a call takes the same path as the
+//! requests on a client's stream. `InternalStream` acts as the client on that stream.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use palisade_core::access::Caller;
+use palisade_proto::SecondCopy;
+use palisade_proto::v1::{self, ClientFrame, item::Item, request::Op, response};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::Api;
+use super::table::Limit;
+use crate::error;
+use crate::stream::{EdgeStream, StreamKind};
+
+/// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
+pub(super) const RESPONSE_WAIT: Duration = Duration::from_secs(30);
+
+/// What a call does if the leader changes after its requests were sent. A call that fails then has an unknown outcome.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnNewLeader {
+    Fail,
+    /// It sends the requests again if their second copies are harmless, and fails otherwise.
+    Repeat,
+}
+
+pub(super) struct InternalStream<'a> {
+    stream: Arc<EdgeStream>,
+    /// The tag of a request is its position. With `OnNewLeader::Fail`, sending empties the list.
+    requests: Vec<v1::Request>,
+    on_new_leader: OnNewLeader,
+    /// True once the requests were sent to a leader, so that they may be in the log.
+    is_sent: bool,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl<'a> InternalStream<'a> {
+    /// Opens the stream, unless too many calls are in progress. The first `receive` sends the requests.
+    pub(super) fn open(
+        api: &'a Api,
+        caller: &Caller,
+        limit: Limit,
+        requests: Vec<v1::Request>,
+        on_new_leader: OnNewLeader,
+    ) -> Result<Self, v1::Error> {
+        let permits = match limit {
+            Limit::Calls => &api.calls,
+            Limit::Keepalives => &api.keepalives,
+        };
+        let permit = permits.try_acquire().map_err(|_| error::overloaded())?;
+        let stream = api.router.open(&api.coordinator, caller.clone(), StreamKind::Unary);
+        Ok(Self { stream, requests, on_new_leader, is_sent: false, _permit: permit })
+    }
+
+    /// Returns the responses and events of the next frame, or `None` if the deadline passes first.
+    pub(super) async fn receive(
+        &mut self,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Vec<Item>>, v1::Error> {
+        let next = poll_fn(|context| self.stream.queue.poll_frame(context));
+        let frame = match deadline {
+            Some(deadline) => timeout_at(deadline, next).await,
+            None => Ok(next.await),
+        };
+        let Ok(frame) = frame else { return Ok(None) };
+        let Some(Ok(frame)) = frame else { return Err(error::outcome_unknown()) };
+        // The first frame names the leader, and so does a frame after each change of the leader.
+        if let Some(leader) = frame.leader {
+            self.send(&leader).await?;
+        }
+        let items: Vec<Item> = frame.items.into_iter().filter_map(|item| item.item).collect();
+        for item in &items {
+            self.keep_request_number(item);
+        }
+        Ok(Some(items))
+    }
+
+    /// Sends the requests to the current leader: the first time, and again whenever the leader changes.
+    async fn send(&mut self, leader: &v1::Leader) -> Result<(), v1::Error> {
+        // An empty address means that no leader is known, unless this node leads.
+        if leader.client_address.is_empty() && !leader.is_self {
+            return Err(if self.is_sent { error::outcome_unknown() } else { error::no_quorum() });
+        }
+        if self.is_sent && !self.may_repeat() {
+            return Err(error::outcome_unknown());
+        }
+        self.is_sent = true;
+        let requests = match self.on_new_leader {
+            OnNewLeader::Fail => std::mem::take(&mut self.requests),
+            OnNewLeader::Repeat => self.requests.clone(),
+        };
+        let frame = ClientFrame { requests, ..ClientFrame::default() };
+        // The log takes no frame while too many proposals are pending.
+        let sent = timeout(RESPONSE_WAIT, self.stream.frame(frame)).await;
+        sent.map_err(|_| error::outcome_unknown())?.map_err(|_| error::overloaded())
+    }
+
+    fn may_repeat(&self) -> bool {
+        let mut operations = self.requests.iter().filter_map(|request| request.op.as_ref());
+        self.on_new_leader == OnNewLeader::Repeat
+            && operations.all(|op| SecondCopy::of(op) == SecondCopy::Harmless)
+    }
+
+    /// If the client sent no request number, the cluster has chosen one. With this number, the next leader recognizes a second
+    /// copy of a queued request, so it can be sent again.
+    fn keep_request_number(&mut self, item: &Item) {
+        if let Item::Response(v1::Response { tag, result: Some(response::Result::Queued(queued)), .. }) = item
+            && let Some(v1::Request { op: Some(Op::Acquire(acquire)), .. }) =
+                self.requests.get_mut(*tag as usize)
+        {
+            acquire.number = queued.number;
+        }
+    }
+}

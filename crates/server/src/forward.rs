@@ -29,7 +29,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::coordinator::{ClientStream, Coordinator};
-use crate::leadership;
 use crate::members;
 use crate::shares::{Buffered, Share};
 use crate::status;
@@ -58,16 +57,15 @@ const ITEM_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 2 * FRAME_BYTES;
 
 /// Relays frames to `leader`, and connects again after each failure. The caller drops this future when the leader changes.
 pub(crate) async fn follow(coordinator: &Arc<Coordinator>, router: &Arc<Router>, leader: NodeId) {
-    let replica = &coordinator.replica;
     loop {
-        let peer = leadership::member(replica, leader);
+        let peer = coordinator.member(leader);
         if !peer.peer_address.is_empty() {
             if let Err(why) = relay(coordinator, router, leader, peer).await {
                 tracing::debug!(%why, leader = leader.0, "the relay to the leader ended");
             }
             router.set(coordinator, Route::NoLeader, v1::Leader::default());
             // If the leader's process has ended, this starts an election immediately.
-            replica.leader_lost(leader).await;
+            coordinator.replica.leader_lost(leader).await;
         }
         tokio::time::sleep(RETRY).await;
     }

@@ -1,14 +1,14 @@
 //! Reacts to changes of the leader.
 //!
 //! A node that wins an election bootstraps the cluster if it is new, and proposes a `LeaderReady` entry. It *serves*, that is,
-//! accepts requests, once that entry is applied. It leads until another node does, or until it is too slow
-//! (`leadership_transfer`). A follower forwards the requests of its clients to the leader (`forward`).
+//! accepts requests, once that entry is applied. It leads until another node does, or until it is unfit
+//! (`fitness`). A follower forwards the requests of its clients to the leader (`forward`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::command::{Bootstrap, ClusterVersion, Command, LeaderReady, Member};
-use palisade_core::ids::{ClusterId, Incarnation, LogIndex, NodeId, NodeName, Term};
+use palisade_core::ids::{ClusterId, Incarnation, LogIndex, NodeName, Term};
 use palisade_core::token::TokenBase;
 use palisade_proto::v1;
 use palisade_raft::{ConfirmError, Leadership, PeerNode, ProposeError, Replica};
@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use crate::coordinator::Coordinator;
 use crate::forward;
 use crate::leadership_checks::NotConfirmed;
-use crate::leadership_transfer;
 use crate::stream::{Route, Router};
 use crate::upgrade;
 
@@ -30,7 +29,6 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 /// Acts as the leader or as a follower, and starts over whenever the leadership changes. Runs until this node stops.
 pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
     let mut changes = coordinator.replica.leadership();
-    let mut last_transfer = None;
     let mut counted_term = None;
     loop {
         let leadership = *changes.borrow_and_update();
@@ -45,7 +43,6 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
         let run_role = async {
             if leadership.leads {
                 lead(&coordinator, &router, leadership.term).await;
-                leadership_transfer::run(&coordinator, &mut last_transfer).await;
             } else if let Some(leader) = leadership.leader {
                 forward::follow(&coordinator, &router, leader).await;
             }
@@ -102,7 +99,7 @@ async fn lead(coordinator: &Arc<Coordinator>, router: &Arc<Router>, term: Term) 
         return;
     }
     tracing::info!(node = %coordinator.config.name, term = term.0, "leads and serves");
-    let PeerNode { name, client_address, .. } = member(replica, coordinator.node);
+    let PeerNode { name, client_address, .. } = coordinator.member(coordinator.node);
     let leader = v1::Leader {
         node: coordinator.node.0,
         name,
@@ -149,12 +146,6 @@ fn bootstrap_command(coordinator: &Coordinator, token_base: TokenBase, version: 
         version,
         members: members.collect(),
     }
-}
-
-/// Returns a member's name and addresses, which are empty if the node isn't a member.
-pub(crate) fn member(replica: &Replica, node: NodeId) -> PeerNode {
-    let members = replica.members();
-    members.into_iter().find(|(id, _, _)| *id == node).map(|(_, peer, _)| peer).unwrap_or_default()
 }
 
 /// Runs one leadership check after another, forever, and passes each result to the requests that waited for it (see

@@ -12,6 +12,7 @@
 //!
 //! - `lease` measures time on the leader, and proposes the end of sessions and lock-delays.
 //! - `leadership_checks` confirms with a majority that this node still leads.
+//! - `fitness` notices that this node is unfit to lead, and hands over.
 //! - `watches` reports what happens to locks. It runs on every node.
 //! - `members` creates the cluster, and adds and removes nodes.
 
@@ -22,14 +23,15 @@ mod coordinator;
 mod error;
 mod event_routes;
 mod failure;
+mod fitness;
 mod forward;
 mod health;
 mod keyring;
 mod keys;
 mod leadership;
 mod leadership_checks;
-mod leadership_transfer;
 mod lease;
+mod links;
 mod lock_view;
 mod members;
 mod metrics;
@@ -50,6 +52,7 @@ mod storage;
 mod stream;
 mod trace;
 mod upgrade;
+mod vitals;
 mod watches;
 
 #[doc(hidden)]

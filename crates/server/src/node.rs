@@ -21,13 +21,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{Api, compat, http};
 use crate::config::{ServerConfig, Storage};
-use crate::coordinator::links;
-use crate::coordinator::{Coordinator, stall};
+use crate::coordinator::Coordinator;
 use crate::failure::{Failure, NodeError};
+use crate::fitness;
 use crate::forward::RelayService;
 use crate::keyring::Keyring;
 use crate::leadership;
 use crate::lease::proposer;
+use crate::links;
 use crate::members;
 use crate::observer::ApplyObserver;
 use crate::overlaps;
@@ -248,7 +249,7 @@ impl Node {
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
         self.tasks.spawn(coordinator.keyring.clone().follow_files(coordinator.host.clock.clone()));
         self.tasks.spawn(proposer::run(coordinator.clone()));
-        self.tasks.spawn(stall::run(coordinator.clone()));
+        self.tasks.spawn(fitness::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));
         self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));

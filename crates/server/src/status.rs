@@ -15,10 +15,10 @@ use tonic::{Request, Status};
 
 use crate::config::Storage;
 use crate::coordinator::Coordinator;
-use crate::coordinator::links::{self, Links};
 use crate::health::{Member, Survey};
-use crate::leadership;
+use crate::links;
 use crate::stream::Router;
+use crate::vitals::Links;
 
 /// A peer that doesn't respond within this time counts as unreachable. Clients wait twice as long for the whole status.
 const PEER_WAIT: Duration = Duration::from_secs(1);
@@ -46,10 +46,10 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
     if !router.reaches_leader(coordinator) {
         return Err("reaches no leader with a quorum");
     }
-    if coordinator.stall.is_stalled() {
+    if coordinator.vitals.is_stalled.get() {
         return Err("leads, but can't store its log entries on a majority");
     }
-    if coordinator.stall.is_behind() {
+    if coordinator.vitals.is_behind.get() {
         return Err("lacks log entries that were committed seconds ago");
     }
     let status = coordinator.replica.status();
@@ -101,10 +101,10 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         replace_after_s: config.replace_after.as_secs(),
         silences: silences.collect(),
         not_ready: readiness(coordinator, router).err().unwrap_or_default().to_owned(),
-        is_stalled: coordinator.stall.is_stalled(),
+        is_stalled: coordinator.vitals.is_stalled.get(),
         certificate_problem: coordinator.keyring.expiry_problem(coordinator.wall_time()).unwrap_or_default(),
         is_disk_full: replica.is_disk_full(),
-        is_disk_too_slow: coordinator.stall.is_disk_too_slow(),
+        is_disk_too_slow: coordinator.vitals.is_disk_too_slow.get(),
         reached: Vec::new(),
         unreached: Vec::new(),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
@@ -113,7 +113,7 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
 
 fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
     let (status, flush) = (coordinator.replica.status(), coordinator.replica.flush_times());
-    let peer = leadership::member(&coordinator.replica, coordinator.node);
+    let peer = coordinator.member(coordinator.node);
     let role = match status.role {
         Role::Leader => node::Role::Leader,
         Role::Follower => node::Role::Follower,
@@ -242,7 +242,7 @@ async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, b
 
 /// Returns the IDs of the voters that another voter reaches. The list is empty if that one doesn't respond.
 pub(crate) async fn reached_by(coordinator: &Coordinator, node: NodeId) -> Vec<u64> {
-    let address = leadership::member(&coordinator.replica, node).peer_address;
+    let address = coordinator.member(node).peer_address;
     let report = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, node, &address)).await;
     report.ok().and_then(Result::ok).unwrap_or_default().reached
 }
@@ -253,7 +253,7 @@ pub(crate) async fn of_peer(
     node: NodeId,
     address: &str,
 ) -> Result<NodeStatusResponse, Status> {
-    let net = coordinator.replica.net_to(Some(&leadership::member(&coordinator.replica, node).name));
+    let net = coordinator.replica.net_to(Some(&coordinator.member(node).name));
     let channel =
         palisade_host::channel(net, address, PEER_WAIT).map_err(|why| Status::internal(why.to_string()))?;
     let mut request = Request::new(NodeStatusRequest {});

@@ -17,7 +17,6 @@ mod client_stream;
 mod find_session;
 mod floor;
 mod history;
-pub(crate) mod links;
 mod lists;
 mod nodes;
 mod poll;
@@ -26,7 +25,6 @@ mod reads;
 mod rejections;
 mod renew;
 mod requests;
-pub(crate) mod stall;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,7 +36,7 @@ use palisade_core::reports::Reports;
 use palisade_core::table::LockTable;
 use palisade_host::{Host, Moment};
 use palisade_proto::v1;
-use palisade_raft::Replica;
+use palisade_raft::{PeerNode, Replica};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -49,7 +47,6 @@ pub(crate) use poll::log_index;
 pub(crate) use requests::Call;
 
 pub use self::bind::hash_key;
-use self::links::Links;
 use crate::audit::Audit;
 use crate::config::ServerConfig;
 use crate::error;
@@ -64,6 +61,7 @@ use crate::process_health::ProcessHealth;
 use crate::rejections::Rejections;
 use crate::shares::Shares;
 use crate::signer::SequencerVerifier;
+use crate::vitals::Vitals;
 use crate::watches::Watches;
 
 /// Maximum number of verified sequencers that a node caches.
@@ -117,8 +115,7 @@ pub(crate) struct Coordinator {
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
     running_backup: Arc<backup::RunningBackup>,
-    pub(crate) stall: stall::Stall,
-    pub(crate) links: Mutex<Links>,
+    pub(crate) vitals: Vitals,
     pub(crate) member_progress: Mutex<Progress>,
     /// Locked while the leader reads a page of a list, so that it reads one at a time (see `lists.rs`).
     list_turn: tokio::sync::Mutex<()>,
@@ -175,8 +172,7 @@ impl Coordinator {
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
             running_backup: Arc::default(),
-            stall: stall::Stall::default(),
-            links: Mutex::default(),
+            vitals: Vitals::default(),
             member_progress: Mutex::new(Progress::new(LogIndex(0))),
             list_turn: tokio::sync::Mutex::default(),
             last_settings_change: Mutex::default(),
@@ -191,6 +187,12 @@ impl Coordinator {
 
     pub(crate) fn uptime(&self) -> Duration {
         self.host.clock.now().since(self.started)
+    }
+
+    /// Returns a member's name and addresses, which are empty if the node isn't a member.
+    pub(crate) fn member(&self, node: NodeId) -> PeerNode {
+        let mut members = self.replica.members().into_iter();
+        members.find(|(id, _, _)| *id == node).map(|(_, peer, _)| peer).unwrap_or_default()
     }
 
     /// Returns `None` if this node doesn't serve as the leader.
@@ -317,7 +319,7 @@ impl Coordinator {
     }
 
     /// Answers all open requests with an unknown outcome.
-    fn fail_open_requests(&self) {
+    pub(crate) fn fail_open_requests(&self) {
         // `after_now` is in the future, so all open requests were received before it.
         let after_now = self.host.clock.now() + Duration::from_secs(1);
         let streams: Vec<_> = self.streams.lock().iter().filter_map(Weak::upgrade).collect();

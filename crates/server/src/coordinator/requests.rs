@@ -113,7 +113,7 @@ impl Call<'_> {
             return Err(error::not_leader());
         }
         let operation = Operation::of(op);
-        let is_stalled = operation.stalled == WhileStalled::Refused && coordinator.stall.is_stalled();
+        let is_stalled = operation.stalled == WhileStalled::Refused && coordinator.vitals.is_stalled.get();
         if is_stalled || !coordinator.has_quorum() {
             return Err(error::no_quorum());
         }

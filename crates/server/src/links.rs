@@ -16,7 +16,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::Coordinator;
+use crate::coordinator::Coordinator;
+use crate::vitals::Links;
 
 /// More than a jumbo frame.
 const PADDING_BYTES: usize = 10_000;
@@ -30,17 +31,6 @@ const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 const FAILURES_MAX: u32 = 3;
 /// The connection needs no pings, because a failed test replaces it.
 const KEEPALIVE: Duration = Duration::from_secs(3_600);
-
-/// The result of the latest tests.
-#[derive(Clone, Default)]
-pub(crate) struct Links {
-    /// The IDs of the voters that have passed their latest test.
-    pub(crate) reached: Vec<u64>,
-    /// The IDs of the voters whose link is broken.
-    pub(crate) unreached: Vec<u64>,
-    /// The IDs of the voters that have passed any test.
-    proven: Vec<u64>,
-}
 
 struct Link {
     peer: PeerNode,
@@ -66,7 +56,7 @@ fn other_voters(coordinator: &Coordinator) -> BTreeMap<NodeId, PeerNode> {
 /// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked. So this
 /// function tests such links itself.
 pub(crate) async fn current(coordinator: &Coordinator) -> Links {
-    let (mut links, mut untested) = (coordinator.links.lock().clone(), other_voters(coordinator));
+    let (mut links, mut untested) = (coordinator.vitals.links.lock().clone(), other_voters(coordinator));
     untested.retain(|id, _| !links.proven.contains(&id.0) && !links.unreached.contains(&id.0));
     let tests = untested.into_iter().map(async |(id, peer)| {
         (
@@ -83,7 +73,7 @@ pub(crate) async fn current(coordinator: &Coordinator) -> Links {
     links
 }
 
-/// Runs forever, and keeps `Coordinator::links` up to date.
+/// Runs forever, and keeps `Vitals::links` up to date.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
     loop {
@@ -102,7 +92,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
         let ids = |is_listed: fn(&Link) -> bool| {
             links.iter().filter(|(_, link)| is_listed(link)).map(|(id, _)| id.0).collect()
         };
-        *coordinator.links.lock() = Links {
+        *coordinator.vitals.links.lock() = Links {
             reached: ids(|link| link.failures == 0),
             unreached: ids(|link| link.failures >= FAILURES_MAX),
             proven: ids(|link| link.has_passed),

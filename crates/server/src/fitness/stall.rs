@@ -3,48 +3,19 @@
 //! Heartbeats are small and need no disk. So they can pass while entries don't, for example with a wrong MTU or a hung disk. This
 //! module looks at the entries instead. A leader that commits none is *stalled*, and a follower that doesn't get them is *behind*.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use palisade_core::ids::{LogIndex, NodeId};
+use palisade_core::ids::LogIndex;
 use palisade_raft::Role;
 
-use super::Coordinator;
-use crate::status;
+use super::hand_over::{Handovers, Unfit};
+use crate::coordinator::Coordinator;
 
 const TICK: Duration = Duration::from_millis(250);
 /// How long a node may wait for an entry, or a leader for its disk.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// An older flush says nothing about the disk. It is less than `WAIT_MAX`, so one slow flush isn't reported.
 const FLUSH_AGE_MAX: Duration = Duration::from_secs(2);
-/// The transfer of the leadership is tried for this long.
-const TRANSFER_WAIT: Duration = Duration::from_secs(2);
-
-/// The result of the last measurement.
-#[derive(Default)]
-pub(crate) struct Stall {
-    is_stalled: AtomicBool,
-    is_behind: AtomicBool,
-    is_disk_too_slow: AtomicBool,
-}
-
-impl Stall {
-    /// Returns whether this node leads and a majority responds, but its entries aren't committed.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether this node follows, and lacks an entry that was committed seconds ago.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.is_behind.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether, for seconds, each flush has been too slow for a vote, so that no election can count on this node.
-    pub(crate) fn is_disk_too_slow(&self) -> bool {
-        self.is_disk_too_slow.load(Ordering::Relaxed)
-    }
-}
 
 /// Measures how long a node has waited for one entry. It counts ticks, so a pause of the process isn't a wait.
 #[derive(Default)]
@@ -89,33 +60,34 @@ fn is_too_slow_for_a_vote(flush: Duration, election_min: Duration) -> bool {
 }
 
 /// Runs forever.
-pub(crate) async fn run(coordinator: Arc<Coordinator>) {
-    let (replica, stall) = (&coordinator.replica, &coordinator.stall);
-    let (mut commit, mut copy) = (Wait::default(), Wait::default());
-    let (mut term, mut has_transferred) = (replica.status().term, false);
+pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
+    let Coordinator { replica, vitals, .. } = coordinator;
+    let mut commit = Wait::default();
+    let mut copy = Wait::default();
+    let mut term = replica.status().term;
     let mut slowness = Slowness::default();
     loop {
         tokio::time::sleep(TICK).await;
         let latest_flush = replica.latest_flush_within(FLUSH_AGE_MAX);
         let is_slow =
             latest_flush.map(|took| is_too_slow_for_a_vote(took, coordinator.config.timing.election_min));
-        stall.is_disk_too_slow.store(slowness.tick(is_slow), Ordering::Relaxed);
+        vitals.is_disk_too_slow.set(slowness.tick(is_slow));
 
         let status = replica.status();
         if std::mem::replace(&mut term, status.term) != status.term {
-            (commit, has_transferred) = (Wait::default(), false);
+            commit = Wait::default();
         }
         let leads = status.role == Role::Leader;
         let stored = replica.log_end();
         let is_behind = copy.tick(stored, if leads { stored } else { status.leader_committed });
-        stall.is_behind.store(is_behind, Ordering::Relaxed);
+        vitals.is_behind.set(is_behind);
 
         // Any commit is progress, so a busy leader isn't stalled. A leader without a majority has another problem.
         let has_majority =
             replica.quorum_age().is_some_and(|age| age <= coordinator.config.timing.election_timeout());
         let is_pending = has_majority && status.last_log > status.committed;
         let is_stalled = commit.tick(status.committed, LogIndex(status.committed.0 + u64::from(is_pending)));
-        if !stall.is_stalled.swap(is_stalled, Ordering::Relaxed) && is_stalled {
+        if !vitals.is_stalled.set(is_stalled) && is_stalled {
             tracing::warn!(
                 "this leader has committed no entry for {WAIT_MAX:?}, although a majority responds; it refuses requests"
             );
@@ -123,45 +95,10 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
         }
 
         let waits_for_disk = leads && replica.flush_pending_for() >= WAIT_MAX;
-        if (is_stalled || waits_for_disk)
-            && !has_transferred
-            && let Some(successors) = successors(&coordinator).await
-        {
-            tracing::warn!(
-                waits_for_disk,
-                "this leader can't store or send its entries; transferring the leadership"
-            );
-            // If the successor lacks entries, it refuses. But this leader sends no more heartbeats, so an election follows.
-            has_transferred = true;
-            replica.transfer_leadership_to(successors, TRANSFER_WAIT).await;
+        if is_stalled || waits_for_disk {
+            handovers.hand_over(coordinator, Unfit::Stuck { term, waits_for_disk }).await;
         }
     }
-}
-
-/// Returns other voters that could be elected without this node. If there are none, it is better to stay the leader, which can
-/// still confirm keepalives.
-async fn successors(coordinator: &Coordinator) -> Option<Vec<NodeId>> {
-    let (voters, limit) =
-        (coordinator.replica.membership().voters, coordinator.config.timing.election_timeout());
-    let followers = coordinator.replica.followers().into_iter();
-    let responding: Vec<NodeId> = followers
-        .filter(|(id, follower)| {
-            voters.contains(id) && follower.silence.is_some_and(|silence| silence <= limit)
-        })
-        .map(|(id, _)| id)
-        .collect();
-    let is_majority = |count: usize| count * 2 > voters.len();
-    if is_majority(responding.len()) {
-        return Some(responding);
-    }
-    // A voter may only have lost its link to this node. Its votes count for those that still reach it.
-    for follower in responding {
-        let reached = status::reached_by(coordinator, follower).await;
-        if is_majority(1 + reached.iter().filter(|id| **id != coordinator.node.0).count()) {
-            return Some(vec![follower]);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

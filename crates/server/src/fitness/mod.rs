@@ -1,0 +1,19 @@
+//! Notices that this node is unfit to lead, and gives the leadership to another node (docs/spec.md, section 3).
+//!
+//! `stall` and `pauses` only measure. They name a reason, and `hand_over` decides whether the leadership moves, and to which node.
+
+mod hand_over;
+mod pauses;
+mod stall;
+mod successors;
+
+use std::sync::Arc;
+
+use self::hand_over::Handovers;
+use crate::coordinator::Coordinator;
+
+/// Runs forever.
+pub(crate) async fn run(coordinator: Arc<Coordinator>) {
+    let handovers = Handovers::default();
+    tokio::join!(stall::run(&coordinator, &handovers), pauses::run(&coordinator, &handovers));
+}

@@ -1,0 +1,90 @@
+//! Finds the voters to which an unfit leader can give the leadership.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use palisade_core::ids::NodeId;
+
+use crate::coordinator::Coordinator;
+use crate::status;
+
+/// The number of status requests that show how evenly another node responds.
+const PROBES: usize = 10;
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// A node that doesn't respond within this time counts as not responding.
+const PROBE_WAIT: Duration = Duration::from_millis(500);
+/// A response is on time if it takes at most this much longer than the fastest one of the same node.
+const DELAY_MAX: Duration = Duration::from_millis(25);
+
+/// Returns other voters that could be elected without this node. If there are none, it is better to stay the leader, which can
+/// still confirm keepalives.
+pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
+    let (voters, limit) =
+        (coordinator.replica.membership().voters, coordinator.config.timing.election_timeout());
+    let followers = coordinator.replica.followers().into_iter();
+    let responding: Vec<NodeId> = followers
+        .filter(|(id, follower)| {
+            voters.contains(id) && follower.silence.is_some_and(|silence| silence <= limit)
+        })
+        .map(|(id, _)| id)
+        .collect();
+    let is_majority = |count: usize| count * 2 > voters.len();
+    if is_majority(responding.len()) {
+        return responding;
+    }
+    // A voter may only have lost its link to this node. Its votes count for those that still reach it.
+    for follower in responding {
+        let reached = status::reached_by(coordinator, follower).await;
+        if is_majority(1 + reached.iter().filter(|id| **id != coordinator.node.0).count()) {
+            return vec![follower];
+        }
+    }
+    Vec::new()
+}
+
+/// Sends status requests to the other voters, and returns the voters that respond evenly.
+pub(super) async fn responsive(coordinator: &Coordinator) -> Vec<NodeId> {
+    let members = coordinator.replica.members().into_iter();
+    let others = members.filter(|(id, _, votes)| *votes && *id != coordinator.node);
+    let probes = others.map(async |(id, peer, _)| {
+        let mut times = Vec::new();
+        for _ in 0..PROBES {
+            let sent = coordinator.host.clock.now();
+            let response = status::of_peer(coordinator, id, &peer.peer_address);
+            let responded = matches!(tokio::time::timeout(PROBE_WAIT, response).await, Ok(Ok(_)));
+            times.push(responded.then(|| coordinator.host.clock.now().since(sent)));
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+        responds_evenly(&times).then_some(id)
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Returns whether most responses of a node took about as long as the fastest one. A `None` is a missing response.
+///
+/// Comparing with the fastest response cancels out the network delay, so a distant node passes. A node that is paused most of the
+/// time fails, because it responds quickly only between its pauses. The leader's own pauses distort few measurements, because it
+/// sends each request right after it has woken up.
+fn responds_evenly(times: &[Option<Duration>]) -> bool {
+    let Some(fastest) = times.iter().flatten().min() else { return false };
+    let on_time = times.iter().flatten().filter(|time| **time <= *fastest + DELAY_MAX).count();
+    on_time * 2 > times.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distant_node_responds_evenly_and_a_throttled_one_does_not() {
+        // 0 stands for a missing response.
+        let times = |millis: &[u64]| -> Vec<_> {
+            millis.iter().map(|millis| (*millis > 0).then(|| Duration::from_millis(*millis))).collect()
+        };
+        assert!(responds_evenly(&times(&[80, 81, 85, 80, 230, 90])));
+        assert!(!responds_evenly(&times(&[1, 200, 150, 90, 2, 240])));
+        assert!(!responds_evenly(&times(&[1, 0, 0, 0])), "most responses are missing");
+        assert!(!responds_evenly(&times(&[0, 0])), "the node is down");
+        assert!(!responds_evenly(&[]));
+    }
+}

@@ -69,10 +69,14 @@ impl Observer for ApplyObserver {
         self.watches.applied(at, command, applied, table);
         self.state_check.applied(table);
         let Some(coordinator) = self.coordinator.get() else { return };
-        coordinator.clock.lock().applied(coordinator.host.clock.now(), at, applied, table);
+        coordinator.leader.clock.lock().applied(coordinator.host.clock.now(), at, applied, table);
         coordinator.news.applied(at.index, &applied.events);
         if applied.events.contains(&Event::Cluster(ClusterEvent::AccessChanged)) {
-            coordinator.last_seen.lock().retain(|principal, _| table.accounts().contains_key(principal));
+            coordinator
+                .leader
+                .last_seen
+                .lock()
+                .retain(|principal, _| table.accounts().contains_key(principal));
             coordinator.access_changes.send_replace(());
         }
         if !coordinator.leads(table) {
@@ -84,7 +88,7 @@ impl Observer for ApplyObserver {
             // Remove the process health of each ended session, and count the sessions that expired with a lock. `forget`
             // returns whether the client's last report said that it held a lock.
             if let Event::Session(SessionEvent::Ended { session, ended }) = event
-                && coordinator.process_health.forget(*session)
+                && coordinator.leader.process_health.forget(*session)
                 && *ended == EndReason::Expired
                 && ends_a_hold(&applied.events, *session)
             {
@@ -105,7 +109,7 @@ impl Observer for ApplyObserver {
             coordinator.metrics.snapshots_installed.inc();
             coordinator.access_changes.send_replace(());
             coordinator.news.installed(table.header().applied);
-            coordinator.clock.lock().installed(coordinator.host.clock.now(), table.header().applied);
+            coordinator.leader.clock.lock().installed(coordinator.host.clock.now(), table.header().applied);
         }
         tracing::info!(index = table.header().applied.0, "replaced the lock table by a snapshot");
     }
@@ -121,14 +125,14 @@ fn ends_a_hold(events: &[Event], session: SessionId) -> bool {
 /// Sends an event to the client that it concerns. Only the leader does this. `index` is the entry's log index plus the token
 /// base.
 fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &LockTable) {
-    let routes = &coordinator.event_routes;
+    let routes = &coordinator.leader.event_routes;
     match event {
         Event::Lock(LockEvent::Granted { grant, waited: true }) => {
             let streams = routes.take_acquisition(grant.acquisition);
             if streams.is_empty() {
                 // No stream or call waits for this grant, so the client doesn't know that it holds the lock. If the session
                 // expires before the client finds out, the lock needs no lock-delay (see `lease/unnotified.rs`).
-                coordinator.clock.lock().grant_unsent(grant.acquisition);
+                coordinator.leader.clock.lock().grant_unsent(grant.acquisition);
             }
             for to in streams {
                 let mut wire = convert::common::grant(grant);

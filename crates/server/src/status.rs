@@ -85,7 +85,7 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
     let (config, replica) = (&coordinator.config, &coordinator.replica);
     let silences = replica.followers().into_iter().map(|(id, follower)| Silence {
         node: id.0,
-        seconds: coordinator.member_progress.lock().silence(id, Some(&follower)).as_secs(),
+        seconds: coordinator.leader.member_progress.lock().silence(id, Some(&follower)).as_secs(),
     });
     NodeStatusResponse {
         node: Some(own_node(coordinator, router)),

@@ -43,7 +43,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
         if let Some(upgrade) = status::survey(&coordinator, &router).await.upgrade()
             && upgrade.due_in.is_zero()
             // This mutex keeps the leader from admitting a new node while it raises the version.
-            && let Ok(_turn) = coordinator.version_turn.try_lock()
+            && let Ok(_turn) = coordinator.leader.version_turn.try_lock()
             // A node that has joined during the survey may run an older program.
             && replica.members() == members
             && let Ok(version) = u8::try_from(upgrade.version).map(ClusterVersion)

@@ -24,7 +24,7 @@ impl Call<'_> {
         let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let (tag, session, received) = (self.tag, self.session, self.received);
         let (turn, has_ended) = oneshot::channel();
-        let earlier = coordinator.last_settings_change.lock().replace(has_ended);
+        let earlier = coordinator.leader.last_settings_change.lock().replace(has_ended);
         tokio::spawn(async move {
             // The command carries all settings. So it may be made only after the one before it is applied.
             if let Some(earlier) = earlier {

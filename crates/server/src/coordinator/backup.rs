@@ -77,7 +77,7 @@ impl Call<'_> {
     pub(crate) fn backup(&self, request: &v1::BackupRequest) -> Option<Proposal> {
         let cursor = request.cursor.clone();
         self.read_in_background(move |coordinator, table| {
-            match coordinator.running_backup.source(table, cursor.is_empty()).page(&cursor) {
+            match coordinator.leader.running_backup.source(table, cursor.is_empty()).page(&cursor) {
                 Ok(page) => response::Result::Backup(page),
                 Err(bad) => response::Result::Error(bad.into()),
             }

@@ -36,7 +36,7 @@ impl Call<'_> {
             let result = match table.session(id) {
                 None => response::Result::Error(convert::refusal::refusal(&table.session_error(id))),
                 Some(session) => {
-                    self.coordinator.event_routes.bind(id, self.stream);
+                    self.coordinator.leader.event_routes.bind(id, self.stream);
                     response::Result::Bind(bind_response(table, id, session))
                 }
             };

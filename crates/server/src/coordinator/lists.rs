@@ -71,7 +71,7 @@ impl Call<'_> {
             // The first mutex lets only one request of each principal wait for the second. Both are first come, first served,
             // so principals take turns, however many requests one of them sends.
             let _next = permit.share.next_list.lock().await;
-            let _turn = coordinator.list_turn.lock().await;
+            let _turn = coordinator.leader.list_turn.lock().await;
             if stream.is_closed() {
                 return;
             }

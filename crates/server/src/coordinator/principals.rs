@@ -92,7 +92,7 @@ impl Call<'_> {
     pub(crate) fn list_principals(&self, request: &v1::ListPrincipalsRequest) -> Option<Proposal> {
         let (after, own, is_admin) = (request.after.clone(), self.principal(), self.rights().is_admin());
         self.read(move |coordinator, table| {
-            let (now, last_seen) = (coordinator.host.clock.now(), coordinator.last_seen.lock());
+            let (now, last_seen) = (coordinator.host.clock.now(), coordinator.leader.last_seen.lock());
             let mut listed = table
                 .accounts()
                 .iter()

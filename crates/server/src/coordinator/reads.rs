@@ -151,10 +151,10 @@ impl Coordinator {
     /// Returns a session as the API shows it, with what only the leader knows: its remaining lease and its process health.
     fn session_view(&self, id: SessionId, session: &Session) -> v1::Session {
         let now = self.host.clock.now();
-        let deadline = self.clock.lock().deadline(id);
+        let deadline = self.leader.clock.lock().deadline(id);
         v1::Session {
             lease_remaining_ms: deadline.map_or(0, |at| millis(at.since(now))),
-            health: self.process_health.of(id, now),
+            health: self.leader.process_health.of(id, now),
             ..view::session(id, session)
         }
     }
@@ -164,8 +164,8 @@ impl Coordinator {
     fn lock_view(&self, table: &LockTable, name: &LockName, rights: &Rights) -> v1::Lock {
         let mut view = crate::lock_view::limited(table, name);
         let now = self.host.clock.now();
-        view.rejections = self.rejections.of(name, self.wall_time());
-        let clock = self.clock.lock();
+        view.rejections = self.leader.rejections.of(name, self.wall_time());
+        let clock = self.leader.clock.lock();
         for slot in &mut view.slots {
             if let Some(held) = &mut slot.held {
                 // If several holders share the slot, the view has the remaining lease of the first one.
@@ -173,7 +173,7 @@ impl Coordinator {
                     held.holders.first().and_then(|holder| clock.deadline(SessionId(holder.session)));
                 held.lease_remaining_ms = deadline.map_or(0, |at| millis(at.since(now)));
                 for holder in &mut held.holders {
-                    holder.health = self.process_health.of(SessionId(holder.session), now);
+                    holder.health = self.leader.process_health.of(SessionId(holder.session), now);
                 }
             }
             if let Some(delay) = &mut slot.lock_delay {

@@ -24,7 +24,7 @@ impl Coordinator {
     /// fit into one entry, the remaining changes go into the next entry.
     pub(crate) async fn record_reports(self: Arc<Self>) {
         loop {
-            self.rejections.reported.notified().await;
+            self.leader.rejections.reported.notified().await;
             while let Some(record) = self.unrecorded_reports() {
                 if self.replica.load_level() == LoadLevel::Normal {
                     let _ = self.replica.propose(Command::RecordReports(record)).await;
@@ -36,7 +36,7 @@ impl Coordinator {
 
     fn unrecorded_reports(&self) -> Option<RecordReports> {
         let epoch = self.serving()?.epoch;
-        let changes = self.replica.read(|table| self.rejections.changes_since(table.reports()))?;
+        let changes = self.replica.read(|table| self.leader.rejections.changes_since(table.reports()))?;
         Some(RecordReports { epoch, changes })
     }
 
@@ -52,7 +52,7 @@ impl Call<'_> {
             Err(bad) => return self.fail(bad),
         };
         let now = Now { moment: self.coordinator.host.clock.now(), wall: self.coordinator.wall_time() };
-        self.coordinator.rejections.report(now, report, &self.coordinator.metrics);
+        self.coordinator.leader.rejections.report(now, report, &self.coordinator.metrics);
         self.answer(response::Result::ReportRejections(v1::ReportRejectionsResponse {}))
     }
 
@@ -60,7 +60,7 @@ impl Call<'_> {
         let (since, limit) = (WallTime(request.since_us), convert::list_limit(request.limit));
         match LockName::new(&request.lock) {
             Ok(lock) => self.read_list(move |coordinator, _| {
-                let mut list = coordinator.rejections.list_writes(&lock, since, limit);
+                let mut list = coordinator.leader.rejections.list_writes(&lock, since, limit);
                 list.writes = super::lists::page(list.writes, &mut list.more);
                 response::Result::ListWrites(list)
             }),
@@ -72,7 +72,7 @@ impl Call<'_> {
         let rights = self.rights();
         match convert::list_rejections(request) {
             Ok(list) => self.read_list(move |coordinator, _| {
-                let mut list = coordinator.rejections.list(&list, &rights, coordinator.wall_time());
+                let mut list = coordinator.leader.rejections.list(&list, &rights, coordinator.wall_time());
                 list.rejections = super::lists::page(list.rejections, &mut list.more);
                 response::Result::ListRejections(list)
             }),

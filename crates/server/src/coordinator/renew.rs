@@ -145,7 +145,9 @@ impl Coordinator {
         }
         // Without a report of the client's pauses, the metric uses the time by which the keepalive is late as an estimate.
         let unreported = request.filter(|_| renew.health.is_none());
-        if let Some(late) = unreported.and_then(|unary| self.clock.lock().lateness(unary.session, received)) {
+        if let Some(late) =
+            unreported.and_then(|unary| self.leader.clock.lock().lateness(unary.session, received))
+        {
             self.metrics.holder_pause_ratio.observe(late);
         }
         let (short, long) = self.begin_renewals(stream, &renew, received);
@@ -226,7 +228,7 @@ impl Coordinator {
         renew: &v1::RenewSessions,
         received: Moment,
     ) -> (Renewals, Renewals) {
-        let mut clock = self.clock.lock();
+        let mut clock = self.leader.clock.lock();
         let sessions = renew.sessions.iter().map(|id| SessionId(*id));
         let renewals = sessions.map(|session| {
             let known = stream.is_bound_to(session) && clock.deadline(session).is_some();
@@ -240,7 +242,7 @@ impl Coordinator {
 
     /// Ends the pending activities. Returns the sessions that were not renewed.
     fn end_renewals(&self, renewals: Renewals, renewed: bool) -> Vec<SessionId> {
-        let mut clock = self.clock.lock();
+        let mut clock = self.leader.clock.lock();
         let mut not_renewed = Vec::new();
         for (session, activity) in renewals {
             match activity {
@@ -276,7 +278,7 @@ impl Coordinator {
                 let working = working.contains(&session.0);
                 Some(SessionReport { session, ttl, working, left_ms: left(at) })
             });
-            self.process_health.report(now, report, live, &self.metrics);
+            self.leader.process_health.report(now, report, live, &self.metrics);
         });
     }
 

@@ -48,7 +48,7 @@ impl Coordinator {
         frame: ClientFrame,
         received: Moment,
     ) {
-        self.last_seen.lock().insert(stream.caller.principal.clone(), received);
+        self.leader.last_seen.lock().insert(stream.caller.principal.clone(), received);
         if stream.has_many_new_sessions() {
             self.replica.read(|table| stream.forget_ended_sessions(table));
         }
@@ -220,7 +220,7 @@ impl Call<'_> {
             Err(bad) => return self.fail(bad),
         };
         let activity = {
-            let mut clock = self.coordinator.clock.lock();
+            let mut clock = self.coordinator.leader.clock.lock();
             match &command {
                 Command::ReportProgress(report) => clock.begin_report(report.acquisition, self.received),
                 _ => clock.begin_activity(self.session, self.received),
@@ -260,7 +260,7 @@ impl Call<'_> {
             if let Some(activity) = activity {
                 let renewed =
                     matches!(&outcome, Outcome::Committed(committed) if committed.renewed.is_some());
-                let mut clock = coordinator.clock.lock();
+                let mut clock = coordinator.leader.clock.lock();
                 if let Outcome::Committed(committed) = &outcome {
                     // This has an effect only if the command is a progress report.
                     clock.report_committed(&activity, committed.index);
@@ -306,13 +306,13 @@ impl Coordinator {
                 session = *opened;
                 stream.bind(*opened);
                 if !stream.kind.is_unary() {
-                    self.event_routes.bind(*opened, stream);
+                    self.leader.event_routes.bind(*opened, stream);
                 }
             }
             Reply::Queued { acquisition, .. } => {
                 if stream.kind.is_unary() {
                     stream.add_wait(*acquisition);
-                    self.event_routes.wait(*acquisition, stream);
+                    self.leader.event_routes.wait(*acquisition, stream);
                 }
                 if pending.want_sequencer {
                     stream.set_wants_sequencer(*acquisition);

@@ -34,9 +34,9 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
         let now = coordinator.host.clock.now();
         let late = meter.tick(now, interval);
         coordinator.watch_quorum();
-        coordinator.rejections.end_storms(now, &coordinator.metrics);
+        coordinator.leader.rejections.end_storms(now, &coordinator.metrics);
         if late >= PAUSE_MIN {
-            let extension = coordinator.clock.lock().paused(now, late);
+            let extension = coordinator.leader.clock.lock().paused(now, late);
             coordinator.metrics.leader_paused(late, extension);
             if coordinator.serving().is_some() {
                 tracing::warn!(?late, ?extension, "this node was paused, so it extended all leases");
@@ -59,7 +59,7 @@ async fn propose_due(coordinator: &Arc<Coordinator>) {
         return;
     }
     let now = coordinator.host.clock.now();
-    let due = coordinator.clock.lock().due(now);
+    let due = coordinator.leader.clock.lock().due(now);
     if due.is_empty() {
         return;
     }
@@ -75,7 +75,7 @@ fn proposal(coordinator: &Arc<Coordinator>, command: Command) -> Proposal {
     let proposed = command.clone();
     let sink = Sink::new(move |outcome| {
         let now = coordinator.host.clock.now();
-        let mut clock = coordinator.clock.lock();
+        let mut clock = coordinator.leader.clock.lock();
         match outcome {
             Outcome::Committed(_) => clock.committed(now, &proposed),
             Outcome::NotAppended { .. } | Outcome::Unknown => clock.failed(now, &proposed),

@@ -84,7 +84,7 @@ async fn add_or_update(coordinator: &Coordinator, node: NodeId, request: &JoinRe
     }
     // The cluster version may have risen during the calls above, beyond what the new node supports. So check the request again.
     // The mutex keeps the version from rising until the node is a member.
-    let _version_guard = coordinator.version_turn.try_lock().map_err(|_| changing())?;
+    let _version_guard = coordinator.leader.version_turn.try_lock().map_err(|_| changing())?;
     check_request(coordinator, request)?;
     coordinator.replica.change_members(members).await.map_err(|_| changing())?;
     let change = if known.is_some() { "recorded the new addresses of a node" } else { "added a learner" };
@@ -156,7 +156,7 @@ async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str)
     let replica = &coordinator.replica;
     for (id, PeerNode { peer_address, .. }) in members.nodes.iter().filter(|(_, member)| member.name == name)
     {
-        let silence = coordinator.member_progress.lock().silence(*id, replica.followers().get(id));
+        let silence = coordinator.leader.member_progress.lock().silence(*id, replica.followers().get(id));
         let found = replica.identify(None, peer_address, IDENTIFY_WAIT).await;
         if *id == coordinator.node || found.as_ref().is_ok_and(|found| found.node_id == id.0) {
             return Err(Denial::Never(format!("{name} already runs at {peer_address}; choose another name")));

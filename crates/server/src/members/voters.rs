@@ -47,7 +47,7 @@ async fn follow_policy(coordinator: &Coordinator) {
             continue;
         }
         sleep(MEASURE_EVERY).await;
-        coordinator.member_progress.lock().measure(replica.status().committed, &replica.followers());
+        coordinator.leader.member_progress.lock().measure(replica.status().committed, &replica.followers());
     }
 }
 
@@ -106,7 +106,7 @@ async fn work_until(
 /// Returns the members, and the view of them that `policy` needs. The view is sorted by name.
 fn current_view(coordinator: &Coordinator) -> (Members, View) {
     let (members, followers) = (coordinator.replica.membership(), coordinator.replica.followers());
-    let (progress, leader) = (coordinator.member_progress.lock(), coordinator.node);
+    let (progress, leader) = (coordinator.leader.member_progress.lock(), coordinator.node);
     let seen = members.nodes.iter().map(|(&id, node)| {
         let (silence, caught_up_for) = match followers.get(&id) {
             _ if id == leader => (Duration::ZERO, Some(Duration::MAX)),

@@ -95,6 +95,7 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
             Storage::Disk { directory, .. } => palisade_host::disk_free_bytes(directory).ok(),
             Storage::Memory => None,
         },
+        disk_free_bytes_min: Some(replica.free_bytes_min()),
         flushes: replica.flush_times().count,
         changing_voters: replica.membership().is_joint,
         upgrade_after_s: config.upgrade_after.as_secs(),

@@ -226,6 +226,10 @@ impl Engine for Panicking {
         self.engine.blocks()
     }
 
+    fn free_bytes_min(&self) -> u64 {
+        self.engine.free_bytes_min()
+    }
+
     fn flushes(&self) -> &FlushMeter {
         self.engine.flushes()
     }

@@ -127,14 +127,26 @@ async fn a_node_with_a_full_disk_says_so_and_continues_when_there_is_room() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_degrades_the_cluster_before_the_log_is_full() {
-    let (live, data) = start(3, 64, &[]).await;
+    check_degraded(&[], 0).await;
+}
+
+/// The default engine would have room for another file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_sled_voter_with_12_mib_degrades_the_cluster() {
+    check_degraded(&["--storage", "sled"], 12).await;
+}
+
+async fn check_degraded(flags: &[&str], free_megabytes: usize) {
+    let (live, data) = start(3, 64, flags).await;
     let status_with = async |state: State| {
         let status =
             LockServiceClient::new(live.channel(1)).get_status(GetStatusRequest { local: false }).await;
         status.ok().map(tonic::Response::into_inner).filter(|status| status.state() == state)
     };
     eventually("the cluster is healthy", async || status_with(State::Healthy).await).await;
+    fs::write(data.join("reserve"), vec![0; free_megabytes << 20]).unwrap();
     fill(&data);
+    fs::remove_file(data.join("reserve")).unwrap();
     let status = eventually("the cluster is degraded", async || status_with(State::Degraded).await).await;
     assert_eq!((status.problems[0].code.as_str(), status.problems[0].node.as_str()), ("disk_space", "n1"));
     assert_eq!(live.http(0).get("/readyz").await.unwrap().status, 200);

@@ -46,6 +46,9 @@ impl Op {
 
 /// The part of an engine that writes its files. Only the flusher thread uses it.
 pub(super) trait Store: Send + 'static {
+    /// See `Engine::free_bytes_min`.
+    const FREE_BYTES_MIN: u64;
+
     /// Adds an operation to the current group. It is durable after the next [`commit`](Self::commit).
     fn add(&mut self, write: Write) -> io::Result<()>;
 

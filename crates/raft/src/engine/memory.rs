@@ -324,6 +324,10 @@ impl Engine for MemoryEngine {
         false
     }
 
+    fn free_bytes_min(&self) -> u64 {
+        0
+    }
+
     fn flushes(&self) -> &FlushMeter {
         &self.shared.flushes
     }

@@ -169,6 +169,9 @@ pub trait Engine: Send + Sync + 'static {
     /// asynchronous code.
     fn blocks(&self) -> bool;
 
+    /// Returns the free disk space below which the log can't grow.
+    fn free_bytes_min(&self) -> u64;
+
     /// Returns the durations of the fsyncs.
     fn flushes(&self) -> &FlushMeter;
 

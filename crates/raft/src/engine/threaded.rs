@@ -44,6 +44,7 @@ struct Threaded<R> {
     /// A write never blocks its caller. `log_store.rs` limits the entries that wait here, and with them the other operations.
     ops: Sender<Op>,
     room: Room,
+    free_bytes_min: u64,
     /// The flusher thread. `None` after `close`.
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Wakes the task that takes the place of the thread if the disk is simulated.
@@ -86,6 +87,7 @@ pub(super) fn start<S: Store, R: Reader>(
     Ok(Arc::new(Threaded {
         ops,
         room,
+        free_bytes_min: S::FREE_BYTES_MIN,
         thread: Mutex::new(thread),
         task,
         reader: Mutex::new(Some(Arc::new(reader))),
@@ -171,6 +173,10 @@ impl<R: Reader> Engine for Threaded<R> {
 
     fn blocks(&self) -> bool {
         self.task.is_none()
+    }
+
+    fn free_bytes_min(&self) -> u64 {
+        self.free_bytes_min
     }
 
     fn flushes(&self) -> &FlushMeter {

@@ -265,6 +265,11 @@ impl Replica {
         self.inner.engine.flushes().latest_within(age)
     }
 
+    /// Returns the free disk space below which the log can't grow.
+    pub fn free_bytes_min(&self) -> u64 {
+        self.inner.engine.free_bytes_min()
+    }
+
     /// Returns whether the log waits because the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.inner.engine.flushes().waits_for_room()

@@ -7,8 +7,8 @@ use super::{Code, Member, Survey, join_names};
 
 /// The others may not have tested their links to a node yet that has run for fewer seconds.
 const UPTIME_MIN_S: u64 = 3;
-/// With less free disk space, no further file of the log fits.
-const LOG_FILE_BYTES: u64 = 8 << 20;
+/// Earlier releases don't report how much free disk space their log needs. This is the value of their default engine.
+const UNREPORTED_FREE_BYTES_MIN: u64 = 8 << 20;
 
 impl Survey {
     pub(super) fn election_problems(&self) -> Vec<Problem> {
@@ -49,7 +49,8 @@ impl Survey {
     /// The files of the log are created in advance, so a voter with a full disk stays ready until they are used up. It can use a
     /// file again only after a snapshot.
     fn runs_out_of_room(&self, voter: &Member) -> Option<Problem> {
-        let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < LOG_FILE_BYTES);
+        let needed = voter.report.disk_free_bytes_min.unwrap_or(UNREPORTED_FREE_BYTES_MIN);
+        let is_full = voter.report.disk_free_bytes.is_some_and(|free| free < needed);
         let problem = disk_space(voter).filter(|_| is_full).or_else(|| snapshot_failed(voter));
         let mut problem = problem.filter(|_| self.voters > 1)?;
         problem.text.push_str(" If a voter fails, the cluster may stop.");

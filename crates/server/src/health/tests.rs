@@ -166,3 +166,13 @@ fn voter_whose_log_will_run_out_of_room_degrades_the_cluster() {
         expect(&survey, state, &[&format!("disk_space n{last}")]);
     }
 }
+
+#[test]
+fn the_engine_decides_how_much_room_a_voter_needs() {
+    for (needed_mib, state) in [(8, State::Healthy), (16, State::Degraded)] {
+        let mut survey = cluster(3, 0);
+        survey.members[2].report.disk_free_bytes = Some(12 << 20);
+        survey.members[2].report.disk_free_bytes_min = Some(needed_mib << 20);
+        expect(&survey, state, &["disk_space n3"]);
+    }
+}

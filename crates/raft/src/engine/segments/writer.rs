@@ -64,6 +64,8 @@ pub(super) struct Writer {
 }
 
 impl Store for Writer {
+    const FREE_BYTES_MIN: u64 = super::SEGMENT_BYTES;
+
     fn add(&mut self, write: Write) -> io::Result<()> {
         match write {
             Write::Append { first, records } => self.append(first, &records),

@@ -54,6 +54,8 @@ struct Group {
 }
 
 impl Store for SledStore {
+    const FREE_BYTES_MIN: u64 = FREE_BYTES_MIN;
+
     fn add(&mut self, write: Write) -> io::Result<()> {
         // These two kinds stay in `group` until the commit.
         if !matches!(write, Write::Append { .. } | Write::Committed(_)) {

@@ -1,7 +1,7 @@
 //! `palisade conform`: tests whether the user's own HTTP or gRPC service rejects stale and forged tokens.
 //!
-//! It runs the scenarios of `palisade_fence::conformance` over the network. To get real sequencers, it acquires the lock of
-//! the service again and again. It checks the responses and, with `--read`, the stored data. It can't inject failures inside
+//! It has its own scenarios, which it runs over the network. To get real sequencers, it acquires the lock of the
+//! service again and again. It checks the responses and, with `--read`, the stored data. It can't inject failures inside
 //! the service, such as a crash between check and commit. Only the test suite of `palisade_fence` does that.
 //!
 //! Read `scenarios.rs` first. The scenarios send their requests through `Subject`, which stands for the service under test.

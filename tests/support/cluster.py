@@ -83,19 +83,21 @@ class Cluster:
 
     `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
     `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
+    `self.launcher` is a command that runs each node, such as `nice`.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 
-    def __init__(self, *options, authority=None):
+    def __init__(self, *options, authority=None, is_on_disk=False):
         if not PROGRAM.is_file():
             raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
         self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
         # Keep the data in memory, because on a busy disk one fsync can outlast a short lease. The tests in Rust cover real disks.
-        self._data = tempfile.TemporaryDirectory(prefix="palisade-data-", dir=memory_folder())
+        self._data = tempfile.TemporaryDirectory(prefix="palisade-data-", dir=None if is_on_disk else memory_folder())
         self._authority = ["--authority", authority] if authority else []
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
         self.options = [list(options) for _ in NODES]
         self.programs = [PROGRAM for _ in NODES]
+        self.launcher = []
         self.folder, self.data = Path(self._temporary.name), Path(self._data.name)
         self.key = self.folder / "cluster.key"
         self.context = self.folder / "root.json"
@@ -132,11 +134,14 @@ class Cluster:
         """Starts a node. It doesn't wait until the node is ready."""
         name = f"n{node + 1}"
         members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
-        command = [self.programs[node], "serve", "--name", name, "--members", members, "--key", self.key]
+        command = [*self.launcher, self.programs[node], "serve", "--name", name, "--members", members, "--key", self.key]
         command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
         command += ["--metrics-listen", self.metrics[node], "--data-dir", self.data / name, *self.options[node]]
         with open(self.folder / f"{name}.log", "ab") as log:
             self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+
+    def process(self, node):
+        return self._processes[node]
 
     def stop(self, node):
         """Stops a node with SIGTERM, as an admin does."""

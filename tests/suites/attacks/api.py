@@ -194,19 +194,6 @@ def show(lock):
     return commands + [["-o", "json", *command] for command in commands]
 
 
-def new_key(file):
-    return ["key", "new", str(file)]
-
-
-def new_root_context(file, key_file, addresses):
-    return ["context", "new", str(file), "--key", str(key_file), "--endpoints", ",".join(addresses)]
-
-
-def add_principal(name, right):
-    """Returns the CLI arguments that print the context of a new principal."""
-    return ["access", "add", name, right]
-
-
 def revoke_and_renew(name):
     """Returns the CLI arguments of two commands: one revokes the access token, and the other prints a new context."""
     return ["access", "revoke", name], ["access", "renew", name]

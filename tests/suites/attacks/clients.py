@@ -19,8 +19,8 @@ import api
 import lab
 import peer_api
 from api import Stream
-from cluster import ATTACKERS, NODES, Cluster, require
 from lab import assert_safe, case
+from target import ATTACKERS, NODES, Cluster, require
 
 ESCAPE = "\x1b]0;title\x07\x1b[31m"  # sets the title of a terminal, and its color
 BIDI = "\u202e"  # shows the text that follows from right to left
@@ -85,7 +85,7 @@ def directory_of_another_service():
     (directory / "service.conf").touch()
     peer = "127.0.0.1:28301"
     with Cluster() as c:
-        arguments = api.serve("n1", {"n1": peer}, "127.0.0.1:28300", peer, directory, c.options)
+        arguments = api.serve("n1", {"n1": peer}, "127.0.0.1:28300", peer, directory, {"key": c.key_file})
         node = subprocess.run(["timeout", "20", lab.BINARY, *arguments], capture_output=True, text=True)
     mode, files = directory.stat().st_mode & 0o777, [file.name for file in directory.iterdir()]
     evidence = f"exit code {node.returncode}, mode {mode:o}, files {files}"
@@ -143,7 +143,7 @@ def secrets_in_a_core_dump():
     with Cluster() as c:
         c.acquire(c.session(), "orders/1")
         # gcore stops the node, possibly for longer than a lease. So dump the node that no ordinary client uses.
-        key, process = peer_api.ClusterKey(c.key_file), c.nodes[(c.follower + 1) % 3].pid
+        key, process = peer_api.ClusterKey(c.key_file), c.nodes.process((c.follower + 1) % 3).pid
         # A node keeps the signing key in its expanded form, whose second half is that of this hash (RFC 8032).
         keys = key.secret, key.text, key.signing_key, hashlib.sha512(key.signing_key).digest()[32:]
         require(is_in_memory(process, keys[-1]), "the node doesn't have the signing key that this attack looks for")

@@ -15,8 +15,8 @@ from contextlib import suppress
 
 import api
 from api import Stream
-from cluster import NODES, Cluster, require
 from lab import INSIDE, assert_safe, case
+from target import NODES, Cluster, require
 
 if INSIDE:  # the Python packages are installed only there
     import h2.config
@@ -159,7 +159,7 @@ def silent_connections():
                     silent[-1].send(b"\x16\x03\x01" if number % 2 and address not in c.metrics else b"")
             silent = [connection for connection in silent if is_open(connection)]
         deadline = time.time() + 20
-        files = [len(os.listdir(f"/proc/{node.pid}/fd")) for node in c.nodes]
+        files = [len(os.listdir(f"/proc/{c.nodes.process(node).pid}/fd")) for node in NODES]
         roles = [node["role"] for node in c.call("status", caller="root")["nodes"]]  # the node must reach its peers for this
         probes = [api.request(api.Port(address, None, None), "live").code for address in c.metrics]
         write_segments(c)

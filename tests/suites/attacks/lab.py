@@ -26,7 +26,7 @@ CHECKOUT = DIR / "checkout"
 SECONDS_MAX = 240  # for one case
 ATTEMPTS = 3  # for a case that was disturbed, or that could not be set up
 NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-sys.path.append(str(DIR / "stubs"))
+sys.path += [str(DIR / "stubs"), str(REPOSITORY / "tests/support")]
 
 
 class Failed(Exception):
@@ -73,7 +73,7 @@ def main(description, call, passed, failed):
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("names", nargs="*", metavar="CASE", help="cases to run [default: all]")
     parser.add_argument("--list", action="store_true", help="list the cases")
-    parser.add_argument("--dir", type=Path, help="keep logs and data in this directory")
+    parser.add_argument("--dir", type=Path, help="keep the logs of the last case's nodes in this directory")
     args = parser.parse_args()
     signal.signal(signal.SIGINT, lambda *_: sys.exit(130))
     unknown = [name for name in args.names if name not in CASES]
@@ -116,6 +116,7 @@ def prepare_and_enter(directory):
     temporary.mkdir(exist_ok=True)
     temporary.chmod(0o777)
     environment |= {"LAB_DIR": str(directory), "TMPDIR": str(temporary), "XDG_CONFIG_HOME": str(temporary)}
+    environment |= {"PALISADE_BIN": str(directory / "palisade")}
     environment |= {"no_proxy": "*", "GRPC_VERBOSITY": "NONE", "GRPC_ENABLE_FORK_SUPPORT": "0"}
     return subprocess.run([*NAMESPACES, *as_root, *inside], env=environment).returncode
 

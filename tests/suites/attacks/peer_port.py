@@ -8,9 +8,9 @@ import time
 
 import api
 import peer_api
-from cluster import NODES, Cluster, require
 from lab import assert_safe, case
 from peer_api import INTRUDERS, Peer
+from target import NODES, Cluster, require
 
 
 def intrude(c, call):
@@ -41,8 +41,7 @@ def highest_term():
         evidence = intrude(c, lambda peer: peer.vote(2**64 - 1))
         answers = [str(Peer(c, node, "member").vote(2**64 - 1)) for node in NODES]
         ready = c.is_ready(10)
-        c.kill()
-        c.start()
+        c.restart()
         ready_again = c.is_ready(30)
         evidence += f"; a member is {answers[0]}; ready: {ready}, after a restart of all nodes: {ready_again}"
         assert_safe(ready and ready_again, evidence)
@@ -92,7 +91,7 @@ def old_snapshot():
         for number in range(1, 41):
             c.acquire(warm_up, f"warm-up/{number}", number, sequencer=False)
         time.sleep(1)
-        state = peer_api.snapshot_state(c.dir / "n1")
+        state = peer_api.snapshot_state(c.nodes.data / "n1")
         c.acquire(c.session(), "orders/1")
         term, index = last_entry(c)
         evidence = intrude(c, lambda peer: peer.install_snapshot(state, term + 5, index + 100))

@@ -12,8 +12,8 @@ import time
 
 import api
 from api import Stream
-from cluster import Cluster, require
 from lab import assert_safe, case
+from target import Cluster, require
 
 
 def refused_stream(c):

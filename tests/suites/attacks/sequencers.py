@@ -12,10 +12,10 @@ import sys
 
 import api
 import lab
-from cluster import NODES, Cluster, require
 from lab import assert_safe, case
 from peer_api import ClusterKey
 from peer_port import intrude, last_entry
+from target import NODES, Cluster, require
 
 if lab.INSIDE:  # only the inner process of lab.py has this package
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey

@@ -2,7 +2,6 @@
 
 import collections
 import json
-import os
 import secrets
 import shutil
 import subprocess
@@ -11,10 +10,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import api
+import cluster
 import lab
+from cluster import NODES
 from lab import Disturbed, assert_safe
 
-NODES = range(3)
 MIB_MAX = 200  # the most memory that a node may use during an attack
 ATTACKERS = "stranger", "worker"  # one has no access token, and the other one may only acquire orders/*
 
@@ -28,6 +28,25 @@ def require(condition, message):
         raise RuntimeError(message)
 
 
+class Nodes(cluster.Cluster):
+    """The processes of the nodes. Their data is on a real disk, and their logs stay in the directory of the run."""
+
+    def __init__(self, open_files, *options):
+        super().__init__(*options, is_on_disk=True)
+        # The nodes get a higher priority, because real attackers wouldn't share their CPUs. Without root, `nice` only
+        # prints a warning.
+        self.launcher = ["nice", "-n", "-10", *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
+
+    def wait_ready(self):
+        """Does nothing. The attacked cluster asks the nodes itself, also if they run with --insecure."""
+
+    def __exit__(self, *_):
+        for log in self.folder.glob("n?.log"):
+            shutil.copy(log, lab.DIR)
+        super().__exit__()
+        cluster.release_ports()
+
+
 class Cluster:
     """Three nodes. `open_files` is their limit of open files, `options` are more options of `palisade serve`.
 
@@ -39,24 +58,19 @@ class Cluster:
     """
 
     def __init__(self, open_files=None, **options):
-        self.dir = lab.DIR / "data"
-        shutil.rmtree(self.dir, ignore_errors=True)
-        self.dir.mkdir()
-        self.key_file = self.dir / "cluster.key"
-        self.options = {"key": self.key_file, **options}
-        # The nodes get a higher priority, because real attackers wouldn't share their CPUs. Without root, `nice` only
-        # prints a warning.
-        self.launcher = ["nice", "-n", "-10", *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
-        self.addresses = [f"127.0.0.1:{28000 + 10 * node}" for node in NODES]
-        self.peers = [f"127.0.0.1:{28001 + 10 * node}" for node in NODES]
-        self.metrics = [f"127.0.0.1:{28002 + 10 * node}" for node in NODES]
-        self.nodes, self.authority, self.access_tokens = [], None, {}
+        flags = [f"--{option.replace('_', '-')}={value}".removesuffix("=True") for option, value in options.items()]
+        self.nodes = Nodes(open_files, "--audit", *flags)
+        self.is_insecure = "insecure" in options
+        self.key_file, self.addresses = self.nodes.key, self.nodes.endpoints
+        self.peers, self.metrics = self.nodes.peers, self.nodes.metrics
+        self.authority, self.access_tokens, self.contexts = None, {}, {}
 
     def __enter__(self):
+        self.nodes.__enter__()
         try:
             self.set_up()
         except BaseException:
-            self.kill()
+            self.nodes.__exit__()
             raise
         self.peaks, self.stopped = [0] * 3, threading.Event()
         self.threads = [threading.Thread(target=work) for work in (self.measure, *(c.work for c in self.clients))]
@@ -70,45 +84,31 @@ class Cluster:
             thread.join()
         try:
             also = f"; {error}" if error else ""
-            assert_safe(self.all_running(), f"nodes ended: {self.last_lines()}{also}")
+            assert_safe(self.all_running(), f"nodes ended: {self.nodes.logs()}{also}")
             assert_safe(max(self.peaks) < MIB_MAX, f"the nodes needed {self.peaks} MiB{also}")
             assert_safe(all(client.has_session() for client in self.clients), f"an ordinary client lost its session{also}")
         finally:
-            self.kill()
+            self.nodes.__exit__()
 
     def set_up(self):
-        self.cli(api.new_key(self.key_file))
-        if not self.options.get("insecure"):
-            self.cli(api.new_root_context(self.dir / "root.json", self.key_file, self.addresses))
-            root = json.loads((self.dir / "root.json").read_text())
-            self.authority, self.access_tokens["root"] = root["authority"], root["token"]
-        self.start()
-        require(self.is_ready(30), f"the cluster does not start: {self.last_lines()}")
-        if self.authority:
+        if not self.is_insecure:
+            self.authority, self.access_tokens["root"] = self.nodes.root["authority"], self.nodes.root["token"]
+            self.contexts["root"] = self.nodes.context
+        require(self.is_ready(30), f"the cluster does not start: {self.nodes.logs()}")
+        if not self.is_insecure:
             for name, right in {"worker": "acquire orders/*", "honest": "acquire *"}.items():
-                context = self.cli(api.add_principal(name, right), "root")
-                (self.dir / f"{name}.json").write_bytes(context)
-                (self.dir / f"{name}.json").chmod(0o600)
-                self.access_tokens[name] = json.loads(context)["token"]
+                self.contexts[name] = self.nodes.add_principal(name, right)
+                self.access_tokens[name] = json.loads(self.contexts[name].read_text())["token"]
         status = self.call("status", caller="root")
         self.leader, self.first_term = int(status["leader"][1:]) - 1, status["term"]
         self.ids = [node["id"] for node in status["nodes"]]
         self.follower = (self.leader + 1) % 3
         self.clients = [OrdinaryClient(self, node) for node in (self.leader, self.follower)]
 
-    def kill(self):
-        while self.nodes:
-            node = self.nodes.pop()
-            node.kill()
-            node.wait()
-
-    def start(self):
-        members = {f"n{node + 1}": peer for node, peer in enumerate(self.peers)}
-        for node, (name, peer) in enumerate(members.items()):
-            options = {**self.options, "metrics_listen": self.metrics[node]}
-            arguments = api.serve(name, members, self.addresses[node], peer, self.dir / name, options)
-            with open(self.dir / f"{name}.log", "ab") as log:
-                self.nodes.append(subprocess.Popen([*self.launcher, lab.BINARY, *arguments], stdout=log, stderr=log))
+    def restart(self):
+        """Kills all nodes, and starts them again."""
+        with self.nodes.killed(*NODES):
+            pass
 
     def is_ready(self, seconds):
         """Waits until all nodes are ready."""
@@ -120,20 +120,17 @@ class Cluster:
         return False
 
     def all_running(self):
-        return all(node.poll() is None for node in self.nodes)
+        return all(self.nodes.process(node).poll() is None for node in NODES)
 
     def log(self, node):
-        return self.dir / f"n{node + 1}.log"
-
-    def last_lines(self):
-        return [self.log(node).read_text().strip().splitlines()[-1:] for node in NODES]
+        return self.nodes.folder / f"n{node + 1}.log"
 
     def mib(self, node):
         """Returns the memory that a node uses now, in MiB and without mapped files. Returns 0 if the node has exited."""
         try:
-            with open(f"/proc/{self.nodes[node].pid}/status") as status:
+            with open(f"/proc/{self.nodes.process(node).pid}/status") as status:
                 return next(int(line.split()[1]) >> 10 for line in status if line.startswith("RssAnon"))
-        except (OSError, IndexError, StopIteration):
+        except (OSError, KeyError, StopIteration):
             return 0
 
     def measure(self):
@@ -179,9 +176,9 @@ class Cluster:
     def held(self, lock):
         return self.call("who", self.leader, name=lock)["held"]
 
-    def cli(self, arguments, caller=None):
+    def cli(self, arguments, caller):
         """Runs the CLI and returns its output."""
-        env = os.environ | ({"PALISADE_CONTEXT": str(self.dir / f"{caller}.json")} if caller else {})
+        env = self.nodes.environment | {"PALISADE_CONTEXT": str(self.contexts[caller])}
         result = subprocess.run([lab.BINARY, *arguments], env=env, capture_output=True, timeout=30)
         require(result.stdout or not result.returncode, f"{arguments} failed: {result.stderr}")
         return result.stdout

@@ -14,7 +14,7 @@ COPY . .
 # scripts/image.sh puts a compiled program into prebuilt/. Otherwise it is compiled here.
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
-        cargo build --release --locked --bin palisade \
+        cargo build --release --locked -p palisade \
         && cp target/release/palisade prebuilt/; \
     fi
 

@@ -11,7 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 program=${1:-target/release/palisade}
 image=${2:-palisade}
 if [[ ! -x $program ]]; then
-    echo "no program at $program: cargo build --release" >&2
+    echo "no program at $program: cargo build --release -p palisade" >&2
     exit 2
 fi
 # Without the buildx plugin, docker fails unless it uses its old builder.

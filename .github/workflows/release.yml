@@ -37,7 +37,7 @@ jobs:
           docker run --rm --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" ubuntu:22.04 sh -ec '
               apt-get update -qq
               apt-get install -y -qq --no-install-recommends build-essential ca-certificates
-              PATH=/rust/bin:$PATH cargo build --release --locked --bin palisade'
+              PATH=/rust/bin:$PATH cargo build --release --locked -p palisade'
       - name: Build the archive, the Debian package and the wheel
         run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/release/palisade
       - name: Build the image with the program of the archive

@@ -2,6 +2,9 @@
 //!
 //! The log of that release has commands that only its own lock table can apply. The parts that need Raft are left out, so the
 //! result doesn't depend on the version of the Raft library.
+//!
+//! A source archive or a shallow clone lacks that release. The build must still succeed there, because editors and `--workspace`
+//! include this package. So the code that needs the release is behind `cfg(has_history)`.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -40,7 +43,14 @@ const RAFT_MODULES: &str = "pub mod codec; pub mod engine; pub mod error; mod fl
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rustc-check-cfg=cfg(has_history)");
     let out = PathBuf::from(env::var("OUT_DIR")?);
+    if git(&["cat-file", "-e", RELEASE]).is_err() {
+        // Cargo runs the script again as long as this file is missing, so the next build notices a fetched history.
+        println!("cargo:rerun-if-changed={}", out.join("missing").display());
+        return Ok(());
+    }
+    println!("cargo:rustc-cfg=has_history");
     for (folder, parts) in SOURCES {
         for part in parts {
             for path in
@@ -78,11 +88,11 @@ fn write(path: &Path, code: &str) -> std::io::Result<()> {
 }
 
 fn git(arguments: &[&str]) -> Result<String, Box<dyn Error>> {
-    let advice =
-        "palisade-migrate needs Git, and a clone with the whole history; run `git fetch --unshallow`";
-    let output = Command::new("git").args(arguments).output().map_err(|why| format!("{advice}: {why}"))?;
+    let output = Command::new("git").args(arguments).output()?;
     if !output.status.success() {
-        return Err(format!("{advice}: {}", String::from_utf8_lossy(&output.stderr)).into());
+        return Err(
+            format!("git {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr)).into()
+        );
     }
     Ok(String::from_utf8(output.stdout)?)
 }

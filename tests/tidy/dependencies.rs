@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use super::{assert_none, manifests, root};
+use super::{assert_none, manifests, root, texts};
 
 /// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
 /// `palisade-`.
@@ -95,11 +95,11 @@ fn a_forbidden_dependency_is_found() {
     }
 }
 
-/// Returns the enabled features of each third-party package, by name and version. `edges` are the kinds of dependencies to
-/// follow, as for `cargo tree --edges`.
-fn features(edges: &str) -> BTreeMap<String, BTreeSet<String>> {
+/// Returns the enabled features of each package, by name and version. `selected` is Cargo's flag for the packages to build, and
+/// `edges` are the kinds of dependencies to follow, as for `cargo tree --edges`.
+fn features(selected: &str, edges: &str) -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--locked", "--workspace", "--prefix", "none", "--no-dedupe"])
+        .args(["tree", "--offline", "--locked", selected, "--prefix", "none", "--no-dedupe"])
         .args(["--edges", edges, "--format", "{p}|{f}"])
         .current_dir(root())
         .output()
@@ -108,9 +108,9 @@ fn features(edges: &str) -> BTreeMap<String, BTreeSet<String>> {
     let lines = String::from_utf8(output.stdout).unwrap();
     let mut features = BTreeMap::<_, BTreeSet<_>>::new();
     for (package, enabled) in lines.lines().filter_map(|line| line.split_once('|')) {
-        features.entry(package.to_owned()).or_default().insert(enabled.to_owned());
+        // A package that depends on itself has this mark.
+        features.entry(package.to_owned()).or_default().insert(enabled.trim_end_matches(" (*)").to_owned());
     }
-    features.retain(|package, _| !package.starts_with("palisade"));
     features
 }
 
@@ -118,7 +118,8 @@ fn features(edges: &str) -> BTreeMap<String, BTreeSet<String>> {
 /// run`.
 #[test]
 fn cargo_run_and_cargo_test_share_dependencies() {
-    let (program, tests) = (features("normal,build"), features("normal,build,dev"));
+    let program = features("--workspace", "normal,build");
+    let tests = features("--workspace", "normal,build,dev");
     let changed = program.iter().filter(|(package, features)| tests.get(*package) != Some(features));
     let changed = changed.map(|(package, features)| {
         format!(
@@ -127,4 +128,45 @@ fn cargo_run_and_cargo_test_share_dependencies() {
         )
     });
     assert_none(&changed.collect::<Vec<_>>());
+}
+
+#[test]
+fn the_package_of_the_program_has_no_features_of_the_tests() {
+    let features = features("--package=palisade", "normal");
+    let has = |name: &str, feature: &str| {
+        let mut enabled =
+            features.iter().filter(|(package, _)| package.starts_with(name)).flat_map(|(_, lists)| lists);
+        enabled.any(|list| list.split(',').any(|found| found == feature))
+    };
+    assert!(has("tokio v", "net") && !has("tokio v", "test-util"));
+    assert!(has("palisade-fence v", "tower") && !has("palisade-fence v", "conformance"));
+}
+
+/// Returns whether a line makes an optimized build of the whole workspace, which has the features of the tests.
+fn builds_with_test_features(line: &str) -> bool {
+    let commands = line.split("cargo ").skip(1).filter_map(|rest| rest.split(['`', '&']).next());
+    let mut builds = commands.filter(|command| command.starts_with("build ") || command.starts_with("run "));
+    builds.any(|command| {
+        let names_a_package =
+            [" -p ", " --package ", "benches/peers/"].iter().any(|flag| command.contains(flag));
+        command.contains(" --release") && !names_a_package
+    })
+}
+
+#[test]
+fn each_documented_release_build_names_its_package() {
+    let files = texts("").into_iter().filter(|file| !file.path.starts_with("tests/tidy/"));
+    let mut problems = Vec::new();
+    for file in files {
+        let lines = file.text.lines().filter(|line| builds_with_test_features(line));
+        problems.extend(lines.map(|line| format!("{}: add `-p palisade` to this build: {line}", file.path)));
+    }
+    assert_none(&problems);
+}
+
+#[test]
+fn a_release_build_of_the_workspace_is_found() {
+    assert!(builds_with_test_features("cargo build --release --locked --bin palisade"));
+    assert!(builds_with_test_features("`cargo build --release` is slower than `cargo build -p palisade `"));
+    assert!(!builds_with_test_features("cargo build --release -p palisade && cargo run -- demo"));
 }

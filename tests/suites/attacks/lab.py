@@ -100,7 +100,7 @@ def prepare_and_enter(directory):
     target = Path(os.environ.get("CARGO_TARGET_DIR", checkout / "target"))
     binary = Path(os.environ.get("PALISADE_BIN", target / "release/palisade"))
     if not binary.is_file():
-        sys.exit(f"there is no {binary}; run `cargo build --release`, or set PALISADE_BIN")
+        sys.exit(f"there is no {binary}; run `cargo build --release -p palisade`, or set PALISADE_BIN")
     directory.chmod(0o755)
     shutil.copy(binary, directory / "palisade")
     (directory / "checkout").unlink(missing_ok=True)

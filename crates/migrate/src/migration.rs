@@ -1,0 +1,101 @@
+//! Runs a migration: checks the arguments, prepares the new folder, and gives it its name.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use clap::Parser;
+
+use crate::{convert, read, write};
+
+/// Convert the data directories of a stopped cluster of the release 6f68d71
+#[derive(Debug, Parser)]
+#[command(
+    after_help = "The old directories stay unchanged. Never start the old nodes again after a new one has run."
+)]
+struct Arguments {
+    /// New folder for the cluster key, and a data directory for each node
+    #[arg(long, value_name = "FOLDER")]
+    out: PathBuf,
+    /// The old data directories of all nodes; a majority is enough if the others are lost
+    #[arg(required = true, value_name = "DATA_DIR")]
+    directories: Vec<PathBuf>,
+}
+
+pub(crate) fn run() -> ExitCode {
+    match migrate(&Arguments::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("palisade-migrate: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn migrate(arguments: &Arguments) -> Result<()> {
+    let _stopped = arguments.directories.iter().map(|it| read::lock(it)).collect::<Result<Vec<_>>>()?;
+    let (parent, out, unfinished) = places(arguments)?;
+    let folder =
+        start_folder(&unfinished).with_context(|| format!("could not prepare {}", unfinished.display()))?;
+    let summary =
+        fill(&unfinished, &arguments.directories).inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))?;
+    let finished = folder.sync_all().and_then(|()| fs::rename(&unfinished, &out));
+    finished
+        .and_then(|()| File::open(parent)?.sync_all())
+        .with_context(|| format!("could not create {}", out.display()))?;
+    println!("{}", summary.text(&arguments.out));
+    Ok(())
+}
+
+fn fill(folder: &Path, directories: &[PathBuf]) -> Result<write::Summary> {
+    let copies = folder.join(".old");
+    let cluster = read::cluster(directories, &copies)?;
+    fs::remove_dir_all(copies)?;
+    eprintln!("converting the lock table");
+    write::cluster(folder, &cluster, convert::table(&cluster.table)?)
+}
+
+/// Returns the parent of the result, the result, and the folder in which it is prepared.
+fn places(arguments: &Arguments) -> Result<(PathBuf, PathBuf, PathBuf)> {
+    let shown = arguments.out.display();
+    let whole = std::path::absolute(&arguments.out)?;
+    let (parent, name) = whole.parent().zip(whole.file_name()).context("--out must name a new folder")?;
+    let parent = parent.canonicalize().with_context(|| format!("could not find the parent of {shown}"))?;
+    for old in &arguments.directories {
+        ensure!(
+            !parent.starts_with(old.canonicalize()?),
+            "{shown} is inside {}; choose another --out",
+            old.display()
+        );
+    }
+    let out = parent.join(name);
+    let is_free =
+        fs::read_dir(&out).map_or(out.symlink_metadata().is_err(), |mut entries| entries.next().is_none());
+    ensure!(is_free, "{shown} exists already; choose another --out");
+    let unfinished = parent.join(format!(".{}.palisade-migrate", name.display()));
+    Ok((parent, out, unfinished))
+}
+
+/// Creates and locks the folder, and removes what an interrupted run has left in it.
+fn start_folder(path: &Path) -> Result<File> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(why) if why.kind() == ErrorKind::AlreadyExists => {
+            ensure!(path.symlink_metadata()?.is_dir(), "it is no folder")
+        }
+        created => created?,
+    }
+    let folder = File::open(path)?;
+    folder.try_lock().map_err(|_| anyhow!("another migration uses it"))?;
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())
+        } else {
+            fs::remove_file(entry.path())
+        }?;
+    }
+    Ok(folder)
+}

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::file_lock::FileLock;
 use crate::locked_file::create_private;
 use crate::net::BoxFuture;
 
@@ -142,9 +143,8 @@ impl Disk for SystemDisk {
     }
 
     fn try_lock(&self, dir: &Path) -> io::Result<Option<Box<dyn Any + Send>>> {
-        let directory = File::open(dir)?;
-        match directory.try_lock() {
-            Ok(()) => Ok(Some(Box::new(directory))),
+        match FileLock::try_take(File::open(dir)?) {
+            Ok(lock) => Ok(Some(Box::new(lock))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }

@@ -10,6 +10,7 @@ mod connections;
 mod cpu_starvation;
 mod disk;
 mod entropy;
+mod file_lock;
 pub mod input;
 mod locked_file;
 mod net;

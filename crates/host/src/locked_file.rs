@@ -8,6 +8,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+use crate::file_lock::FileLock;
+
 /// A file that is locked while this value exists.
 ///
 /// Writes are atomic, and they are on disk when the call returns. Each write replaces the file, so the lock is on a
@@ -16,7 +18,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub struct LockedFile {
     path: PathBuf,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl LockedFile {
@@ -25,8 +27,7 @@ impl LockedFile {
     pub fn take(path: &Path) -> io::Result<Self> {
         let lock = with_suffix(path, "lock")?;
         let lock = private_options().create(true).truncate(false).open(lock)?;
-        lock.try_lock()?;
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        Ok(Self { path: path.to_owned(), _lock: FileLock::try_take(lock)? })
     }
 
     pub fn path(&self) -> &Path {

@@ -10,6 +10,8 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use palisade_testkit::live::Turn;
+
 use self::mutate::Mutator;
 use self::targets::{Accepted, TARGETS, Target};
 
@@ -46,6 +48,7 @@ fn fuzz(target: &'static Target, mutations: usize) {
         (target.run)(&fs::read(path).unwrap());
         return;
     }
+    let _turn = Turn::for_cores(1);
     let seeds = (target.seeds)();
     let mut run = start_worker(target);
     for seed in &seeds {

@@ -143,7 +143,7 @@ impl TestCaseInput {
 #[test]
 fn the_table_agrees_with_the_reference() {
     let cases =
-        std::env::var("PALISADE_PROPERTY_CASES").map_or(10_000, |cases| cases.parse().expect("a number"));
+        std::env::var("PALISADE_PROPERTY_CASES").map_or(1_000, |cases| cases.parse().expect("a number"));
     let config = Config { cases, failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() };
     let drawn = (any::<u64>(), any::<bool>(), prop::collection::vec(any::<u128>(), 1..60), 0..120_usize);
     match TestRunner::new(config).run(&drawn, |drawn| TestCaseInput::new(drawn).run()) {

@@ -29,8 +29,8 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
 
-/// Number of seeds of `cargo test`. `just nightly` sets a higher one.
-const SEEDS: u64 = 4;
+/// Number of seeds of `cargo test`. `.ci/run` and `just nightly` set higher ones.
+const SEEDS: u64 = 1;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 4;
 /// The seeds that have found a bug, with short and with lasting faults. A change of the product can give them another course, so

@@ -31,8 +31,8 @@ pub struct ProcessCluster {
     extra_arguments: Vec<String>,
     /// False if the nodes run with `--insecure`.
     is_secure: bool,
-    /// The certificate authority for the key IDs in the key file. Deriving it is slow without optimization.
-    authorities: Mutex<BTreeMap<Vec<String>, String>>,
+    /// The credentials of root for each content of the key file. Tests ask for them in loops, and deriving them is slow.
+    credentials: Mutex<BTreeMap<Vec<u8>, Context>>,
     // This must be the last field. Fields are dropped in order, so the directory is removed after the processes have
     // ended.
     directory: TempDir,
@@ -60,7 +60,7 @@ impl ProcessCluster {
             binary: binary.to_owned(),
             extra_arguments: Vec::new(),
             is_secure: true,
-            authorities: Mutex::default(),
+            credentials: Mutex::default(),
             directory: tempfile::tempdir()?,
         };
         for _ in 0..count {
@@ -98,18 +98,22 @@ impl ProcessCluster {
 
     /// Returns a context with all nodes that may do everything. If the cluster is insecure, it only has the endpoints.
     pub fn root_context(&self) -> Context {
-        let plain = Context { endpoints: self.endpoints(), ..Context::default() };
-        if !self.is_secure {
-            return plain;
-        }
-        let key = self.key();
-        let mut authorities = self.authorities.lock();
-        Context {
-            authority: Some(authorities.entry(key.key_ids()).or_insert_with(|| key.authority()).clone()),
-            server_name: Some(NODE_NAME.to_owned()),
-            token: Some(key.root_token()),
-            ..plain
-        }
+        let credentials = if self.is_secure { self.root_credentials() } else { Context::default() };
+        Context { endpoints: self.endpoints(), ..credentials }
+    }
+
+    fn root_credentials(&self) -> Context {
+        let file = std::fs::read(self.key_file()).expect("the cluster has a key file");
+        let derive = || {
+            let key = self.key();
+            Context {
+                authority: Some(key.authority()),
+                server_name: Some(NODE_NAME.to_owned()),
+                token: Some(key.root_token()),
+                ..Context::default()
+            }
+        };
+        self.credentials.lock().entry(file).or_insert_with(derive).clone()
     }
 
     /// Returns the TLS settings of a client, or `None` if the cluster is insecure.

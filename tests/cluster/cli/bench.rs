@@ -5,7 +5,7 @@ use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_workload_is_measured_and_leaves_no_locks() {
-    let live = Live::start(3).await;
+    let live = Live::start_busy(3, &[]).await;
     for workload in ["grant", "contend", "check"] {
         let arguments = ["-o", "json", "bench", workload, "--tasks", "1,5", "--duration", "2s"];
         let output = live.palisade().args(arguments).output().unwrap();

@@ -13,7 +13,7 @@ use super::palisade;
 
 /// Runs the demo. Its temporary files are below the returned directory.
 fn demo(arguments: &[&str]) -> (Output, TempDir) {
-    let _turn = Turn::wait();
+    let _turn = Turn::for_nodes(3);
     let folder = tempfile::tempdir().unwrap();
     let mut demo = palisade();
     demo.args(["demo"]).args(arguments).env("TMPDIR", folder.path());
@@ -85,7 +85,7 @@ fn a_single_round_has_its_own_text_and_picture() {
 
 #[tokio::test]
 async fn the_console_of_the_demo_stays_until_ctrl_c() {
-    let _turn = Turn::wait();
+    let _turn = Turn::for_nodes(3);
     let mut demo = tokio::process::Command::from(palisade());
     demo.args(["demo", "--round", "fenced", "--console"]).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut demo = demo.kill_on_drop(true).spawn().unwrap();

@@ -10,7 +10,7 @@ const KILLS: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_leaders_loses_nothing_acknowledged() {
-    let mut live = Live::start(3).await;
+    let mut live = Live::start_busy(3, &[]).await;
     let load = Load::start(&live, 6, 3).await;
     for _ in 0..KILLS {
         let (leader, term) = live.leader_and_term().await;

@@ -50,7 +50,7 @@ async fn collect(watch: &mut Watch, kind: Kind, count: usize) -> Vec<((u64, u64)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_keeps_its_order_when_the_leader_is_killed() {
-    let mut live = Live::start(3).await;
+    let mut live = Live::start_busy(3, &[]).await;
     let (leader, term) = live.leader_and_term().await;
     let clients: Vec<Client> = (0..3).map(|node| client_at(&live, node)).collect();
     let mut sessions: Vec<Session> = Vec::new();

@@ -28,7 +28,7 @@ const PENDING_BYTES_MAX: u64 = 64 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_expires_no_session_and_fills_no_queue() {
-    let live = Live::start_alone(3).await;
+    let live = Live::start_busy(3, &[]).await;
     let client_at = |node: usize, ttl| {
         let mut settings = live.client_config();
         settings.endpoints.rotate_left(node);

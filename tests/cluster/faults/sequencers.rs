@@ -122,7 +122,7 @@ const AT_ONCE: usize = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn known_sequencers_are_checked_also_under_load() {
-    let live = Live::start(3).await;
+    let live = Live::start_busy(3, &[]).await;
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = session.lock(name("orders")).with_sequencer().acquire().await.unwrap();

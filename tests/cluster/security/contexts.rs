@@ -99,7 +99,7 @@ pub(super) fn exits_with(code: i32, command: &mut Command) -> String {
 
 #[tokio::test]
 async fn dev_is_secure_and_needs_no_export() {
-    let (_turn, user) = (Turn::wait(), User::new());
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
     // A killed `palisade dev` leaves its context behind. The next one must replace it.
     user.dev("").await.process.kill().await.unwrap();
     let dev = user.dev("").await;
@@ -117,7 +117,7 @@ async fn dev_is_secure_and_needs_no_export() {
 
 #[tokio::test]
 async fn dev_leaves_other_contexts_unchanged() {
-    let (_turn, user) = (Turn::wait(), User::new());
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
     user.run("key new cluster.key");
     // The user has selected a context of their own. In the second pass, it even has the name that `palisade dev` uses. Its
     // endpoint is a closed local port, like that of a tunnel that is down.
@@ -134,7 +134,7 @@ async fn dev_leaves_other_contexts_unchanged() {
 
 #[tokio::test]
 async fn insecure_dev_works_without_a_writable_home() {
-    let (_turn, user) = (Turn::wait(), User::new());
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
     fs::write(user.0.path().join(".config"), "not a folder").unwrap();
     let dev = user.dev("--insecure").await;
     let context = Context::read(dev.export.as_ref().unwrap()).unwrap();
@@ -145,7 +145,7 @@ async fn insecure_dev_works_without_a_writable_home() {
 
 #[tokio::test]
 async fn dev_keeps_its_key_with_its_data() {
-    let (_turn, user) = (Turn::wait(), User::new());
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
     // Both runs need the same ports. These are below Linux's ephemeral range, so no other connection takes them in between.
     let line = format!("dev --data-dir data --port-base {}", 20_000 + std::process::id() % 400 * 30);
     let dev = user.try_dev(&line).await.unwrap();

@@ -11,7 +11,7 @@ use palisade_testkit::live::{
 use prost::Message;
 use tonic::Streaming;
 
-use super::principals::{is_temporary, start_with_worker};
+use super::principals::{is_temporary, start_with_worker, with_worker};
 
 /// Returns metadata or a checkpoint of the maximum size.
 fn largest_text() -> String {
@@ -142,7 +142,7 @@ async fn next_event(watch: &mut Streaming<v1::WatchResponse>) -> Event {
 /// leader and a follower with such requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_large_responses_are_refused() {
-    let (live, _root, token) = start_with_worker(3, &[]).await;
+    let (live, _root, token) = with_worker(Live::start_busy(3, &[]).await).await;
     let mut first = Worker::connect(&live, 0, &token).await;
     first.leave_checkpoints(many_locks(1, v1::Mode::Exclusive)).await;
     first.leave_checkpoints(all_slots(2, "orders/pool", 64)).await;
@@ -164,7 +164,7 @@ async fn floods_of_large_responses_are_refused() {
 /// The worker floods the leader with requests that take long to handle, because each covers 10,000 slots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_slow_requests_are_refused() {
-    let (live, _root, token) = start_with_worker(1, &[]).await;
+    let (live, _root, token) = with_worker(Live::start_busy(1, &[]).await).await;
     let mut worker = Worker::connect(&live, 0, &token).await;
     let request = v1::AcquireRequest { metadata: String::new(), ..all_slots(1, "orders/pool", 10_000) };
     // A grant can have at most 1,024 sequencers, because signing them takes time.

@@ -22,7 +22,10 @@ pub(super) fn rights(texts: &[&str]) -> Vec<Right> {
 /// Starts a secure cluster with `orders-worker`, which may `acquire orders/*`. Also returns a client of root, and the
 /// worker's access token.
 pub(crate) async fn start_with_worker(count: usize, flags: &[&str]) -> (Live, Client, String) {
-    let live = Live::start_with(count, flags).await;
+    with_worker(Live::start_with(count, flags).await).await
+}
+
+pub(crate) async fn with_worker(live: Live) -> (Live, Client, String) {
     let root = live.client(HOUR);
     let worker = add(&root, WORKER, &["acquire orders/*"]).await;
     (live, root, worker)

@@ -12,10 +12,13 @@ use palisade_testkit::live::{Live, hold};
 use super::{TTL, first_position, next_entry, next_update, of_lock, with_prefix};
 use crate::cluster::faults::load::Load;
 
-/// Minimum number of events that the watch in the test `b98_…` must receive.
-const EVENTS: usize = 10_000;
 /// The watch moves to another node after this number of events.
 const EVENTS_PER_NODE: usize = 10;
+
+/// Returns the minimum number of events that the watch in the test `b98_…` must receive. `just nightly` sets the variable.
+fn events_min() -> usize {
+    if std::env::var_os("PALISADE_FULL_SCALE").is_some() { 10_000 } else { 1_500 }
+}
 
 /// Checks the events of a watch.
 #[derive(Default)]
@@ -64,16 +67,17 @@ impl EventChecker {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b98_a_watch_that_changes_nodes_gets_each_event_once() {
     // The watch reconnects all the time, so it can fall far behind. The nodes must keep enough events for it to continue.
-    let mut live = Live::start_with(3, &["--watch-history", "1000000"]).await;
+    let mut live = Live::start_busy(3, &["--watch-history", "1000000"]).await;
     let client = live.client(TTL);
     let mut watch = client.watch(with_prefix("load/"), From::Now);
     first_position(&mut watch).await;
     // In the background, clients acquire and release locks with the prefix `load/`.
     let load = Load::start(&live, 24, 2).await;
     let (mut checker, mut kills, mut since_move) = (EventChecker::default(), 0, 0);
-    while checker.events < EVENTS {
+    let events_min = events_min();
+    while checker.events < events_min {
         // The leader is killed after one third of the events, and after two thirds.
-        if kills < 2 && checker.events > (kills + 1) * EVENTS / 3 {
+        if kills < 2 && checker.events > (kills + 1) * events_min / 3 {
             kills += 1;
             let (leader, term) = live.leader_and_term().await;
             live.cluster.kill(leader);

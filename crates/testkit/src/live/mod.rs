@@ -7,8 +7,8 @@
 //! The nodes use TLS and access tokens, unless a test asks for `Live::start_insecure`. All helpers act as root, unless they
 //! take an access token.
 //!
-//! At most two clusters run at the same time. With more, tests would fail because the machine is busy. Every helper that waits
-//! for a condition has a deadline; see `eventually` and `soon`.
+//! The number of cores limits how many nodes run at the same time; see `Turn`. Every helper that waits for a condition
+//! has a deadline; see `eventually` and `soon`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod connect;
@@ -19,10 +19,10 @@ mod nodes;
 mod raw;
 mod script;
 mod service;
+mod turn;
 mod unary;
 
 use std::future::Future;
-use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use palisade_client::{Client, LockGuard, Session};
@@ -40,49 +40,17 @@ pub use raw::{
     Raw, RawSession, Received, TRY, WAIT, acknowledges, acquire, error_name, new_key, open_session, release,
 };
 pub use script::{Script, merged};
+pub use turn::Turn;
 pub use unary::{Caller, insist, status_name};
 
 pub use service::Service;
 
-/// Maximum number of clusters that run at the same time.
-const CLUSTERS_MAX: u32 = 2;
 /// The deadline of all waits. A healthy cluster does everything much faster, even on a slow machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a condition is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A running node responds within this time. A node that was stopped with SIGSTOP doesn't.
 const STATUS_WAIT: Duration = Duration::from_millis(500);
-
-static RUNNING_CLUSTERS: Mutex<u32> = Mutex::new(0);
-static CLUSTER_ENDED: Condvar = Condvar::new();
-
-/// The permission to run a cluster. Dropping it lets the next test start one.
-pub struct Turn(u32);
-
-impl Turn {
-    /// Waits until fewer than `CLUSTERS_MAX` clusters run. A test must hold only one `Turn` at a time. Two tests that each
-    /// hold one and wait for a second would block each other forever.
-    pub fn wait() -> Self {
-        Self::wait_for(1)
-    }
-
-    /// Takes the place of `clusters` clusters.
-    fn wait_for(clusters: u32) -> Self {
-        let running = RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let mut running = CLUSTER_ENDED
-            .wait_while(running, |running| *running + clusters > CLUSTERS_MAX)
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        *running += clusters;
-        Self(clusters)
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        *RUNNING_CLUSTERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner) -= self.0;
-        CLUSTER_ENDED.notify_all();
-    }
-}
 
 /// A cluster, and a connection to each of its nodes.
 pub struct Live {
@@ -104,7 +72,8 @@ impl Live {
     }
 
     fn of(cluster: ProcessCluster) -> Self {
-        Self::with_turn(cluster, Turn::wait())
+        let turn = Turn::for_nodes(cluster.nodes().len());
+        Self::with_turn(cluster, turn)
     }
 
     fn with_turn(cluster: ProcessCluster, turn: Turn) -> Self {
@@ -127,10 +96,10 @@ impl Live {
         Self::of(processes(count, flags).insecure()).started().await
     }
 
-    /// Like [`Live::start`], but no other cluster runs at the same time. Use it for a test that keeps all cores busy, which
-    /// would stall the leaders of other tests.
-    pub async fn start_alone(count: usize) -> Self {
-        Self::with_turn(processes(count, &[]), Turn::wait_for(CLUSTERS_MAX)).started().await
+    /// Like [`Live::start_with`], for a test that loads its nodes as much as it can. It gets two cores for itself, because it
+    /// would delay the nodes of other tests, and they would delay its own.
+    pub async fn start_busy(count: usize, flags: &[&str]) -> Self {
+        Self::with_turn(processes(count, flags), Turn::for_cores(2)).started().await
     }
 
     async fn started(mut self) -> Self {

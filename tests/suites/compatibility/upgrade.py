@@ -59,7 +59,7 @@ class Load(contextlib.ExitStack):
     def busy(self):
         """Runs the benchmark during the block, and for longer than a lease. It checks each grant that it gets."""
         bench = self.start(self.program, "-o", "json", "bench", "grant", "--tasks", "16", "--duration", "12s")
-        wait_until(lambda: len(self.cluster.call("list_sessions", limit=99)["sessions"]) > len(self.held), "there is load")
+        wait_until(lambda: self.cluster.call("list_locks", prefix=f"bench/{bench.pid}/")["locks"], "there is load")
         yield
         row = json.loads(bench.communicate(timeout=120)[0])["rows"][0]
         assert bench.returncode == 0 and row["wrong"] == 0, row

@@ -69,7 +69,7 @@ async fn status_names_dead_voters_and_says_what_to_do() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_is_ready_only_with_all_grants() {
     const LOCKS: u64 = 3_000;
-    let mut live = Live::start(3).await;
+    let mut live = Live::start_busy(3, &[]).await;
     live.cluster.kill(2);
     let client = live.client(Duration::from_secs(600));
     let session = client.open_session().await.unwrap();

@@ -109,6 +109,9 @@ pub enum FenceError {
         /// The lock.
         lock: LockName,
     },
+    /// A check that a holder's transactions share came before the holder's claim.
+    #[error("the token has not claimed in this store; claim and commit before the first shared check")]
+    NotClaimed,
     /// The store has no high-water marks. It may be new, or it may have lost them.
     #[error(
         "there are no high-water marks in {store}; if the data is new, create the marks; otherwise they are lost, and \

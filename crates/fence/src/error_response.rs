@@ -49,6 +49,7 @@ impl FenceError {
             Self::NoFloor { .. } => ("NO_FLOOR", 503, UNAVAILABLE, Reason::Undecided),
             Self::Busy { .. } => ("BUSY", 503, UNAVAILABLE, Reason::Undecided),
             Self::NoMarks { .. }
+            | Self::NotClaimed
             | Self::MarksExist { .. }
             | Self::Damaged { .. }
             | Self::Unfit { .. }

@@ -17,6 +17,11 @@ def holder(token, lock=LOCK, slot=0):
     return Sequencer(lock, token, slot, False, "worker", "")
 
 
+def hold(token, lock=LOCK, slot=0, cluster=CLUSTER):
+    """Returns the value of `palisade.hold`, with which a connection to PostgreSQL carries a token."""
+    return f"{cluster}:{slot}:{token}:{lock.encode().hex()}"
+
+
 def released(name, release="54ec172"):
     """Returns an SQL file as a release had it."""
     return (source(release) / "crates/fence/src/adapters" / name).read_text()

@@ -24,8 +24,8 @@ def connect(postgres):
     name = f"test{next(numbers)}"
     with contextlib.ExitStack() as stack:
 
-        def connect(user="postgres", database=name):
-            options = "-c statement_timeout=60s"
+        def connect(user="postgres", database=name, hold=None):
+            options = "-c statement_timeout=60s" + (f" -c palisade.hold={hold}" if hold else "")
             db = psycopg.connect(host=postgres, user=user, dbname=database, autocommit=True, options=options)
             return stack.enter_context(contextlib.closing(db))
 

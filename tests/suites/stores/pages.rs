@@ -57,7 +57,7 @@ async fn pay(
     order: i64,
 ) -> Result<(), Failure> {
     let transaction = db.transaction().await?;
-    orders.admit_in(&transaction, held).await?; // fails if a newer holder has claimed or written
+    orders.share_in(&transaction, held).await?; // fails if a newer holder has claimed
     transaction.execute("UPDATE orders SET paid = true WHERE id = $1", &[&order]).await?;
     Ok(transaction.commit().await?)
 }
@@ -84,6 +84,7 @@ fn futures_of_a_fence_can_be_spawned() {
         spawnable(async {
             let transaction = db.transaction().await?;
             orders.admit_in(&transaction, &held).await?;
+            orders.share_in(&transaction, &held).await?;
             Ok::<_, Failure>(transaction.commit().await?)
         });
     });
@@ -105,7 +106,13 @@ fn code_in_postgresql_page_works() {
         let orders = Fence::new(marks, scope(&cluster));
         let stale = pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN - 1), 8).await.unwrap_err();
         assert!(stale.downcast_ref::<FenceError>().is_some_and(FenceError::is_stale), "{stale}");
-        pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN + 1), 8).await.unwrap();
+        let next = cluster.exclusive(LOCK, TOKEN + 1);
+        let early = pay(&orders, &mut db, &next, 8).await.unwrap_err();
+        assert!(matches!(early.downcast_ref(), Some(FenceError::NotClaimed)), "{early}");
+        let transaction = db.transaction().await.unwrap();
+        orders.claim_in(&transaction, &next).await.unwrap();
+        transaction.commit().await.unwrap();
+        pay(&orders, &mut db, &next, 8).await.unwrap();
         // The SQL of the page has installed a trigger. It rejects a write without a token check, with the SQLSTATE PF428.
         let unchecked = db.batch_execute("DELETE FROM orders").await.unwrap_err();
         assert_eq!(unchecked.code().unwrap().code(), "PF428");

@@ -1,11 +1,12 @@
 //! Protects data in PostgreSQL. The high-water marks are in a table of the same database.
 //!
 //! The SQL functions in [`SCHEMA`] compare the tokens, so programs in any language can use them. This module calls the
-//! functions and translates their errors. `SCHEMA` also has `palisade_protect`, which makes a table reject the writes of a
-//! transaction that hasn't called `palisade_admit`.
+//! functions and translates their errors. `SCHEMA` also has `palisade_fence`, which makes a table reject the writes of a
+//! transaction without a token.
 //!
 //! If a holder freezes inside its transaction, the next holder ends that database session after 1 s. So the frozen commit fails.
 
+use palisade_core::held_lock::HeldLock;
 use palisade_core::token::Token;
 use serde::Deserialize;
 use tokio_postgres::error::{DbError, SqlState};
@@ -15,6 +16,7 @@ use tokio_postgres::{Client, GenericClient, Row, Transaction};
 use super::FenceStore;
 use crate::admit::{Act, Change, HighWaterMark, Step};
 use crate::error::FenceError;
+use crate::fence::Fence;
 
 /// The table of high-water marks, the functions that accept or reject tokens, and the functions for triggers. Run it again
 /// after an upgrade of Palisade: it then replaces the functions, and keeps the marks.
@@ -48,6 +50,28 @@ impl PostgresMarks {
     }
 }
 
+impl Fence<PostgresMarks> {
+    /// Accepts or rejects the holder's token. Call it before you write, after you have committed `claim_in`.
+    ///
+    /// The transactions of one holder run side by side with this check. With `admit_in`, they wait for each other.
+    pub async fn share_in(
+        &self,
+        transaction: &Transaction<'_>,
+        held: &(impl HeldLock + ?Sized),
+    ) -> Result<(), FenceError> {
+        let checked = self.check(held, Act::Write);
+        let floor = checked.as_ref().ok().copied().flatten();
+        let change = Change::Admit { act: Act::Write, token: held.token(), floor };
+        let step = Step { key: self.key(held.lock(), held.slot()), change };
+        let outcome = match checked {
+            Ok(_) => run(transaction, &step, "SELECT palisade_share($1, $2, $3, $4, $5)").await.map(drop),
+            Err(error) => Err(error),
+        };
+        self.record(held, Act::Write, floor, outcome.as_ref().err());
+        outcome
+    }
+}
+
 impl<'a, 't> FenceStore<&'a Transaction<'t>> for PostgresMarks {
     type Data<'d> = ();
     type Answer<F: Future> = F;
@@ -71,6 +95,15 @@ pub(crate) async fn apply(
     client: &impl GenericClient,
     step: &Step,
 ) -> Result<Option<HighWaterMark>, FenceError> {
+    run(client, step, "SELECT palisade_admit($1, $2, $3, $4, $5)").await
+}
+
+/// `write_check` is the statement that checks the token of a write.
+async fn run(
+    client: &impl GenericClient,
+    step: &Step,
+    write_check: &str,
+) -> Result<Option<HighWaterMark>, FenceError> {
     let number = |token: Token| token.get().cast_signed();
     let (cluster, lock) = (step.key.cluster.to_string(), step.key.lock.as_str());
     let slot = i64::from(step.key.slot.0);
@@ -80,7 +113,7 @@ pub(crate) async fn apply(
         Change::Admit { act, token, floor } => {
             let sql = match act {
                 Act::Claim => "SELECT palisade_claim($1, $2, $3, $4, $5)",
-                Act::Write => "SELECT palisade_admit($1, $2, $3, $4, $5)",
+                Act::Write => write_check,
             };
             (sql, vec![Some(number(token)), floor.map(number)])
         }
@@ -154,11 +187,16 @@ fn failed(what: &str, error: tokio_postgres::Error) -> FenceError {
     match error.code() {
         Some(&SqlState::T_R_SERIALIZATION_FAILURE | &SqlState::T_R_DEADLOCK_DETECTED) => contended(),
         Some(&SqlState::LOCK_NOT_AVAILABLE) => contended(),
+        Some(&SqlState::UNDEFINED_FUNCTION) if reason().contains("palisade_share") => FenceError::Unfit {
+            store: "the PostgreSQL database".to_owned(),
+            reason: "it lacks the function palisade_share, so `SCHEMA` must run again".to_owned(),
+        },
         Some(&SqlState::UNDEFINED_FUNCTION | &SqlState::UNDEFINED_TABLE) => no_marks(),
         Some(&SqlState::DUPLICATE_TABLE) => marks_exist(),
         Some(code) if code.code() == "PF410" => {
             FenceError::Damaged { store: STORE.to_owned(), reason: reason() }
         }
+        Some(code) if code.code() == "PF428" => FenceError::NotClaimed,
         Some(code) if code.code() == "PF500" => {
             FenceError::Unfit { store: "the PostgreSQL session".to_owned(), reason: reason() }
         }

@@ -1,8 +1,8 @@
 //! Exit codes of the program.
 //!
 //! `palisade lock` and `palisade elect` return the code of their command, as `flock` and `timeout` do. Their own codes are 123 to
-//! 127. All other commands use small numbers. The codes 4 and 6 have no constant here, because they only come from the
-//! table of error names in `palisade_proto`.
+//! 127. All other commands use small numbers. The code 6 has no constant here, because it only comes from the table of
+//! error names in `palisade_proto`.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
@@ -26,6 +26,7 @@ impl Exit {
     pub(crate) const USAGE: Self = Self::Code(2);
     /// No node responded in time. Another try may succeed.
     pub(crate) const UNAVAILABLE: Self = Self::Code(3);
+    pub(crate) const DENIED: Self = Self::Code(4);
     pub(crate) const NOT_FOUND: Self = Self::Code(5);
     /// An internal error.
     pub(crate) const DEFECT: Self = Self::Code(70);

@@ -19,6 +19,7 @@ mod files;
 mod help;
 mod log_limit;
 mod logging;
+mod postgres;
 mod stderr;
 mod svg;
 mod topics;
@@ -51,6 +52,7 @@ use commands::dev::DevArgs;
 use commands::drill::DrillArgs;
 use commands::elect::ElectArgs;
 use commands::explain::ExplainArgs;
+use commands::fence::FenceArgs;
 use commands::history::HistoryArgs;
 use commands::incidents::IncidentsArgs;
 use commands::key::KeyCommand;
@@ -106,6 +108,8 @@ enum Command {
     Elect(ElectArgs),
     /// Share shards with other machines, and run a command for each of yours
     Shards(ShardsArgs),
+    /// Protect tables in PostgreSQL, or print the SQL or Lua of a store
+    Fence(FenceArgs),
     /// Check whether a sequencer is still current
     Check(CheckArgs),
     /// Show the health of the cluster and its nodes
@@ -277,6 +281,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
             Command::Lock(arguments) => commands::lock::run(&cli.globals, arguments).await,
             Command::Elect(arguments) => commands::elect::run(&cli.globals, arguments).await,
             Command::Shards(arguments) => commands::shards::run(&cli.globals, arguments).await,
+            Command::Fence(arguments) => commands::fence::run(&cli.globals, arguments).await,
             Command::Access(arguments) => commands::access::run(&cli.globals, arguments).await,
             Command::Admin(command) => commands::admin::run(&cli.globals, command).await,
             Command::Check(arguments) => commands::check::run(&cli.globals, arguments).await,

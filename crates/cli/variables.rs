@@ -7,7 +7,7 @@ use crate::topics::ENVIRONMENT;
 const PREFIX: &str = "PALISADE_";
 /// The variables that `palisade lock` sets, besides those in [`ENVIRONMENT`].
 const SET_FOR_COMMANDS: &str = "LOCK TOKEN SLOT HELD SEQUENCER_FILE SESSION SAFE_UNTIL_BOOTTIME_NS PREVIOUS_TOKEN PREVIOUS_ENDED \
-                                CHECKPOINT_FILE PROGRESS_FILE LOST_FD IDEMPOTENCY_KEY FENCE_CLIENT SHARD_COUNT";
+                                CHECKPOINT_FILE PROGRESS_FILE LOST_FD IDEMPOTENCY_KEY FENCE_CLIENT SHARD_COUNT POSTGRES_HOLD";
 
 pub(crate) fn warn_of_misspellings() {
     for (name, _) in std::env::vars_os() {

@@ -26,9 +26,18 @@ def _running(command, is_ready, stop, log, **options):
             server.send_signal(stop)
 
 
-@contextlib.contextmanager
 def postgres():
     """Yields the folder of the socket. PALISADE_POSTGRES can name a folder with other programs than those of Debian."""
+    return _postgres(5432, "")
+
+
+def postgres_on_port(port):
+    """Works like `postgres`, but the server also listens on this port of 127.0.0.1."""
+    return _postgres(port, "127.0.0.1")
+
+
+@contextlib.contextmanager
+def _postgres(port, address):
     newest = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=shutil.which("initdb"))
     assert newest, "these tests need PostgreSQL"
     programs = Path(os.environ.get("PALISADE_POSTGRES") or Path(newest).parent)
@@ -40,8 +49,8 @@ def postgres():
             options["user"] = "postgres"
         create = [programs / "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", "--no-locale", "data"]
         subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **options)
-        command = [programs / "postgres", "-D", "data", "-k", folder, "-c", "listen_addresses="]
-        is_ready = [programs / "pg_isready", "-U", "postgres", "-h", folder]
+        command = [programs / "postgres", "-D", "data", "-k", folder, "-p", str(port), "-h", address]
+        is_ready = [programs / "pg_isready", "-U", "postgres", "-h", folder, "-p", str(port)]
         with _running(command, is_ready, signal.SIGINT, f"{folder}/log", **options):
             yield folder
 

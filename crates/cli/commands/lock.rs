@@ -88,6 +88,7 @@ Examples:
   palisade lock nightly ./report.sh
   palisade lock nightly --nonblock ./report.sh
   palisade lock nightly --once \"$(date -u +%F)\" ./report.sh
+  palisade lock billing --fence postgres -- python manage.py bill
   palisade lock orders/shard-7 --wait 30s --ttl 5s ./compact --shard 7
   palisade lock catalog --shared ./read-all.sh
   palisade lock gpu --capacity 4 ./train.sh
@@ -131,6 +132,7 @@ Environment of the command:
   PALISADE_PROGRESS_FILE           with --progress-timeout: touch this file to report progress
   PALISADE_IDEMPOTENCY_KEY         with --once: NAME:KEY, which is the same if the job has to be repeated
   PALISADE_FENCE_CLIENT            for the --fence-command: the earlier holder to stop, or empty if it is unknown
+  PALISADE_POSTGRES_HOLD           with --fence postgres: the value of the setting palisade.hold, which is also in PGOPTIONS
   PALISADE_LOST_FD                 descriptor of a pipe that closes when the lock is lost;
                                    in a shell: cat /dev/fd/$PALISADE_LOST_FD
 

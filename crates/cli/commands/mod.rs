@@ -25,6 +25,7 @@ pub(crate) mod drill;
 pub(crate) mod elect;
 mod endpoints;
 pub(crate) mod explain;
+pub(crate) mod fence;
 pub(crate) mod history;
 pub(crate) mod incidents;
 pub(crate) mod key;
@@ -61,6 +62,7 @@ use palisade_server::{Failure as NodeFailure, KeyError, NodeError};
 
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::postgres::DatabaseError;
 
 /// An error of a command, with the exit code that it leads to.
 #[derive(Debug)]
@@ -122,6 +124,12 @@ impl From<KeyError> for Failure {
 impl From<ContextError> for Failure {
     fn from(error: ContextError) -> Self {
         Self::new(Exit::USAGE, error)
+    }
+}
+
+impl From<DatabaseError> for Failure {
+    fn from(error: DatabaseError) -> Self {
+        Self::new(error.exit, error)
     }
 }
 

@@ -27,6 +27,7 @@ use crate::args::Globals;
 use crate::child::{Ended, Signals};
 use crate::exit::Exit;
 use crate::output::span;
+use crate::postgres::Fencing;
 
 pub(super) use self::once::once_key;
 pub(super) use self::options::{EXIT_CODES, RunLockedArgs};
@@ -80,12 +81,18 @@ pub(super) async fn run(
     plan: &LockPlan<'_>,
     options: &RunLockedArgs,
 ) -> Result<Exit, Failure> {
+    let database = options.database.prepare()?;
+    if database.is_some() && (plan.shared || plan.command.is_empty()) {
+        let error = anyhow!("--fence needs a command and an exclusive lock");
+        return Err(Failure::new(Exit::USAGE, error));
+    }
+    let database = database.as_ref();
     // Catch signals first, so that none can end this process while it holds a lock.
     let mut signals = Signals::catch()?;
-    let mut result = run_once(globals, plan, options, &mut signals).await;
+    let mut result = run_once(globals, plan, options, database, &mut signals).await;
     while plan.restart && matches!(result, Ok(Exit::LOST)) {
         say!("palisade: trying to acquire {} again", plan.display_names);
-        result = run_once(globals, plan, options, &mut signals).await;
+        result = run_once(globals, plan, options, database, &mut signals).await;
         // The cluster has answered before, so the address is right. If no node responds now, keep trying. The very first attempt
         // fails instead, so that the user notices a wrong address.
         while result.as_ref().is_err_and(|failure| failure.exit == Exit::UNAVAILABLE) {
@@ -93,7 +100,7 @@ pub(super) async fn run(
                 ending = signals.next_ending() => return Ok(Exit::signalled(ending.as_raw())),
                 () = sleep(RETRY_INTERVAL) => {}
             }
-            result = run_once(globals, plan, options, &mut signals).await;
+            result = run_once(globals, plan, options, database, &mut signals).await;
         }
     }
     result
@@ -104,6 +111,7 @@ async fn run_once(
     globals: &Globals,
     plan: &LockPlan<'_>,
     options: &RunLockedArgs,
+    database: Option<&Fencing>,
     signals: &mut Signals,
 ) -> Result<Exit, Failure> {
     let mut config = client_config(globals, options.client_name.as_deref())?;
@@ -150,7 +158,16 @@ async fn run_once(
     }
     crate::stderr::flushed().await;
 
-    let work = Work { globals, context: &context, plan, options, session: &session, guards: &guards };
+    let work = Work {
+        globals,
+        context: &context,
+        plan,
+        options,
+        database,
+        client: &client,
+        session: &session,
+        guards: &guards,
+    };
     let ended = match (plan.once, &options.fence_command) {
         (Some(key), _) => once::run(&work, key, signals).await,
         (None, Some(script)) => fencing::run(&work, script, signals).await,

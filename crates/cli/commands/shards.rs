@@ -16,6 +16,7 @@ use super::{Failure, client_config};
 use crate::args::{Globals, duration};
 use crate::child::{self, Ended, ExposedLock, Hold, LockEnv, ProcessGroup, Program, Signals, asks_to_end};
 use crate::exit::Exit;
+use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
 
 /// A handover may take this much longer than the signals need to end the processes of a command.
 const HANDOVER_SPARE: Duration = Duration::from_secs(30);
@@ -35,6 +36,8 @@ pub(crate) struct ShardsArgs {
     /// Lose all shards if the cluster can't reach this process for this time (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     ttl: Duration,
+    #[command(flatten)]
+    database: FenceArg,
     /// After a crash, keep the shards without an owner for this time (0s to 60s) [default: the cluster's setting]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lock_delay: Option<Duration>,
@@ -78,6 +81,8 @@ struct Workers {
     command: Vec<OsString>,
     kill_after: Duration,
     context: ContextInUse,
+    client: Client,
+    database: Option<Fencing>,
     is_quiet: bool,
 }
 
@@ -90,15 +95,18 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
     let mut config = client_config(globals, arguments.client_name.as_deref())?;
     config.ttl = arguments.ttl;
     let ShardsArgs { group, count, command, kill_after, .. } = arguments;
+    let context = config.context.clone();
+    let client = Client::new(config)?;
     let workers = Workers {
         group: group.clone(),
         count: *count,
         command: command.clone(),
         kill_after: *kill_after,
-        context: config.context.clone(),
+        context,
+        client: client.clone(),
+        database: arguments.database.prepare()?,
         is_quiet: globals.quiet,
     };
-    let client = Client::new(config)?;
     // A command and its child processes each get `kill_after`.
     let mut member = client.shards(group, *count).handover_timeout(*kill_after * 2 + HANDOVER_SPARE);
     if let Some(delay) = arguments.lock_delay {
@@ -152,7 +160,10 @@ impl Workers {
             Ok(started) => started,
             Err(error) => {
                 say!("palisade: could not start the command for {name}: {error:#}");
-                return None;
+                // A wrong password or a missing right would fail for each shard, until an admin has acted.
+                let is_lasting =
+                    error.downcast_ref::<DatabaseError>().is_some_and(|error| !error.is_temporary());
+                return is_lasting.then_some(Exit::FAILED);
             }
         };
         let hold =
@@ -185,13 +196,27 @@ impl Workers {
         program: &Program<'_>,
         shard: &Shard,
     ) -> anyhow::Result<(std::process::Child, ExposedLock, Signals)> {
+        let database_variables = self.claim(shard).await?;
         let safe_until = SystemClock.now() + shard.remaining().unwrap_or_default();
         let guards = std::iter::once(shard.guard());
         let mut environment =
             LockEnv::of(guards, shard.acquisition().session, &self.context, safe_until).await?;
         environment.optional.push(("PALISADE_SHARD_COUNT", self.count.to_string().into()));
+        environment.optional.extend(database_variables);
         let (signals, exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
         Ok((child::spawn_without_input(program, &exposed)?, exposed, signals))
+    }
+
+    /// Claims for `--fence`, and returns the variables that give the command its token.
+    async fn claim(&self, shard: &Shard) -> anyhow::Result<Vec<(&'static str, OsString)>> {
+        let Some(database) = &self.database else { return Ok(Vec::new()) };
+        let held = [HeldSlot::of(shard.guard())];
+        tokio::select! {
+            biased;
+            reason = until_lost(shard) => anyhow::bail!("the shard is lost: {reason}"),
+            () = shard.leaving() => anyhow::bail!("the shard is being handed over"),
+            claimed = async { Ok(database.claim(&cluster_id(&self.client).await?, &held).await?) } => claimed,
+        }
     }
 }
 

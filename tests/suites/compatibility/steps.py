@@ -163,6 +163,7 @@ CHANGES = [
     post("open_session", "third", key=OTHER + "2", ttl_ms=HOUR),
     run("admin end-session ${third.session} --yes"),
     post("close_session", key=HOLDER, if_unused=False),
+    run("fence print redis"),
     read("bench grant --tasks 1 --duration 200ms"),
     read("""drill drilled --ttl 2s --when ready --rejected-exit-code 4 --verify true --
         sh -c '[ $PALISADE_DRILL = second ] || { echo ready; sleep 1; exit 4; }'"""),

@@ -29,6 +29,18 @@ start_dev_cluster() {
     command palisade status --wait-ready --timeout 60s > /dev/null
 }
 
+# Starts PostgreSQL on its usual socket. It refuses to run as root, so it gets a user namespace in which it is another user.
+start_postgres() {
+    local programs as_other=(unshare --map-user=1000 --map-group=1000)
+    programs=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort --version-sort | tail -n 1)
+    use_private_folder /run
+    mkdir /run/postgresql
+    "${as_other[@]}" "$programs/initdb" -U postgres -A trust --no-sync -D postgres
+    "${as_other[@]}" "$programs/postgres" -D postgres -k /run/postgresql &> postgres.log &
+    export PGPORT=5432
+    wait_until pg_isready
+}
+
 # Sends SIGTERM to a process, and waits until it has ended.
 stop_process() {
     kill "$1"

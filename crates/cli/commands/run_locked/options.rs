@@ -8,6 +8,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use crate::args::duration;
 use crate::exit::Exit;
+use crate::postgres::FenceArg;
 
 /// Exit codes, for the short help.
 pub(in crate::commands) const EXIT_CODES: &str = "\
@@ -29,6 +30,8 @@ pub(crate) struct RunLockedArgs {
     /// Lose the lock if the cluster can't reach this process for this time (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) ttl: Duration,
+    #[command(flatten)]
+    pub(crate) database: FenceArg,
     /// After a crash, keep the lock unavailable for this time (0s to 60s) [default: the cluster's setting]
     ///
     /// Choose at least --kill-after. Otherwise the next holder can start while the old command is still ending.

@@ -1,10 +1,11 @@
 //! Runs the command under its locks, and reports its progress and checkpoint to the cluster.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
 
-use palisade_client::{ContextInUse, GuardSet, LockGuard, Session, SessionState};
+use palisade_client::{Client, ContextInUse, GuardSet, LockGuard, Session, SessionState};
 use palisade_host::{Clock, SystemClock};
 use rustix::process::Signal;
 
@@ -16,6 +17,7 @@ use crate::child::{
 };
 use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::postgres::{Fencing, HeldSlot, cluster_id};
 
 /// Longest time between two checks of the lease or of the progress file.
 ///
@@ -29,6 +31,8 @@ pub(super) struct Work<'a> {
     pub(super) context: &'a ContextInUse,
     pub(super) plan: &'a LockPlan<'a>,
     pub(super) options: &'a RunLockedArgs,
+    pub(super) database: Option<&'a Fencing>,
+    pub(super) client: &'a Client,
     pub(super) session: &'a Session,
     pub(super) guards: &'a GuardSet,
 }
@@ -39,10 +43,15 @@ impl Work<'_> {
         if self.plan.command.is_empty() {
             return Ok(self.hold(signals).await);
         }
-        let (environment, files) = match self.environment().await {
+        let database_variables = match self.claim(signals).await {
+            Ok(variables) => variables,
+            Err(ended) => return Ok(ended),
+        };
+        let (mut environment, files) = match self.environment().await {
             Ok(prepared) => prepared,
             Err(error) => return Ok(not_started(error)),
         };
+        environment.optional.extend(database_variables);
         let program = Program {
             lock: &self.plan.display_names,
             command: self.plan.command,
@@ -74,6 +83,24 @@ impl Work<'_> {
             ));
         }
         Ok(ended)
+    }
+
+    /// Claims for `--fence`, and returns the variables that give the command its token. The error says why it doesn't start.
+    async fn claim(&self, signals: &mut Signals) -> Result<Vec<(&'static str, OsString)>, Ended> {
+        let Some(database) = self.database else { return Ok(Vec::new()) };
+        let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
+        let claim = async { anyhow::Ok(database.claim(&cluster_id(self.client).await?, &held).await?) };
+        tokio::select! {
+            biased;
+            reason = wait_until_lost(self.session, self.guards) => {
+                say!("palisade: lost {} before the command started: {reason}", self.plan.display_names);
+                Err(Ended { exit: Exit::LOST, survivors: 0, interrupted: false })
+            }
+            ending = signals.next_ending() => {
+                Err(Ended { exit: Exit::signalled(ending.as_raw()), survivors: 0, interrupted: true })
+            }
+            claimed = claim => claimed.map_err(not_started),
+        }
     }
 
     /// Returns what `child::watch` needs to end a command if a lock is lost, or when `stop` returns.

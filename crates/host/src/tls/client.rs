@@ -27,7 +27,7 @@ impl ClientTls {
         certificate: Option<&Certificate>,
     ) -> Result<Self, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
+            .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(parse_authorities(authority_pem)?);
         let mut config = match certificate {
             Some(certificate) => builder.with_client_cert_resolver(certificate.resolver()),

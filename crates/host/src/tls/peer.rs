@@ -61,7 +61,7 @@ fn connector(settings: &PortSettings) -> Result<TlsConnector, rustls::Error> {
         algorithms: provider.signature_verification_algorithms,
     };
     let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(settings.certificate.resolver());

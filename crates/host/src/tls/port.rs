@@ -59,7 +59,7 @@ impl PortSettings {
             None => builder.allow_unauthenticated().build(),
         };
         let mut server = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
+            .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier.map_err(|why| rustls::Error::General(why.to_string()))?)
             .with_cert_resolver(certificate.resolver());
         server.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];

@@ -1,0 +1,82 @@
+//! `palisade fence`: protects tables in PostgreSQL, and prints the SQL or Lua of each store.
+
+mod protect;
+mod status;
+
+use std::io::Write;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use self::protect::{ProtectArgs, UnprotectArgs};
+use super::Failure;
+use crate::args::Globals;
+use crate::exit::Exit;
+use crate::postgres::SCHEMA;
+
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct FenceArgs {
+    #[command(subcommand)]
+    command: FenceCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum FenceCommand {
+    /// Make tables in PostgreSQL refuse writes without a current token
+    #[command(after_help = HELP)]
+    Protect(ProtectArgs),
+    /// Let tables in PostgreSQL accept all writes again
+    Unprotect(UnprotectArgs),
+    /// Show the protected tables, the marks and unsafe settings of PostgreSQL
+    #[command(after_help = "Exit codes: 0 no problem was found, 1 there are problems.")]
+    Status,
+    /// Print the SQL or Lua that sets up a store
+    Print {
+        #[arg(value_enum)]
+        store: Store,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Store {
+    #[value(alias = "postgresql")]
+    Postgres,
+    #[value(alias = "mariadb")]
+    Mysql,
+    Sqlite,
+    #[value(alias = "valkey")]
+    Redis,
+}
+
+const HELP: &str = "\
+Example:
+  palisade fence protect orders invoices --lock billing
+  palisade lock billing --fence postgres -- python manage.py bill
+
+The program doesn't change: its connections get the token from PGOPTIONS, and triggers check it.
+palisade finds the database in DATABASE_URL, or as psql does: PGHOST, PGUSER, ~/.pgpass and so on.";
+
+pub(crate) async fn run(globals: &Globals, arguments: &FenceArgs) -> Result<Exit, Failure> {
+    match &arguments.command {
+        FenceCommand::Protect(arguments) => protect::protect(globals, arguments).await,
+        FenceCommand::Unprotect(arguments) => protect::unprotect(globals, arguments).await,
+        FenceCommand::Status => status::run(globals).await,
+        FenceCommand::Print { store } => print(*store),
+    }
+}
+
+fn print(store: Store) -> Result<Exit, Failure> {
+    let text = match store {
+        Store::Postgres => SCHEMA,
+        Store::Mysql => include_str!("../../../fence/src/adapters/mysql.sql"),
+        Store::Sqlite => include_str!("../../../fence/src/adapters/sqlite.sql"),
+        Store::Redis => include_str!("../../../fence/src/adapters/redis.lua"),
+    };
+    std::io::stdout().lock().write_all(text.as_bytes())?;
+    Ok(Exit::OK)
+}
+
+/// Returns a name from the database without characters that control a terminal.
+fn shown(name: &str) -> String {
+    name.replace(char::is_control, " ")
+}

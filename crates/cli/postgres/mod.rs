@@ -1,0 +1,26 @@
+//! Talks to the PostgreSQL database that `palisade fence` protects, and in which `--fence postgres` claims.
+//!
+//! `settings.rs` finds the database as psql does, and `connect.rs` connects to it. `protection.rs` reads which tables are
+//! protected. Start with `fencing.rs`, which prepares a command for its writes.
+
+mod blockers;
+mod certificates;
+mod connect;
+mod connection_string;
+mod error;
+mod fencing;
+mod files;
+mod functions;
+mod protection;
+mod settings;
+mod tls;
+
+pub(crate) use self::connect::connect;
+pub(crate) use self::error::DatabaseError;
+pub(crate) use self::fencing::{FenceArg, Fencing, HeldSlot, cluster_id};
+pub(crate) use self::functions::Functions;
+pub(crate) use self::protection::{Protection, Rule, protections};
+pub(crate) use self::settings::Settings;
+
+/// Creates or upgrades the marks and the functions.
+pub(crate) const SCHEMA: &str = include_str!("../../fence/src/adapters/postgres.sql");

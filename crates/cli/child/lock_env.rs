@@ -7,7 +7,8 @@
 use std::ffi::OsString;
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
 use palisade_client::{CallError, ContextInUse, LockGuard};
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::private_file::private_file;
+use crate::compat::names::with_aliases;
 
 /// The values of the environment variables for one command.
 #[derive(Clone, Debug)]
@@ -136,8 +138,17 @@ impl ExposedLock {
         self.file.as_ref().err()
     }
 
+    /// Gives the command its variables.
+    pub(crate) fn tell(&self, command: &mut Command) {
+        // These variables are optional, so the command could otherwise inherit those of an outer `palisade lock`.
+        for variable in ["PALISADE_SEQUENCER_FILE", "PALISADE_PREVIOUS_TOKEN", "PALISADE_PREVIOUS_ENDED"] {
+            command.env_remove(variable);
+        }
+        command.envs(with_aliases(self.environment()));
+    }
+
     /// Returns the environment variables for the command. `palisade lock --help` explains them.
-    pub(super) fn environment(&self) -> Vec<(&'static str, OsString)> {
+    fn environment(&self) -> Vec<(&'static str, OsString)> {
         let values = &self.values;
         let mut environment: Vec<(&'static str, OsString)> = vec![
             ("PALISADE_LOCK", values.lock.clone().into()),
@@ -146,7 +157,6 @@ impl ExposedLock {
             ("PALISADE_HELD", values.held.clone().into()),
             ("PALISADE_SEQUENCER", values.sequencer.clone().into()),
             ("PALISADE_SESSION", values.session.to_string().into()),
-            ("PALISADE_ENDPOINTS", values.endpoints.join(",").into()),
             ("PALISADE_SAFE_UNTIL_BOOTTIME_NS", values.safe_until_boottime_ns.to_string().into()),
             ("PALISADE_LOST_FD", self.reader.as_raw_fd().to_string().into()),
         ];
@@ -155,10 +165,20 @@ impl ExposedLock {
             environment.push(("PALISADE_PREVIOUS_ENDED", ended.into()));
         }
         environment.extend(self.file.iter().map(|file| ("PALISADE_SEQUENCER_FILE", file.path().into())));
-        environment.extend(values.context.iter().map(|path| ("PALISADE_CONTEXT", path.into())));
+        environment.extend(cluster_variables(&values.endpoints, values.context.as_deref()));
         environment.extend(values.optional.iter().cloned());
         environment
     }
+}
+
+/// Returns the variables with which a command finds the same cluster.
+pub(crate) fn cluster_variables(
+    endpoints: &[String],
+    context: Option<&Path>,
+) -> Vec<(&'static str, OsString)> {
+    let mut variables = vec![("PALISADE_ENDPOINTS", endpoints.join(",").into())];
+    variables.extend(context.map(|path| ("PALISADE_CONTEXT", path.into())));
+    variables
 }
 
 /// A lock of an outer `palisade lock`. In `palisade lock a -- palisade lock b -- ./job`, the inner process inherits `a`.

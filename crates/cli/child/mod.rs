@@ -28,13 +28,12 @@ use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::group::{Group, LeaderState, StopReason};
-use crate::compat::names::with_aliases;
 use crate::exit::Exit;
 
 pub(crate) use self::command_files::CommandFiles;
 pub(crate) use self::exec::{ExecChildArgs, die_of_sigint, exec};
 pub(crate) use self::group::all_stopped;
-pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, inherited_locks};
+pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, cluster_variables, inherited_locks};
 pub(crate) use self::signals::{Signals, asks_to_end, stop_self};
 pub(crate) use self::terminal::Terminal;
 
@@ -223,21 +222,17 @@ pub(crate) fn spawn_without_input(program: &Program<'_>, exposed: &ExposedLock) 
     Ok(child)
 }
 
-/// Returns the command that [`spawn`] starts, for callers that want to change it first.
-pub(crate) fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
+fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
+    let mut command = dependent_command(program.command, program.process_group)?;
+    exposed.tell(&mut command);
+    Ok(command)
+}
+
+/// Returns a command that is killed when this process ends.
+pub(crate) fn dependent_command(words: &[OsString], process_group: ProcessGroup) -> io::Result<Command> {
     let mut command = Command::new(own_path()?);
-    command
-        .arg("exec-child")
-        .arg("--parent")
-        .arg(std::process::id().to_string())
-        .arg("--")
-        .args(program.command);
-    // These variables are optional, so the command could otherwise inherit those of an outer `palisade lock`.
-    for variable in ["PALISADE_SEQUENCER_FILE", "PALISADE_PREVIOUS_TOKEN", "PALISADE_PREVIOUS_ENDED"] {
-        command.env_remove(variable);
-    }
-    command.envs(with_aliases(exposed.environment()));
-    if program.process_group == ProcessGroup::OwnGroup {
+    command.arg("exec-child").arg("--parent").arg(std::process::id().to_string()).arg("--").args(words);
+    if process_group == ProcessGroup::OwnGroup {
         command.process_group(0);
     }
     Ok(command)
@@ -273,7 +268,7 @@ mod tests {
     fn start(script: &str) -> Script {
         let exposed = ExposedLock::new(LockEnv { token: 813, ..LockEnv::example() }).unwrap();
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", script]).envs(with_aliases(exposed.environment())).process_group(0);
+        exposed.tell(command.args(["-c", script]).process_group(0));
         Script { child: command.spawn().unwrap(), exposed }
     }
 

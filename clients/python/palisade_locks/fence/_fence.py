@@ -2,6 +2,7 @@
 
 import contextlib
 import copy
+import os
 import re
 from collections.abc import Iterator
 
@@ -51,7 +52,9 @@ class Fence:
         your high-water mark, and raise `StaleToken` if it is too low. The fence then marks `held` as lost and tells the reporter.
         """
         try:
-            held.check()
+            # A drill tests the store, so the late write must reach it.
+            if not isinstance(held, Held) or os.environ.get("PALISADE_DRILL") != "first":
+                held.check()
         except (LockLost, FenceError):
             self._count("NOT_HOLDING")
             raise

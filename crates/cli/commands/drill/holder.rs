@@ -23,6 +23,15 @@ struct Holder {
     guard: LockGuard,
 }
 
+impl Holder {
+    async fn release(self) {
+        if let Err(error) = self.guard.release().await {
+            tracing::warn!(%error, "could not release the lock of the drill");
+        }
+        self.client.close().await;
+    }
+}
+
 /// Acquires the lock with a new client, and waits at most `limit` for it. Also returns the environment for the command.
 async fn acquire(
     config: ClientConfig,
@@ -43,8 +52,9 @@ async fn acquire(
 /// The first holder. Its client runs on its own thread, so that it can freeze like a stopped process: it sends no more
 /// keepalives and releases nothing.
 pub(super) struct FirstHolder {
-    /// A message on this channel makes the thread leave its async runtime, so that the client's tasks no longer run.
-    freeze: oneshot::Sender<()>,
+    /// Dropping this sender makes the thread leave its async runtime, so that the client's tasks no longer run. A message makes it
+    /// release the lock first, and then drop the sender that is in the message.
+    release: oneshot::Sender<oneshot::Sender<()>>,
     /// Nothing is sent on this channel. Dropping the sender lets the thread end.
     end: mpsc::Sender<()>,
     thread: JoinHandle<()>,
@@ -64,17 +74,18 @@ impl FirstHolder {
         limit: Duration,
     ) -> Result<(Self, LockEnv), Failure> {
         let (report, acquired) = oneshot::channel();
-        let (freeze, frozen) = oneshot::channel::<()>();
+        let (release, release_asked) = oneshot::channel::<oneshot::Sender<()>>();
         let (end, ended) = mpsc::channel::<()>();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let hold = move || {
             let holder = runtime.block_on(async {
                 match acquire(config, lock, limit).await {
                     Ok((holder, env)) => {
-                        // If the drill has ended already, nobody receives this, and `frozen` returns immediately.
+                        // If the drill has ended already, nobody receives this, and `release_asked` returns immediately.
                         let _ = report.send(Ok(env));
-                        let _ = frozen.await;
-                        Some(holder)
+                        let Ok(_done) = release_asked.await else { return Some(holder) };
+                        holder.release().await;
+                        None
                     }
                     Err(failure) => {
                         let _ = report.send(Err(failure));
@@ -89,14 +100,20 @@ impl FirstHolder {
         };
         let thread = std::thread::Builder::new().name("first holder".to_owned()).spawn(hold)?;
         let env = acquired.await.context("the thread of the first holder ended")??;
-        Ok((Self { freeze, end, thread }, env))
+        Ok((Self { release, end, thread }, env))
     }
 
     /// Stops all work of the client, including its keepalives.
     pub(super) fn freeze(self) -> Frozen {
-        // If the thread has ended, it sends no keepalives either.
-        let _ = self.freeze.send(());
+        drop(self.release);
         Frozen { _end: self.end, _thread: self.thread }
+    }
+
+    pub(super) async fn release(self) {
+        let (done, released) = oneshot::channel();
+        // If the thread has ended, its lease expires instead.
+        let _ = self.release.send(done);
+        let _ = released.await;
     }
 }
 
@@ -120,10 +137,6 @@ impl SecondHolder {
     }
 
     pub(super) async fn release(self) {
-        let Holder { client, _session, guard } = self.0;
-        if let Err(error) = guard.release().await {
-            tracing::warn!(%error, "could not release the lock of the second holder");
-        }
-        client.close().await;
+        self.0.release().await;
     }
 }

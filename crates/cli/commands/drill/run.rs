@@ -9,19 +9,18 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use palisade_client::ContextInUse;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
-use tokio::io::{AsyncBufReadExt, BufReader, Split};
-use tokio::process::{Child, ChildStdout, Command};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
 
-use crate::child::{ExposedLock, LockEnv, ProcessGroup, Program, all_stopped, build_command};
+use super::transcript::Transcript;
+use crate::child::{ExposedLock, LockEnv, ProcessGroup, all_stopped, cluster_variables, dependent_command};
 
 /// Interval between two checks of the state of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time that the processes have to stop after SIGSTOP.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of output bytes that are remembered.
-const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 /// When to stop the first run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +44,7 @@ pub(super) enum StopReason {
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) status: ExitStatus,
-    /// Output since the start or, if the run was stopped, since it continued.
+    /// Both stdout and stderr since the start or, if the run was stopped, since it continued.
     pub(super) output: String,
 }
 
@@ -55,46 +54,55 @@ pub(super) struct Run {
     name: &'static str,
     child: Child,
     group: Pid,
-    lines: Split<BufReader<ChildStdout>>,
-    output: String,
-    /// Whether stdout of the command can still have output.
-    is_stdout_open: bool,
-    quiet: bool,
+    transcript: Transcript,
     /// Keeps the sequencer file and the pipe that tell the command that it holds the lock. They stay even after the lock is
     /// lost, as they would if a real `palisade lock` were frozen.
-    _exposed: ExposedLock,
+    _exposed: Option<ExposedLock>,
 }
 
 impl Run {
-    /// Starts the command with the environment of `palisade lock` and `PALISADE_DRILL=name`.
-    ///
-    /// This must be called on the main thread, because the command is killed when the thread that started it ends.
-    pub(super) fn start(
+    /// Starts the command with the environment of `palisade lock`.
+    pub(super) fn with_lock(
         name: &'static str,
         command: &[OsString],
         env: LockEnv,
         quiet: bool,
     ) -> anyhow::Result<Self> {
-        let lock = env.lock.clone();
         let exposed = ExposedLock::new(env)?;
-        let process_group = ProcessGroup::OwnGroup;
-        let program = Program { lock: &lock, command, kill_after: Duration::ZERO, process_group };
-        let mut command = build_command(&program, &exposed)?;
-        command.env("PALISADE_DRILL", name).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut command = dependent_command(command, ProcessGroup::OwnGroup)?;
+        exposed.tell(&mut command);
+        Self::start(name, command, Some(exposed), quiet)
+    }
+
+    /// Starts a command that takes the lock itself. It only learns which cluster the drill watches.
+    pub(super) fn without_lock(
+        name: &'static str,
+        command: &[OsString],
+        context: &ContextInUse,
+        quiet: bool,
+    ) -> anyhow::Result<Self> {
+        let mut command = dependent_command(command, ProcessGroup::OwnGroup)?;
+        command.envs(cluster_variables(&context.context.endpoints, context.path.as_deref()));
+        Self::start(name, command, None, quiet)
+    }
+
+    /// This must be called on the main thread, because the command is killed when the thread that started it ends.
+    fn start(
+        name: &'static str,
+        mut command: std::process::Command,
+        exposed: Option<ExposedLock>,
+        quiet: bool,
+    ) -> anyhow::Result<Self> {
+        command
+            .env("PALISADE_DRILL", name)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = Command::from(command).spawn().context("could not start the command")?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         let group = group.context("the command has no process ID")?;
-        let lines = BufReader::new(child.stdout.take().context("the command has no stdout")?).split(b'\n');
-        Ok(Self {
-            name,
-            child,
-            group,
-            lines,
-            output: String::new(),
-            is_stdout_open: true,
-            quiet,
-            _exposed: exposed,
-        })
+        let transcript = Transcript::of(&mut child, (!quiet).then_some(name))?;
+        Ok(Self { name, child, group, transcript, _exposed: exposed })
     }
 
     /// Waits for the condition, or until the command stops itself, and stops the process group.
@@ -116,7 +124,7 @@ impl Run {
                 break StopReason::Itself;
             }
             if let StopCondition::Output(text) = condition
-                && self.output.contains(text.as_str())
+                && self.transcript.stdout().contains(text.as_str())
             {
                 break StopReason::Output;
             }
@@ -128,7 +136,7 @@ impl Run {
                     }
                 }
             }
-            self.read_output(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            self.transcript.read_line(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         };
         // Send SIGSTOP even if the command stopped itself. On systems without `/proc`, `is_stopped` sees only the first
         // process, so others in the group may still run.
@@ -149,11 +157,17 @@ impl Run {
         Ok(Some(reason))
     }
 
+    /// Waits at most this time for output. Returns whether the command has neither ended nor stopped itself.
+    pub(super) async fn runs_after(&mut self, time: Duration) -> anyhow::Result<bool> {
+        self.transcript.read_line(Instant::now() + time).await;
+        Ok(self.child.try_wait()?.is_none() && !self.is_stopped()?)
+    }
+
     /// Reads what the stopped command has left in the pipe. Otherwise it would seem to be printed after `resume`.
     async fn read_pending_output(&mut self) {
         // The deadline is needed because a process that has left the group isn't stopped, and could print forever.
         let deadline = Instant::now() + STOP_TIMEOUT;
-        while Instant::now() < deadline && self.read_output(Instant::now() + POLL_INTERVAL).await {}
+        while Instant::now() < deadline && self.transcript.read_line(Instant::now() + POLL_INTERVAL).await {}
     }
 
     /// Returns whether all processes of the group are stopped. On systems that don't report this, only the command itself
@@ -168,7 +182,7 @@ impl Run {
 
     /// Continues the process group and forgets its earlier output.
     pub(super) fn resume(&mut self) -> anyhow::Result<()> {
-        self.output.clear();
+        self.transcript.take();
         self.signal(Signal::CONT)
     }
 
@@ -178,37 +192,14 @@ impl Run {
         loop {
             if let Some(status) = self.child.try_wait()? {
                 // The last output may still be in the pipe.
-                while self.is_stdout_open && self.read_output(Instant::now() + POLL_INTERVAL).await {}
-                return Ok(Some(Ended { status, output: std::mem::take(&mut self.output) }));
+                self.read_pending_output().await;
+                return Ok(Some(Ended { status, output: self.transcript.take() }));
             }
             if Instant::now() >= deadline {
                 return Ok(None);
             }
-            self.read_output(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            self.transcript.read_line(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         }
-    }
-
-    /// Reads one line of output, but waits at most until `deadline`. Returns whether there was one.
-    async fn read_output(&mut self, deadline: Instant) -> bool {
-        if !self.is_stdout_open {
-            tokio::time::sleep_until(deadline).await;
-            return false;
-        }
-        let Ok(line) = timeout_at(deadline, self.lines.next_segment()).await else { return false };
-        let Ok(Some(line)) = line else {
-            self.is_stdout_open = false;
-            return false;
-        };
-        // The command may print bytes that aren't UTF-8.
-        let line = String::from_utf8_lossy(&line);
-        if !self.quiet {
-            say!("{:<8} | {line}", self.name);
-        }
-        if self.output.len() + line.len() < OUTPUT_BYTES_MAX {
-            self.output.push_str(&line);
-            self.output.push('\n');
-        }
-        true
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use palisade_client::{Client, ClientConfig};
+use palisade_client::Client;
 use palisade_core::ids::{ClientName, LockName, ResourceName, Slot, WallTime};
 use palisade_core::rejections::{Refused, RejectedBy, Rejections, StaleHolder, Writer, Writes};
 use palisade_core::token::Token;
@@ -34,7 +34,7 @@ pub(super) struct RunEnds {
 ///
 /// Reports nothing if the drill was inconclusive, or if the resource has reported the rejection itself.
 pub(super) async fn report_writes(
-    config: ClientConfig,
+    client: &Client,
     lock: &LockName,
     report: &Report,
     ends: RunEnds,
@@ -44,14 +44,13 @@ pub(super) async fn report_writes(
     };
     let writer =
         |token, name| Writer { lock: lock.clone(), slot: Slot(0), token, client: ClientName::new(name).ok() };
-    let client = Client::new(config)?;
     let mut writes = Rejections::default();
     writes.add_accepted(writer(second, SECOND_CLIENT), Writes::one(ends.second));
     match report.verdict {
         Verdict::Inconclusive(_) => return Ok(()),
         Verdict::Accepted(_) => writes.add_accepted(writer(first, FIRST_CLIENT), Writes::one(ends.first)),
         Verdict::Rejected(_) => {
-            if timeout(REPORT_WAIT, wait_for_rejection(&client, lock, first)).await.is_ok() {
+            if is_rejection_reported(client, lock, first.get()).await {
                 return Ok(());
             }
             let Writer { lock, slot, client, .. } = writer(first, FIRST_CLIENT);
@@ -66,15 +65,16 @@ pub(super) async fn report_writes(
     Ok(client.report_rejections(&ResourceName::new(RESOURCE)?, writes, ago).await?)
 }
 
+/// Returns whether a resource reports within [`REPORT_WAIT`] that it has rejected this token.
+pub(super) async fn is_rejection_reported(client: &Client, lock: &LockName, token: u64) -> bool {
+    timeout(REPORT_WAIT, wait_for_rejection(client, lock, token)).await.is_ok()
+}
+
 /// Polls the cluster until it knows of a rejected write with this token.
-async fn wait_for_rejection(client: &Client, lock: &LockName, token: Token) {
+async fn wait_for_rejection(client: &Client, lock: &LockName, token: u64) {
     loop {
         let rejections = client.get_lock(lock).await.unwrap_or_default().rejections;
-        if rejections
-            .into_iter()
-            .filter_map(|rejection| rejection.stale)
-            .any(|stale| stale.token == token.get())
-        {
+        if rejections.into_iter().filter_map(|rejection| rejection.stale).any(|stale| stale.token == token) {
             return;
         }
         sleep(POLL_INTERVAL).await;

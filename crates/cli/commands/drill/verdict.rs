@@ -6,6 +6,7 @@
 
 use std::process::ExitStatus;
 
+use palisade_core::ids::LockName;
 use serde_json::{Value, json};
 
 use super::run::StopReason;
@@ -64,7 +65,7 @@ impl RejectionRule {
 /// Everything that the drill prints at its end.
 pub(super) struct Report {
     pub(super) lock: String,
-    /// Token of the first holder.
+    /// Token of the first holder. 0 if a command that takes its own lock had none when it was frozen.
     pub(super) first: u64,
     /// Token of the second holder. `None` if the drill ended before there was one.
     pub(super) second: Option<u64>,
@@ -79,6 +80,24 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Returns a report whose verdict is still open.
+    pub(super) fn new(lock: &LockName, first: u64) -> Self {
+        let verdict = Verdict::Inconclusive(String::new());
+        Self {
+            lock: lock.to_string(),
+            first,
+            second: None,
+            stopped: None,
+            verified: None,
+            verdict,
+            console: None,
+        }
+    }
+
+    pub(super) fn inconclusive(self, reason: String) -> Self {
+        Self { verdict: Verdict::Inconclusive(reason), ..self }
+    }
+
     pub(super) fn exit(&self) -> Exit {
         match &self.verdict {
             Verdict::Rejected(_) => Exit::OK,

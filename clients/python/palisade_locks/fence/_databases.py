@@ -41,13 +41,23 @@ def _stale(held: Held | Sequencer, mark: int) -> StaleToken:
 
 
 def _no_transaction() -> FenceError:
-    detail = "`admit` ran outside a transaction, so a newer holder could write between the check and your write"
+    detail = "the check ran outside a transaction, so a newer holder could write between the check and your write"
     return FenceError("CANNOT_DECIDE", detail, "Begin a transaction first.")
 
 
 def _no_marks() -> FenceError:
     advice = "If the data is new, call `create` once. Otherwise the marks are lost, and you must restore them first."
     return FenceError("CANNOT_DECIDE", "the database has no high-water marks", advice)
+
+
+def _no_claim(held: Held | Sequencer) -> FenceError:
+    detail = f"token {held.token} of {held.name} has not claimed the database"
+    return FenceError("CANNOT_DECIDE", detail, "Call `claim` and commit it, before you read.")
+
+
+def _no_share() -> FenceError:
+    advice = "If the data is new, call `create` once. If an earlier release set up the database, run `SCHEMA` to upgrade it."
+    return FenceError("CANNOT_DECIDE", "the database has no `palisade_share`", advice)
 
 
 def _unsafe(message: str) -> FenceError:

@@ -7,7 +7,18 @@ from importlib.resources import files
 from typing import Any
 
 from .._held import Held
-from ._databases import DatabaseFence, _contended, _driver_connection, _malformed, _no_marks, _no_transaction, _stale, _unsafe
+from ._databases import (
+    DatabaseFence,
+    _contended,
+    _driver_connection,
+    _malformed,
+    _no_claim,
+    _no_marks,
+    _no_share,
+    _no_transaction,
+    _stale,
+    _unsafe,
+)
 from ._fence import Fence
 from ._sequencer import Sequencer
 
@@ -27,13 +38,27 @@ class PostgresFence(DatabaseFence):
         with db.cursor() as cursor:
             cursor.execute(MUST_BE_NEW + cls.SCHEMA)
 
+    def share(self, db: Any, held: Held | Sequencer) -> None:
+        """Works like `admit`, but lets the transactions of one holder run side by side. It needs an earlier `claim`."""
+        with self.step(held):
+            self._check(db, "palisade_share", held)
+
     def _compare(self, db: Any, held: Held | Sequencer, *, writes: bool) -> None:
+        if writes:
+            self._check(db, "palisade_admit", held)
+        else:
+            self._call(db, "palisade_claim", held)
+
+    def _check(self, db: Any, function: str, held: Held | Sequencer) -> None:
+        if not self._call(db, function, held):
+            raise _no_transaction()
+
+    def _call(self, db: Any, function: str, held: Held | Sequencer) -> bool:
+        """Returns whether a transaction is still open after the call."""
         db = _driver_connection(db)
-        function = "palisade_admit" if writes else "palisade_claim"
         with _postgres_errors(held), db.cursor() as cursor:
             cursor.execute(f"SELECT {function}(%s, %s, %s, %s)", (self._cluster, held.name, held.slot, held.token))
-        if writes and db.info.transaction_status != POSTGRES_IN_TRANSACTION:
-            raise _no_transaction()
+        return bool(db.info.transaction_status == POSTGRES_IN_TRANSACTION)
 
 
 class AsyncPostgresFence(Fence):
@@ -50,6 +75,11 @@ class AsyncPostgresFence(Fence):
     async def admit(self, db: Any, held: Held | Sequencer) -> None:
         with self.step(held):
             if not await self._call(db, "palisade_admit", held):
+                raise _no_transaction()
+
+    async def share(self, db: Any, held: Held | Sequencer) -> None:
+        with self.step(held):
+            if not await self._call(db, "palisade_share", held):
                 raise _no_transaction()
 
     async def _call(self, db: Any, function: str, held: Held | Sequencer) -> bool:
@@ -80,6 +110,10 @@ def _postgres_errors(held: Held | Sequencer) -> Iterator[None]:
                 raise _unsafe(message) from error
             case "PF400":
                 raise _malformed(message) from error
+            case "PF428":
+                raise _no_claim(held) from error
+            case "42883" if "palisade_share" in message:
+                raise _no_share() from error
             case "42883" | "42P01":  # The function or the table is missing.
                 raise _no_marks() from error
             case "40001" | "40P01" | "55P03":  # These are a serialization failure, a deadlock and a lock timeout.

@@ -90,9 +90,8 @@ def compare_rates(rounds: int, seconds: int) -> None:
     for check in CHECKS:
         ratios = [result[check] / result["no fence"] for result in results]
         median = statistics.median(result[check] for result in results)
-        print(
-            f"{check:17} {median:6.0f} transactions/s, ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        )
+        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+        print(f"{check:17} {median:6.0f} transactions/s, ratio {statistics.median(ratios):.2f} ({spread})")
 
 
 def claim_against_frozen(db: Connection, token: int) -> float:
@@ -116,9 +115,8 @@ def compare_claims(db: Connection, rounds: int) -> None:
     for token in range(1, 2 * rounds, 2):
         frozen.append(claim_against_frozen(db, token))
         busy.append(claim_against_busy(db, token + 1))
-    print(
-        f"slowest claim against {CONNECTIONS} frozen transactions: {max(frozen):.2f} s, against 6 busy writers: {max(busy):.2f} s"
-    )
+    print(f"slowest claim against {CONNECTIONS} frozen transactions: {max(frozen):.2f} s")
+    print(f"slowest claim against 6 busy writers: {max(busy):.2f} s")
 
 
 def multixacts(db: Connection) -> tuple[int, int]:

@@ -106,7 +106,8 @@ def test_database_of_a_release_keeps_marks_and_protection(site, release):
     cluster = site.cluster.call("get_status")["cluster_id"]
     site.sql((source(release) / ADAPTERS / "postgres.sql").read_text())
     site.sql(f"""CREATE TABLE old (run int); SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7);
-        CREATE TRIGGER fenced BEFORE INSERT ON old FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{cluster}', '{site.lock}')""")
+        CREATE TRIGGER fenced BEFORE INSERT ON old
+        FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{cluster}', '{site.lock}')""")
     assert site.status()["problems"] == ["the functions are older than this program; run `palisade fence protect`"]
     site.assert_not_started("too old for --fence")
     site.protect()

@@ -31,14 +31,16 @@ def start_holder(site, options):
     """Returns the wrapper and the process ID of its job, when that has written."""
     job = [sys.executable, Path(__file__).parent / "programs/busy_job.py"]
     lease = ["--ttl", "2s", "--lock-delay", "0s", "--kill-after", "0s"]
-    while True:
+    for _ in range(10):
         wrapper = site.start("lock", site.lock, *lease, *options, "--", *job)
         started = f"SELECT job FROM holders WHERE wrapper = {wrapper.pid} AND token IN (SELECT token FROM writes)"
         wait_until(lambda wrapper=wrapper, started=started: wrapper.poll() is not None or site.sql(started), "the job writes")
-        # On a busy machine, a holder can lose its short lease without a fault.
+        # On a busy machine, a holder can lose its short lease without a fault, or the nodes their leader.
         if wrapper.poll() is None:
             return wrapper, site.sql(started)[-1]
-        assert wrapper.returncode == 123, wrapper.communicate()
+        _, errors = wrapper.communicate()
+        assert wrapper.returncode == 123 or "could not open a session" in errors, errors
+    raise AssertionError(f"ten holders in a row have failed: {errors}")
 
 
 def play(site, options):

@@ -3,7 +3,7 @@
 #   docker build -t palisade .      compiles the program; needs access to an image registry
 #   scripts/image.sh                uses a program that is already compiled; needs no registry
 
-# This image has Rust. Its libc must not be newer than the one of the base image.
+# This image has Rust and Python. Its libc must not be newer than the one of the base image.
 ARG BUILD_IMAGE=rust:1.95-bookworm
 # This image has libc, which the program needs to resolve host names.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
@@ -11,15 +11,17 @@ ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 COPY . .
-# scripts/image.sh puts a compiled program into prebuilt/. Otherwise it is compiled here.
+# scripts/image.sh puts a compiled program and its licenses into prebuilt/. Otherwise they are made here.
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
         cargo build --release --locked -p palisade \
-        && cp target/release/palisade prebuilt/; \
+        && python3 scripts/notices.py > prebuilt/THIRD-PARTY-NOTICES \
+        && cp target/release/palisade LICENSE-APACHE LICENSE-MIT prebuilt/; \
     fi
 
 FROM ${BASE_IMAGE}
 COPY --from=build /src/prebuilt/palisade /usr/local/bin/palisade
+COPY --from=build /src/prebuilt/LICENSE-APACHE /src/prebuilt/LICENSE-MIT /src/prebuilt/THIRD-PARTY-NOTICES /usr/share/doc/palisade/
 # The base image has no commands. `true` is added so that `palisade lock NAME -- true` can test a cluster.
 COPY --from=build /bin/true /usr/local/bin/true
 # Create empty mount points that belong to the user 65532. A new volume gets the owner of the directory where it is mounted.

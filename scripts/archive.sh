@@ -6,7 +6,7 @@
 #
 # PALISADE_IMAGE replaces the name of the image in the Kubernetes manifest.
 #
-# Needs: strip.
+# Needs: cargo, python3 and strip.
 set -euo pipefail
 umask 022
 out=$(realpath -m "${1:?usage: scripts/archive.sh OUT_DIR [PROGRAM]}")
@@ -24,6 +24,7 @@ trap 'rm -rf "$work"' EXIT
 folder=$work/$name
 
 mkdir -p "$folder/completions" "$out"
+python3 scripts/notices.py > "$folder/THIRD-PARTY-NOTICES"
 strip -o "$folder/palisade" "$program"
 cp -R README.md CHANGELOG.md SECURITY.md LICENSE-APACHE LICENSE-MIT deploy docs "$folder"
 cp --parents benches/RESULTS.md "$folder"

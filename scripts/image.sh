@@ -4,7 +4,7 @@
 #
 #   scripts/image.sh [PROGRAM [IMAGE]]      [default: target/release/palisade palisade]
 #
-# Needs: docker, strip, ldd.
+# Needs: cargo, python3, docker, strip, ldd.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -50,6 +50,9 @@ import() {
 mkdir -p "$work"/{base/etc,base/tmp,build,context/prebuilt}
 cp -L "$program" "$work/context/prebuilt/palisade"
 strip "$work/context/prebuilt/palisade"
+cp LICENSE-APACHE LICENSE-MIT "$work/context/prebuilt"
+python3 scripts/notices.py >"$work/context/prebuilt/THIRD-PARTY-NOTICES"
+chmod a+r "$work"/context/prebuilt/*
 cp Dockerfile "$work/context"
 
 # The base image has the libraries, the user 65532, and the configuration for name resolution. libc before 2.34 loads the

@@ -20,7 +20,9 @@ Summary: The program `palisade`: the server and command-line client of a lock se
 License-Expression: MIT OR Apache-2.0
 License-File: LICENSE-APACHE
 License-File: LICENSE-MIT
+License-File: THIRD-PARTY-NOTICES
 """
+LICENSE_FILES = ["LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES"]
 WHEEL = "Wheel-Version: 1.0\nGenerator: palisade\nRoot-Is-Purelib: false\nTag: {tag}\n"
 
 
@@ -33,7 +35,7 @@ def build(out: Path, version: str, platform: str) -> Path:
     stem, tag = f"palisade_locks_server-{version}", f"py3-none-{platform}"
     program, info = f"{stem}.data/scripts/palisade", f"{stem}.dist-info"
     files = {program: Path("palisade").read_bytes()}
-    files |= {f"{info}/licenses/{file}": file.read_bytes() for file in sorted(Path().glob("LICENSE-*"))}
+    files |= {f"{info}/licenses/{name}": Path(name).read_bytes() for name in LICENSE_FILES}
     files[f"{info}/METADATA"] = METADATA.format(version=version).encode()
     files[f"{info}/WHEEL"] = WHEEL.format(tag=tag).encode()
     files[f"{info}/RECORD"] = ("".join(record_of(*file) for file in files.items()) + f"{info}/RECORD,,\n").encode()

@@ -4,7 +4,7 @@
 #
 #   scripts/package.sh OUT_DIR [PROGRAM]      [default: compile the program with `cargo build --release -p palisade`]
 #
-# Needs: binutils, dpkg-deb and python3.
+# Needs: cargo, binutils, dpkg-deb and python3.
 set -euo pipefail
 umask 022
 scripts=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
@@ -32,18 +32,35 @@ sed -i 's|/usr/local/bin/|/usr/bin/|' deb/usr/lib/systemd/system/palisade.servic
 docs=deb/usr/share/doc/palisade-locks
 mkdir -p "$docs"
 cp -R ./*.md LICENSE-* benches deploy docs "$docs"
-cat LICENSE-MIT LICENSE-APACHE > "$docs/copyright"
+# Minimal systems delete all files in /usr/share/doc but `copyright`, so this file has the notices itself.
+cat "$scripts/debian/copyright" LICENSE-MIT <(echo) THIRD-PARTY-NOTICES > "$docs/copyright"
+maintainer='Palisade developers <maintainers@users.noreply.palisade.example>'
+debian_version=${version/-/"~"}
+gzip --best --no-name > "$docs/changelog.gz" << END
+palisade-locks ($debian_version) unstable; urgency=medium
+
+  * Release $version. CHANGELOG.md in this folder lists the changes.
+
+ -- $maintainer  $(date --utc --rfc-email --date "@${SOURCE_DATE_EPOCH:-$(date +%s)}")
+END
+install -D -m 644 "$scripts/debian/lintian-overrides" deb/usr/share/lintian/overrides/palisade-locks
+# The copies have the modes of the checkout, which depend on its owner's umask.
+chmod -R u=rwX,go=rX deb
 install -D -t deb/DEBIAN "$scripts"/debian/{postinst,prerm,postrm}
+(cd deb && find usr -type f -print0 | LC_ALL=C sort --zero-terminated | xargs --null md5sum > DEBIAN/md5sums)
 cat > deb/DEBIAN/control << END
 Package: palisade-locks
-Version: ${version/-/"~"}
+Version: $debian_version
 Architecture: $(dpkg --print-architecture)
-Maintainer: The Palisade project
+Maintainer: $maintainer
 Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f 1)
 Depends: libc6 (>= $glibc), libgcc-s1, passwd
 Section: net
 Priority: optional
 Description: lock service with fencing tokens
+ Palisade grants distributed locks. Each lock has a fencing token, with which
+ a database or another resource rejects the writes of an earlier holder.
+ .
  The program palisade is both the server and the command-line client.
 END
 package=$out/palisade-locks_${version}_$(dpkg --print-architecture).deb

@@ -19,7 +19,7 @@ SYSTEMD_FILES = [
     "/lib/systemd/system/systemd-journald.service",
     "/lib/systemd/system/systemd-journald.socket",
 ]
-DPKG_PACKAGES = ["diffutils", "dpkg"]
+DPKG_PACKAGES = ["diffutils", "dpkg", "init-system-helpers:all", "perl-base"]
 # systemd needs SYS_ADMIN to mount its cgroups, and to build the file system that the unit's restrictions describe.
 # Without KILL, it could not send SIGTERM to a node.
 CAPABILITIES = "CHOWN DAC_OVERRIDE FOWNER KILL SETGID SETPCAP SETUID SYS_ADMIN SYS_CHROOT".split()

@@ -68,7 +68,8 @@ def base_image():
 
 def base_files(packages=BASE_PACKAGES):
     processor = run("dpkg", "--print-architecture")
-    listed = map(Path, run("dpkg-query", "--listfiles", *(f"{name}:{processor}" for name in packages)).splitlines())
+    names = [name if ":" in name else f"{name}:{processor}" for name in packages]
+    listed = map(Path, run("dpkg-query", "--listfiles", *names).splitlines())
     return [Path("/bin/sh"), *(path for path in listed if re.match(r"(/usr)?/(s?bin|lib)/", str(path)) and path.is_file())]
 
 

@@ -13,6 +13,7 @@ from machine import Machine
 from support import BASE_PACKAGES, REPOSITORY, Sandbox, code_blocks, packages, retry, run
 
 PAGE = code_blocks(REPOSITORY / "docs/install.md", "sh")
+STATE = "systemctl is-enabled palisade || true; systemctl is-active palisade || true"
 PYTHON_CLIENT = REPOSITORY / "clients/python"
 
 
@@ -51,12 +52,19 @@ class Wheels(unittest.TestCase):
 
 
 class DebianPackage(unittest.TestCase):
+    def test_lintian_finds_no_error_and_no_warning(self):
+        package = next(packages().glob("*.deb"))
+        run("lintian", "--fail-on=error,warning", package)
+        self.assertRegex(run("dpkg-deb", "--field", package, "Maintainer"), "<.+@.+>")
+
     def test_package_runs_the_demo_and_a_node_and_keeps_its_data(self):
         with Sandbox() as sandbox:
             machine = Machine(sandbox, "n1", packages())
             installed = run("dpkg-query", "--status", *BASE_PACKAGES)
             machine.shell("mkdir -p /var/lib/dpkg/{info,updates} /var/log; cat > /var/lib/dpkg/status", input=f"{installed}\n")
             machine.shell(PAGE["Debian package"])
+            self.assertEqual(machine.shell("dpkg --verify palisade-locks"), "")
+            self.assertEqual(machine.shell(STATE).split(), ["disabled", "inactive"])
             self.assertIn("rejected", machine.shell("palisade demo").lower())
             machine.shell("ls /usr/share/man/man1/palisade-lock.1.gz /usr/share/bash-completion/completions/palisade")
 
@@ -70,5 +78,17 @@ class DebianPackage(unittest.TestCase):
             before = machine.shell(invocation)
             machine.shell(PAGE["Debian package"])
             self.assertEqual(machine.shell(invocation), before, "an upgrade must not restart the node")
-            machine.shell("dpkg --purge palisade-locks; ls /etc/palisade/cluster.key /var/lib/palisade/log")
-            self.assertEqual(machine.shell("systemctl is-active palisade || type -P palisade || true"), "inactive")
+            self.remove_and_purge(machine)
+
+    def remove_and_purge(self, machine):
+        machine.shell("install /dev/stdin /usr/sbin/policy-rc.d", input="#!/bin/sh\nexit 101\n")
+        machine.shell("dpkg --remove palisade-locks; rm /usr/sbin/policy-rc.d")
+        self.assertEqual(machine.shell("systemctl is-active palisade || true"), "active", "policy-rc.d forbids the stop")
+
+        machine.shell(PAGE["Debian package"])
+        self.assertEqual(machine.shell(STATE).split(), ["enabled", "active"])
+        machine.shell("dpkg --remove palisade-locks")
+        self.assertEqual(machine.shell("systemctl is-active palisade || type -P palisade || true"), "inactive")
+
+        machine.shell("dpkg --purge palisade-locks; ls /etc/palisade/{cluster.key,env} /var/lib/palisade/log; id palisade")
+        machine.shell("test ! -L /etc/systemd/system/multi-user.target.wants/palisade.service")

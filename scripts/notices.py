@@ -63,10 +63,10 @@ def linked_crates() -> list[dict[str, Any]]:
     """Returns the metadata of the foreign crates in the program."""
     # `cargo metadata` merges the features of the whole workspace and its tests, so only `cargo tree` knows what is linked.
     tree = run("cargo", "tree", "--locked", "--package=palisade", "--edges=normal,no-proc-macro", "--prefix=none")
-    linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
+    linked = {" ".join(line.split()[:2]) for line in tree.splitlines()}
     host = run("rustc", "--print=host-tuple")
     metadata = json.loads(run("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={host}"))
-    crates = {(crate["name"], f"v{crate['version']}"): crate for crate in metadata["packages"]}
+    crates = {"{name} v{version}".format_map(crate): crate for crate in metadata["packages"]}
     return [crates[key] for key in sorted(linked) if crates[key]["id"] not in metadata["workspace_members"]]
 
 

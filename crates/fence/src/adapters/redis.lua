@@ -13,7 +13,7 @@
 --
 -- Or it fails with one of these errors, and changes nothing:
 --   INVALID             the token or the floor isn't a token, or a command is incomplete or too long
---   UNFIT               the hash has the field `durable`, and a setting of Redis could lose the mark
+--   UNFIT               the hash has the field `durable`, and a setting of Redis could lose the mark or can't be read
 --
 -- Marks are stored as text and compared as numbers. Lua's numbers are exact up to 2^53, which is above the highest token.
 local TOKEN_MAX = 9007199254740991
@@ -26,10 +26,26 @@ local function number_in(text, low, high)
     return number and number >= low and number <= high and number or nil
 end
 
--- Returns false if the caller may not run INFO.
-local function has_no_log()
-    local info = redis.pcall('INFO', 'persistence')
-    return type(info) == 'string' and string.find(info, 'aof_enabled:0', 1, true) ~= nil
+-- The lines that INFO must show, and the problem otherwise. A script can't run CONFIG, so it can't see appendfsync.
+local NEEDED = {
+    {'aof_enabled:1', 'appendonly is no'},
+    {'maxmemory_policy:[nv]', 'maxmemory-policy is neither noeviction nor a volatile policy'},
+    {'cluster_enabled:0', 'cluster-enabled is yes'},
+    {'role:master', 'the server is a replica'},
+    {'connected_slaves:0', 'the server has a replica'},
+}
+
+-- Returns why Redis could lose a raised mark, or nil.
+local function find_unsafe_setting()
+    local info = redis.pcall('INFO')
+    if type(info) ~= 'string' then
+        return 'this user cannot read the settings with INFO'
+    end
+    for _, needed in ipairs(NEEDED) do
+        if not string.find(info, '\n' .. needed[1]) then
+            return needed[2]
+        end
+    end
 end
 
 local token = number_in(ARGV[2], 1, TOKEN_MAX)
@@ -64,8 +80,9 @@ if token < lowest then
     return {'stale', string.format('%.0f', lowest)}
 end
 if token > mark then
-    if redis.call('HGET', KEYS[1], 'durable') and has_no_log() then
-        return redis.error_reply('UNFIT appendonly is no, so a crash could lose the high-water mark')
+    local problem = redis.call('HGET', KEYS[1], 'durable') and find_unsafe_setting()
+    if problem then
+        return redis.error_reply('UNFIT ' .. problem .. ', so Redis could lose the high-water mark')
     end
     redis.call('HSET', KEYS[1], ARGV[1], string.format('%.0f', token))
 end

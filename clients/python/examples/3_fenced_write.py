@@ -14,8 +14,7 @@ fence.create(db)
 
 
 def save(held: palisade_locks.Held | Sequencer, body: str) -> None:
-    with db:
-        fence.admit(db, held)
+    with fence.transaction(db, held):
         db.execute("INSERT INTO reports VALUES (?)", [body])
     print("written under token", held.token)
 

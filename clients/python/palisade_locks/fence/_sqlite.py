@@ -1,7 +1,9 @@
 """Compares tokens in SQLite, and makes sure that its commits survive a power failure. sqlite.sql does the comparison."""
 
 import contextlib
-from collections.abc import Iterable
+import functools
+import logging
+from collections.abc import Iterable, Iterator
 from importlib.resources import files
 from typing import Any
 
@@ -10,21 +12,18 @@ from ._databases import DatabaseFence, _contended, _driver_connection, _no_marks
 from ._errors import FenceError
 from ._reporter import Reporter
 from ._sequencer import Sequencer
+from ._sqlite_transaction import confined, deny_after_rollback
+from ._sqlite_triggers import guard_all_tables, guard_tables, present, quoted
 
 # The values of PRAGMA synchronous.
 FULL, EXTRA = 2, 3
-# `executescript` would commit, so the statements of the file run one by one. Empty lines separate them.
-GUARD = [
-    part for part in files(__package__).joinpath("sqlite_guard.sql").read_text("utf-8").split("\n\n") if part.rstrip().endswith(";")
-]
 
 
 class SqliteFence(DatabaseFence):
     """A fence for SQLite 3.37 or newer. `db` is a connection of `sqlite3` or of Django.
 
     Args:
-        tables: The tables that the lock protects. On a connection that has called `claim` or `admit`, each write to them checks
-            the token again. So it is fenced even after `executescript` has committed the checked transaction.
+        tables: The tables whose writes check the token again after `admit`. The default is all tables.
 
     The other arguments are those of `Fence`.
     """
@@ -42,8 +41,7 @@ class SqliteFence(DatabaseFence):
         tables: Iterable[str] = (),
     ) -> None:
         super().__init__(lock, *more_locks, cluster=cluster, capacity=capacity, shared_writers=shared_writers, reporter=reporter)
-        triggers = [trigger for table in ([tables] if isinstance(tables, str) else tables) for trigger in self._triggers(table)]
-        self._guard = [*GUARD, *triggers] if triggers else []
+        self._tables = [tables] if isinstance(tables, str) else list(tables)
 
     @classmethod
     def create(cls, db: Any) -> None:
@@ -55,44 +53,99 @@ class SqliteFence(DatabaseFence):
                 _strengthen(cursor, "main")
             connection.executescript(f"SAVEPOINT palisade; {cls.SCHEMA}; RELEASE palisade")
 
-    def _triggers(self, table: str) -> list[str]:
-        # SQLite has no parameters for the text of a trigger.
-        locks = ", ".join("'" + lock.replace("'", "''") + "'" for lock in sorted(self._locks))
-        return [
-            f"""CREATE TEMP TRIGGER IF NOT EXISTS {_quoted(f"palisade {event} {table}")} BEFORE {event} ON {_quoted(table)} BEGIN
-                SELECT RAISE(ABORT, 'palisade: this connection has no current token')
-                    WHERE NOT EXISTS (SELECT 1 FROM palisade_current WHERE cluster = '{self._cluster}' AND lock IN ({locks}));
-            END"""
-            for event in ("INSERT", "UPDATE", "DELETE")
-        ]
+    @contextlib.contextmanager
+    def transaction(self, db: Any, held: Held | Sequencer) -> Iterator[None]:
+        """Checks the token, runs the block in the same transaction, and commits. An exception rolls back.
+
+        A commit inside the block fails, and so does each statement after a rollback. If a transaction is open already, the block
+        joins it, and you commit. This replaces the authorizer of the connection.
+        """
+        connection = _driver_connection(db)
+        with contextlib.ExitStack() as stack:
+            with self.step(held), _cursor(connection) as cursor:
+                if not connection.in_transaction:
+                    self._prepare(cursor, held, guards_all=False)
+                    stack.enter_context(_own_transaction(connection))
+                self._check(cursor, held, guards_all=False)
+            stack.enter_context(confined(connection))
+            yield
+
+    def admit(self, db: Any, held: Held | Sequencer) -> None:
+        """Checks the token at the start of a transaction. Prefer `transaction`, which also fences DDL after an early commit."""
+        _warn_once()
+        super().admit(db, held)
 
     def _compare(self, db: Any, held: Held | Sequencer, *, writes: bool) -> None:
-        db, key = _driver_connection(db), (self._cluster, held.name, held.slot)
-        with contextlib.closing(db.cursor()) as cursor:
-            cursor.row_factory = None
-            try:
-                if db.in_transaction:
-                    # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
-                    cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")
-                _require_durable(cursor)
-                for statement in self._guard:
-                    cursor.execute(statement)
-                cursor.execute("INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, ?, ?)", (*key, held.token))
-            except db.DatabaseError as error:
-                if "palisade: stale token" in str(error):
-                    cursor.execute("SELECT mark FROM palisade_marks WHERE cluster = ? AND lock = ? AND slot = ?", key)
-                    raise _stale(held, cursor.fetchone()[0]) from None
-                if "no such table" in str(error) and "palisade_" in str(error):
-                    raise _no_marks() from error
-                if getattr(error, "sqlite_errorname", "").startswith(("SQLITE_BUSY", "SQLITE_LOCKED")):
-                    raise _contended() from error
-                raise
-        if writes and not db.in_transaction:
+        connection = _driver_connection(db)
+        with _cursor(connection) as cursor:
+            self._check(cursor, held, guards_all=writes)
+        if writes and not connection.in_transaction:
             raise _no_transaction()
 
+    def _prepare(self, cursor: Any, held: Held | Sequencer, *, guards_all: bool) -> bool:
+        """Checks the settings and creates the triggers. Returns whether any trigger was missing."""
+        database = _require_durable(cursor)
+        if self._tables:
+            has_created = guard_tables(cursor, self._tables, self._cluster, self._locks)
+        else:
+            has_created = guards_all and guard_all_tables(cursor, database)
+        present(cursor, self._cluster, held)
+        return has_created
 
-def _quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
+    def _check(self, cursor: Any, held: Held | Sequencer, *, guards_all: bool) -> None:
+        connection = cursor.connection
+        was_open = connection.in_transaction
+        if was_open:
+            # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
+            cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")
+        has_created = self._prepare(cursor, held, guards_all=guards_all)
+        key = (self._cluster, held.name, held.slot)
+        try:
+            cursor.execute("INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, ?, ?)", (*key, held.token))
+        except connection.DatabaseError as error:
+            if "palisade: stale token" not in str(error):
+                raise
+            cursor.execute("SELECT mark FROM palisade_marks WHERE cluster = ? AND lock = ? AND slot = ?", key)
+            raise _stale(held, cursor.fetchone()[0]) from None
+        if was_open and has_created:
+            deny_after_rollback(connection, self._tables)
+
+
+@functools.cache
+def _warn_once() -> None:
+    logging.getLogger("palisade_locks").warning(
+        "SqliteFence.admit cannot fence DDL and new tables after an early commit, such as that of executescript; "
+        "use `with fence.transaction(db, held):` instead"
+    )
+
+
+@contextlib.contextmanager
+def _cursor(connection: Any) -> Iterator[Any]:
+    """Yields a cursor for the statements of the fence, and translates their errors."""
+    with contextlib.closing(connection.cursor()) as cursor:
+        cursor.row_factory = None
+        try:
+            yield cursor
+        except connection.DatabaseError as error:
+            if "no such table" in str(error) and "palisade_" in str(error):
+                raise _no_marks() from error
+            if getattr(error, "sqlite_errorname", "").startswith(("SQLITE_BUSY", "SQLITE_LOCKED")):
+                raise _contended() from error
+            raise
+
+
+@contextlib.contextmanager
+def _own_transaction(connection: Any) -> Iterator[None]:
+    # The methods `commit` and `rollback` do nothing on a connection with `autocommit=True`.
+    with _cursor(connection) as cursor:
+        cursor.execute("BEGIN IMMEDIATE")
+    try:
+        yield
+        with _cursor(connection) as cursor:
+            cursor.execute("COMMIT")
+    finally:
+        if connection.in_transaction:
+            connection.execute("ROLLBACK")
 
 
 def _texts(cursor: Any, statement: str) -> list[list[str]]:
@@ -101,32 +154,41 @@ def _texts(cursor: Any, statement: str) -> list[list[str]]:
     return [[value.decode(errors="replace") if isinstance(value, bytes) else str(value) for value in row] for row in rows]
 
 
+def _setting(cursor: Any, pragma: str) -> str:
+    """Returns the value of a setting. An authorizer can make a PRAGMA return nothing."""
+    rows = _texts(cursor, pragma)
+    if not rows:
+        raise _not_durable(f"could not read {pragma}")
+    return rows[0][0]
+
+
 def _strengthen(cursor: Any, database: str) -> int:
     """Raises the default `synchronous` if no transaction is open, and returns the setting. It keeps a lower one."""
-    pragma = f"PRAGMA {_quoted(database)}.synchronous"
-    synchronous = int(_texts(cursor, pragma)[0][0])
+    pragma = f"PRAGMA {quoted(database)}.synchronous"
+    synchronous = int(_setting(cursor, pragma))
     if synchronous != FULL or cursor.connection.in_transaction:
         return synchronous
     cursor.execute(f"{pragma} = EXTRA")
     # On macOS, only this setting empties the cache of the disk. Other systems ignore it.
     cursor.execute("PRAGMA fullfsync = ON")
-    return EXTRA
+    return int(_setting(cursor, pragma))
 
 
-def _require_durable(cursor: Any) -> None:
-    """Raises the settings of the database that has the marks, or fails if its next commit could be lost."""
+def _require_durable(cursor: Any) -> str:
+    """Raises the settings of the database that has the marks, and returns its name. Fails if its next commit could be lost."""
     for _, database, file in _texts(cursor, "PRAGMA database_list"):
-        if _texts(cursor, f"PRAGMA {_quoted(database)}.table_info(palisade_marks)"):
-            return _require_settings(cursor, database, has_file=bool(file))
+        if _texts(cursor, f"PRAGMA {quoted(database)}.table_info(palisade_marks)"):
+            _require_settings(cursor, database, has_file=bool(file))
+            return database
     raise _no_marks()
 
 
 def _require_settings(cursor: Any, database: str, *, has_file: bool) -> None:
-    synchronous, journal = _strengthen(cursor, database), f"PRAGMA {_quoted(database)}.journal_mode"
+    synchronous, journal = _strengthen(cursor, database), f"PRAGMA {quoted(database)}.journal_mode"
     if synchronous < FULL:
         raise _not_durable("PRAGMA synchronous is below FULL")
     # The marks of a database in memory live exactly as long as its data.
-    mode = _texts(cursor, journal)[0][0].upper() if has_file else ""
+    mode = _setting(cursor, journal).upper() if has_file else ""
     if mode in ("OFF", "MEMORY"):
         raise _not_durable(f"PRAGMA journal_mode is {mode}")
     # In the mode DELETE, a transaction commits by deleting its journal, and only EXTRA flushes that. FULL does flush a truncated

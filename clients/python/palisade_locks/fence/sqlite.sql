@@ -1,10 +1,18 @@
 -- Fencing for SQLite 3.37 or newer, from any programming language.
 --
--- Run PRAGMA synchronous = EXTRA on each connection. Otherwise a power failure can undo a commit. Then check the token at the start
--- of each transaction that writes:
+-- Give each connection its token, outside a transaction. Create the three triggers for each table that the lock protects. They
+-- check the token at each write, also after a commit or a rollback that you didn't intend.
+--
+--     PRAGMA synchronous = EXTRA;
+--     CREATE TEMP TABLE palisade_hold AS SELECT ? AS cluster, ? AS lock, 0 AS slot, ? AS token;
+--     CREATE TEMP TRIGGER orders_insert BEFORE INSERT ON orders BEGIN INSERT INTO palisade_admit SELECT * FROM palisade_hold; END;
+--     CREATE TEMP TRIGGER orders_update BEFORE UPDATE ON orders BEGIN INSERT INTO palisade_admit SELECT * FROM palisade_hold; END;
+--     CREATE TEMP TRIGGER orders_delete BEFORE DELETE ON orders BEGIN INSERT INTO palisade_admit SELECT * FROM palisade_hold; END;
+--
+-- Then check the token at the start of each transaction that writes:
 --
 --     BEGIN IMMEDIATE;
---     INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, 0, ?);
+--     INSERT INTO palisade_admit SELECT * FROM palisade_hold;
 --     ... your own statements ...
 --     COMMIT;
 --

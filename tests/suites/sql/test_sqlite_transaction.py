@@ -24,6 +24,8 @@ ROLL_BACK = "INSERT OR ROLLBACK INTO orders VALUES (7, 0)"
 def old(request, tmp_path):
     with contextlib.closing(sqlite3.connect(tmp_path / "db", isolation_level=request.param)) as db:
         db.executescript("CREATE TABLE orders (id INTEGER PRIMARY KEY, paid); INSERT INTO orders VALUES (7, 0)")
+        # In other modes, FTS5 keeps its read lock after a rollback, and the next holder could not claim.
+        db.execute("PRAGMA journal_mode = WAL")
         db.execute("CREATE VIRTUAL TABLE notes USING fts5(body)")
         fence.create(db)
         yield db

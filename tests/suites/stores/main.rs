@@ -5,7 +5,7 @@
 //!
 //! Needs: PostgreSQL, `redis-server` and `xz`. The tests start their own servers, each with a temporary folder and a socket in it.
 //!
-//! `PALISADE_STORE_RUNS` sets the number of random runs per store. The default is 50.
+//! `PALISADE_STORE_RUNS` sets the number of random runs per store. The default is 50. `PALISADE_REDIS` can name `valkey-server`.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod object;

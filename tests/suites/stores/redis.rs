@@ -33,7 +33,8 @@ pub(crate) fn start() -> Server {
     let folder = TempDir::new().unwrap();
     let (data, socket) = (folder.path().to_owned(), folder.path().join("redis.sock"));
     let start = move || {
-        let mut command = Command::new("redis-server");
+        let program = std::env::var("PALISADE_REDIS").unwrap_or_else(|_| "redis-server".to_owned());
+        let mut command = Command::new(program);
         command.args(["--port", "0", "--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
         command.arg("--unixsocket").arg(data.join("redis.sock")).arg("--dir").arg(&data);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -80,6 +80,12 @@ fn store_that_ignores_conditions_changes_no_object() {
 }
 
 #[test]
+fn store_that_tests_before_the_upload_is_rejected() {
+    let created = block_on(ObjectResource::create(QuirkyStore::new(Quirk::TestsBeforeUpload), path()));
+    assert!(matches!(created, Err(FenceError::Unfit { .. })), "{created:?}");
+}
+
+#[test]
 fn object_passes_the_scenario_of_a_lost_response() {
     let store = QuirkyStore::new(Quirk::ContentHashAsTag);
     lost_response(&|scope| new_subject(Arc::clone(&store) as _, scope), |subject, held, line| {

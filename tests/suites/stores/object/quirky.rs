@@ -24,6 +24,8 @@ pub(super) enum Quirk {
     ContentHashAsTag,
     /// Each write succeeds, even if its condition is false.
     IgnoresConditions,
+    /// Other writes can succeed between the test of a condition and the end of its upload.
+    TestsBeforeUpload,
 }
 
 pub(super) struct QuirkyStore {
@@ -76,9 +78,9 @@ impl fmt::Display for QuirkyStore {
 #[async_trait]
 impl ObjectStore for QuirkyStore {
     async fn put_opts(&self, at: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let writing = self.writing.lock().await;
+        let mut writing = self.writing.lock().await;
         let condition_failed = |why: &str| Error::Precondition { path: at.to_string(), source: why.into() };
-        if self.quirk == Quirk::ContentHashAsTag {
+        if self.quirk != Quirk::IgnoresConditions {
             match options.mode {
                 PutMode::Overwrite => (),
                 PutMode::Create if self.objects.head(at).await.is_err() => (),
@@ -94,6 +96,11 @@ impl ObjectStore for QuirkyStore {
                     }
                 }
             }
+        }
+        if self.quirk == Quirk::TestsBeforeUpload {
+            drop(writing);
+            tokio::task::yield_now().await;
+            writing = self.writing.lock().await;
         }
         self.objects.put_opts(at, payload, PutOptions::default()).await?;
         let lost = self.lost.lock().unwrap().take_if(|(path, _)| path == at);

@@ -138,6 +138,8 @@ fn error_names_the_unsafe_setting() {
     cmd("ACL").arg(&["SETUSER", "default", "-config"]).exec(redis).unwrap();
     assert!(RedisMarks::open_checked(redis, "other").unwrap_err().to_string().contains("appendonly is no"));
     cmd("ACL").arg(&["SETUSER", "default", "-info"]).exec(redis).unwrap();
+    let error = RedisMarks::open_checked(redis, "other").unwrap_err();
+    assert!(error.to_string().contains("cannot read appendfsync"), "{error}");
     let error = subject.claim(&cluster.exclusive("a", 34)).unwrap_err();
     assert!(error.to_string().contains("cannot read the settings"), "{error}");
 }

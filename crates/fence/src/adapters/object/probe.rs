@@ -6,12 +6,18 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use futures_util::future::try_join_all;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutMode, UpdateVersion};
 
 use super::ObjectResource;
 use super::body::Body;
 use crate::error::FenceError;
+
+/// The writes of a race must overlap. Large ones take longer, and later rounds find their connections open.
+const RACERS: u64 = 4;
+const ROUNDS: u64 = 3;
+const RACE_BYTES: usize = 64 << 10;
 
 /// Fails with `Unfit` unless the store rejects a second creation, and an update of a version that was replaced.
 pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
@@ -22,7 +28,9 @@ pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
     if is_fit? {
         return Ok(());
     }
-    let reason = "its store ignores the conditions of a write (If-Match, If-None-Match)".to_owned();
+    let reason =
+        "its store ignores the conditions of a write (If-Match, If-None-Match), or of concurrent writes"
+            .to_owned();
     Err(FenceError::Unfit { store: object.description(), reason })
 }
 
@@ -52,7 +60,31 @@ async fn respects_conditions(probe: &ObjectResource) -> Result<bool, FenceError>
     let stale = write(probe, 4, PutMode::Update(created.version)).await?;
     Ok(created.is_stored
         && updated.is_stored
-        && [again, stale].iter().all(|write| !write.is_stored && !write.is_confirmed))
+        && [again, stale].iter().all(|write| !write.is_stored && !write.is_confirmed)
+        && has_one_winner(probe).await?)
+}
+
+/// Sends updates of the same version at once. A store that tests the condition before the upload confirms several of them.
+async fn has_one_winner(probe: &ObjectResource) -> Result<bool, FenceError> {
+    for round in 0..ROUNDS {
+        let current = probe.get().await?;
+        let body = |racer| Body {
+            writes: current.body.writes + 1,
+            write_id: round * RACERS + racer,
+            data: vec![0; RACE_BYTES].into(),
+            ..Body::default()
+        };
+        let bodies: Vec<Body> = (0..RACERS).map(body).collect();
+        let mut writes = Vec::new();
+        for body in &bodies {
+            writes.push(probe.put(body, PutMode::Update(current.version.clone())));
+        }
+        let confirmations = try_join_all(writes).await?;
+        if confirmations.into_iter().filter(|is_confirmed| *is_confirmed).count() > 1 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 struct Written {

@@ -10,9 +10,12 @@ use crate::error::FenceError;
 /// Each setting, and the value that it needs.
 const NEEDED: [(&str, &str); 3] =
     [("appendonly", "yes"), ("appendfsync", "always"), ("no-appendfsync-on-rewrite", "no")];
+/// The fields of `INFO` on a server without replicas. A promoted replica can lack a raised mark.
+const WITHOUT_FAILOVER: [(&str, &str); 3] =
+    [("cluster_enabled", "0"), ("role", "master"), ("connected_slaves", "0")];
 
 /// Fails with the names of all unsafe settings. Many hosted services forbid `CONFIG`, and `INFO` shows only a part of the settings.
-/// A setting that neither shows counts as safe.
+/// A setting that neither shows counts as unsafe.
 pub(super) fn check(connection: &mut impl ConnectionLike) -> Result<(), FenceError> {
     let info: Option<InfoDict> = ask(connection, &["INFO"])?;
     let info = |field: &str| info.as_ref()?.get::<String>(field);
@@ -22,14 +25,24 @@ pub(super) fn check(connection: &mut impl ConnectionLike) -> Result<(), FenceErr
         let from_info = (name == "appendonly" && info("aof_enabled").is_some_and(|on| on == "0"))
             .then(|| "no".to_owned());
         let value = settings.and_then(|mut settings| settings.remove(name)).or(from_info);
-        problems.extend(
-            value
-                .filter(|value| value != needed)
-                .map(|value| format!("{name} is {value} instead of {needed}")),
-        );
+        match value {
+            Some(value) if value == needed => {}
+            Some(value) => problems.push(format!("{name} is {value} instead of {needed}")),
+            None => problems.push(format!("this user cannot read {name} with CONFIG GET")),
+        }
     }
-    let policy = info("maxmemory_policy").filter(|policy| policy.starts_with("allkeys"));
-    problems.extend(policy.map(|policy| format!("maxmemory-policy is {policy} instead of noeviction")));
+    match info("maxmemory_policy") {
+        Some(policy) if !policy.starts_with("allkeys") => {}
+        Some(policy) => problems.push(format!("maxmemory-policy is {policy} instead of noeviction")),
+        None => problems.push("this user cannot read maxmemory-policy with INFO".to_owned()),
+    }
+    for (field, needed) in WITHOUT_FAILOVER {
+        match info(field) {
+            Some(value) if value == needed => {}
+            Some(value) => problems.push(format!("{field} is {value} instead of {needed}")),
+            None => problems.push(format!("this user cannot read {field} with INFO")),
+        }
+    }
     if problems.is_empty() {
         return Ok(());
     }

@@ -30,13 +30,17 @@ fn shared_server() -> Arc<Server> {
 }
 
 pub(crate) fn start() -> Server {
+    start_with(Vec::new())
+}
+
+fn start_with(options: Vec<String>) -> Server {
     let folder = TempDir::new().unwrap();
     let (data, socket) = (folder.path().to_owned(), folder.path().join("redis.sock"));
     let start = move || {
         let program = std::env::var("PALISADE_REDIS").unwrap_or_else(|_| "redis-server".to_owned());
         let mut command = Command::new(program);
         command.args(["--port", "0", "--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
-        command.arg("--unixsocket").arg(data.join("redis.sock")).arg("--dir").arg(&data);
+        command.arg("--unixsocket").arg(data.join("redis.sock")).arg("--dir").arg(&data).args(&options);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command
     };

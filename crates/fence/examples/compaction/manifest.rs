@@ -55,7 +55,7 @@ impl Manifest {
     pub(crate) async fn open(store: &Arc<dyn ObjectStore>, scope: Option<Scope>) -> anyhow::Result<Self> {
         let store = Arc::clone(store);
         let Some(scope) = scope else { return Ok(Self::Unconditional(store)) };
-        Ok(Self::Fenced(Fence::new(ObjectResource::open(store, path()).await?, scope)))
+        Ok(Self::Fenced(Fence::new(ObjectResource::open_checked(store, path()).await?, scope)))
     }
 
     /// Returns the list of segments. With a fence, no earlier holder can change it afterwards.

@@ -15,6 +15,8 @@ pub mod redis;
 pub mod sled;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
+#[cfg(any(feature = "object-store", feature = "sqlite"))]
+mod warning;
 
 use std::pin::pin;
 use std::sync::Arc;

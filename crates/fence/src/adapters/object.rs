@@ -35,7 +35,7 @@ const ATTEMPTS_MAX: u32 = 16;
 pub struct ObjectResource {
     store: Arc<dyn ObjectStore>,
     path: Path,
-    /// The store has shown that it respects conditions.
+    /// The store needs no further test of its conditions.
     is_probed: AtomicBool,
     /// The IDs of the last writes that this value has confirmed, the newest first.
     confirmed: Mutex<Vec<u64>>,
@@ -69,7 +69,16 @@ impl ObjectResource {
         Ok(object)
     }
 
-    /// Opens an object that was created before.
+    /// Opens an object that was created before, and tests the store as `create` does. Fails if that test can't run.
+    pub async fn open_checked(store: Arc<dyn ObjectStore>, path: Path) -> Result<Self, FenceError> {
+        let object = Self::open(store, path).await?;
+        probe::fully(&object).await?;
+        object.is_probed.store(true, Ordering::Relaxed);
+        Ok(object)
+    }
+
+    /// Like `open_checked`, but tests the store only before the first write, so it suits readers. If the store denies access to the
+    /// object of that test, it warns once on stderr and writes anyway.
     pub async fn open(store: Arc<dyn ObjectStore>, path: Path) -> Result<Self, FenceError> {
         let object = Self::at(store, path);
         object.get().await?;
@@ -180,11 +189,11 @@ impl FenceStore for ObjectResource {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut Bytes) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        let mut current = self.get().await?;
         if step.change != Change::Read && !self.is_probed.load(Ordering::Relaxed) {
-            probe::quickly(self, &current.version).await?;
+            probe::if_allowed(self).await?;
             self.is_probed.store(true, Ordering::Relaxed);
         }
+        let mut current = self.get().await?;
         for _ in 0..ATTEMPTS_MAX {
             let VersionedBody { mut body, version } = current;
             let written = write(body.marks.apply(step)?, &mut body.data)?;

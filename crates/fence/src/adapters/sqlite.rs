@@ -1,21 +1,24 @@
 //! Protects data in SQLite. The high-water marks are in a table of the same database.
 //!
-//! [`SqliteMarks`] checks tokens in your own transactions. [`SqliteResource`] owns the connection and runs the transactions itself.
+//! [`SqliteResource`] owns the connection and runs the transactions itself. [`SqliteMarks`] checks tokens in your own transactions.
 //! `sqlite.sql`, next to this file, does the same for programs in other languages. SQLite has one writing transaction at a time,
 //! so tokens are accepted in the order of the commits. Don't use it on network file systems: SQLite can't rely on their locks.
 //!
-//! `sqlite/settings.rs` makes sure that commits survive a power failure.
+//! `sqlite/settings.rs` makes sure that commits survive a power failure. `sqlite/commits.rs` refuses unchecked commits.
 
+mod commits;
 mod settings;
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, Once};
 
 use palisade_core::ids::Slot;
 use palisade_core::token::Token;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior, params};
 
+use self::commits::{Commits, State};
+use super::warning::warn_once;
 use super::{FenceStore, now};
-use crate::admit::{Change, HighWaterMark, Step};
+use crate::admit::{Act, Change, HighWaterMark, Step};
 use crate::error::FenceError;
 use crate::fence::{Fence, Scope};
 
@@ -27,7 +30,8 @@ const GUARD: &str = include_str!("sqlite_guard.sql");
 /// The name of the store in errors.
 const STORE: &str = "the table palisade_marks of the SQLite database";
 
-/// The high-water marks of a database, for transactions of your own.
+/// The high-water marks of a database, for transactions of your own. Call `protect` for each connection and table, because a
+/// commit or rollback ends the check. Otherwise the first write prints a warning on stderr.
 // The private field ensures that only `create` and `open` make this value, so the marks exist.
 #[derive(Debug)]
 pub struct SqliteMarks(());
@@ -114,34 +118,57 @@ impl<'a, 'c> FenceStore<&'a Transaction<'c>> for SqliteMarks {
         step: &Step,
         mut write: impl FnMut(Option<HighWaterMark>, &mut ()) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
-        write(self.apply(transaction, step)?, &mut ())
+        let mark = self.apply(transaction, step)?;
+        if matches!(step.change, Change::Admit { act: Act::Write, .. }) {
+            warn_unless_protected(transaction);
+        }
+        write(mark, &mut ())
     }
+}
+
+fn warn_unless_protected(connection: &Connection) {
+    static WARNED: Once = Once::new();
+    if WARNED.is_completed() || connection.table_exists(Some("temp"), "palisade_admitted").unwrap_or(false) {
+        return;
+    }
+    let warning = "admit_in does not fence statements that follow a commit or rollback of its SQLite transaction; \
+                   use SqliteResource, or call protect for each connection and table";
+    warn_once(&WARNED, warning);
 }
 
 /// A connection and the high-water marks of its database. Threads that share this value take turns. While one of them writes,
 /// writers in other processes wait, at most for the busy timeout of their connection.
+///
+/// If a commit or rollback ends the transaction inside a closure, the later writes of the closure can't commit without a new check.
+/// For this, `create` and `open` replace the commit hook and the rollback hook of the connection.
 #[derive(Debug)]
 pub struct SqliteResource {
     connection: Mutex<Connection>,
     marks: SqliteMarks,
+    commits: Commits,
 }
 
 impl SqliteResource {
     /// See [`SqliteMarks::create`].
     pub fn create(connection: Connection) -> Result<Self, FenceError> {
         let marks = SqliteMarks::create(&connection)?;
-        Ok(Self { connection: Mutex::new(connection), marks })
+        Self::new(connection, marks)
     }
 
     /// See [`SqliteMarks::open`].
     pub fn open(connection: Connection) -> Result<Self, FenceError> {
         let marks = SqliteMarks::open(&connection)?;
-        Ok(Self { connection: Mutex::new(connection), marks })
+        Self::new(connection, marks)
     }
 
     /// Reads without a claim. Use it only if you don't write afterwards.
     pub fn read<R>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<R>) -> Result<R, FenceError> {
         read(&*self.connection()?).map_err(|error| failed("reading", error))
+    }
+
+    fn new(mut connection: Connection, marks: SqliteMarks) -> Result<Self, FenceError> {
+        let commits = Commits::install(&mut connection)?;
+        Ok(Self { connection: Mutex::new(connection), marks, commits })
     }
 
     fn connection(&self) -> Result<MutexGuard<'_, Connection>, FenceError> {
@@ -172,7 +199,20 @@ impl FenceStore for SqliteResource {
             .transaction_with_behavior(behavior)
             .map_err(|error| failed("starting a transaction", error))?;
         // An error drops the transaction, which rolls it back.
-        let written = write(self.marks.apply(&transaction, step)?, &mut transaction)?;
+        let mark = self.marks.apply(&transaction, step)?;
+        let (written, state) = self.commits.watch(|| write(mark, &mut transaction));
+        if state == State::Refused {
+            return Err(ended_early());
+        }
+        let written = written?;
+        match state {
+            State::Open => {}
+            // The closure has begun another transaction, which needs its own check.
+            State::Committed if !transaction.is_autocommit() => {
+                self.marks.apply(&transaction, step)?;
+            }
+            _ => return Err(ended_early()),
+        }
         transaction.commit().map_err(|error| failed("committing", error))?;
         Ok(written)
     }
@@ -187,7 +227,7 @@ impl Fence<SqliteMarks> {
 }
 
 impl Fence<SqliteResource> {
-    /// Makes each write to `table` check the token again. This fences the statements that follow a `COMMIT` inside a closure.
+    /// Makes each write to `table` check the token again. The closures of `write` are fenced without this call.
     pub fn protect(&self, table: &str) -> Result<(), FenceError> {
         protect(&*self.adapter().connection()?, self.scope(), table)
     }
@@ -196,20 +236,24 @@ impl Fence<SqliteResource> {
 fn protect(connection: &Connection, scope: &Scope, table: &str) -> Result<(), FenceError> {
     // SQLite has no parameters for the text of a trigger.
     let name = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-    let locks: Vec<String> =
-        scope.locks().map(|lock| format!("'{}'", lock.as_str().replace('\'', "''"))).collect();
-    let condition = format!("cluster = '{}' AND lock IN ({})", scope.cluster(), locks.join(", "));
+    let text = |text: &str| format!("'{}'", text.replace('\'', "''"));
+    let table_text = text(table);
+    let cluster = scope.cluster();
+    let add = |lock| {
+        format!("INSERT OR IGNORE INTO palisade_protected VALUES ({table_text}, '{cluster}', {lock});")
+    };
+    let locks: Vec<String> = scope.locks().map(|lock| add(text(lock.as_str()))).collect();
     let triggers = ["INSERT", "UPDATE", "DELETE"].map(|event| {
         format!(
             "CREATE TEMP TRIGGER IF NOT EXISTS {} BEFORE {event} ON {} BEGIN
                 SELECT RAISE(ABORT, 'palisade: this connection has no current token')
-                    WHERE NOT EXISTS (SELECT 1 FROM palisade_current WHERE {condition});
+                    WHERE NOT EXISTS (SELECT 1 FROM palisade_writable WHERE name = {table_text});
             END;",
             name(&format!("palisade {event} {table}")),
             name(table)
         )
     });
-    let sql = format!("{GUARD}{}", triggers.concat());
+    let sql = format!("{GUARD}{}{}", locks.concat(), triggers.concat());
     connection.execute_batch(&sql).map_err(|error| failed(&format!("protecting the table {table}"), error))
 }
 
@@ -251,6 +295,12 @@ fn database_of_marks(connection: &Connection) -> Result<Option<String>, FenceErr
         }
     }
     Ok(None)
+}
+
+fn ended_early() -> FenceError {
+    let reason = "the checked transaction has ended inside the closure, so later writes were rolled back; \
+                  remove COMMIT and ROLLBACK from the closure, and return its errors";
+    FenceError::storage("committing in SQLite", reason)
 }
 
 fn no_marks() -> FenceError {

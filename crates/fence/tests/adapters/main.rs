@@ -12,6 +12,7 @@ mod pages;
 mod service;
 mod sled;
 mod sqlite;
+mod sqlite_commits;
 mod sqlite_failures;
 
 use palisade_fence::conformance::Subject;

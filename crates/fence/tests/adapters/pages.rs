@@ -4,11 +4,11 @@ use palisade_core::held_lock::HeldLock;
 use palisade_core::ids::LockName;
 use palisade_fence::adapters::file::FileResource;
 use palisade_fence::adapters::sled::SledMarks;
-use palisade_fence::adapters::sqlite::SqliteMarks;
+use palisade_fence::adapters::sqlite::{SqliteMarks, SqliteResource};
 use palisade_fence::conformance::SigningCluster;
 use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
-use rusqlite::{Connection, TransactionBehavior};
+use rusqlite::Connection;
 use sled::Tree;
 use sled::transaction::{TransactionError, Transactional, abort};
 
@@ -23,25 +23,22 @@ fn scope(cluster: &SigningCluster) -> Scope {
 }
 
 // docs/fence/adapters/sqlite.md shows this.
-fn pay(
-    orders: &Fence<SqliteMarks>,
-    db: &mut Connection,
-    held: &impl HeldLock,
-    order: i64,
-) -> Result<(), FenceError> {
-    let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    orders.admit_in(&transaction, held)?; // fails if a newer holder has claimed or written
-    transaction.execute("UPDATE orders SET paid = TRUE WHERE id = ?1", [order])?;
-    transaction.commit()?;
-    Ok(())
+fn pay(orders: &Fence<SqliteResource>, held: &impl HeldLock, order: i64) -> Result<(), FenceError> {
+    // This fails if a newer holder has claimed or written.
+    orders.write(held, |transaction| {
+        transaction.execute("UPDATE orders SET paid = TRUE WHERE id = ?1", [order])?;
+        Ok(())
+    })
 }
 
 #[test]
 fn code_in_sqlite_page_works() {
     let page = include_str!("../../../../docs/fence/adapters/sqlite.md");
     let cluster = SigningCluster::new(1);
-    let mut db = Connection::open_in_memory().unwrap();
-    let orders = Fence::new(SqliteMarks::create(&db).unwrap(), scope(&cluster));
+    let folder = folder();
+    let connect = || Connection::open(folder.path().join("db")).unwrap();
+    let db = connect();
+    SqliteMarks::create(&db).unwrap();
     db.execute_batch(
         "CREATE TABLE orders (id INTEGER, paid INTEGER); INSERT INTO orders (id) VALUES (7), (8)",
     )
@@ -49,8 +46,9 @@ fn code_in_sqlite_page_works() {
     for block in page.split("```sql\n").skip(1).filter_map(|rest| rest.split("```").next()) {
         db.execute_batch(block).unwrap();
     }
-    assert!(pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN - 1), 8).unwrap_err().is_stale());
-    pay(&orders, &mut db, &cluster.exclusive(LOCK, TOKEN), 8).unwrap();
+    let orders = Fence::new(SqliteResource::open(connect()).unwrap(), scope(&cluster));
+    assert!(pay(&orders, &cluster.exclusive(LOCK, TOKEN - 1), 8).unwrap_err().is_stale());
+    pay(&orders, &cluster.exclusive(LOCK, TOKEN), 8).unwrap();
     // The SQL of the page has paid order 7, and the call above order 8.
     let paid: i64 = db.query_row("SELECT count(*) FROM orders WHERE paid", [], |row| row.get(0)).unwrap();
     assert_eq!(paid, 2);

@@ -79,10 +79,43 @@ fn store_that_ignores_conditions_changes_no_object() {
     assert_eq!((content(), block_on(proxy.list(None).count())), (before, 1));
 }
 
+/// Returns a store with this quirk, whose object was created through a good store.
+fn created_elsewhere(quirk: Quirk) -> Arc<QuirkyStore> {
+    let good = QuirkyStore::new(Quirk::ContentHashAsTag);
+    setup(Arc::clone(&good) as _);
+    QuirkyStore::in_front_of(good.objects.fork(), quirk)
+}
+
 #[test]
 fn store_that_tests_before_the_upload_is_rejected() {
     let created = block_on(ObjectResource::create(QuirkyStore::new(Quirk::TestsBeforeUpload), path()));
     assert!(matches!(created, Err(FenceError::Unfit { .. })), "{created:?}");
+    let store = created_elsewhere(Quirk::TestsBeforeUpload);
+    let written = worker(&store).append(&SigningCluster::new(1).exclusive("a", 34), "unsafe");
+    assert!(matches!(written, Err(FenceError::Unfit { .. })), "{written:?}");
+    let opened = block_on(ObjectResource::open_checked(store, path()));
+    assert!(matches!(opened, Err(FenceError::Unfit { .. })), "{opened:?}");
+}
+
+#[test]
+fn probe_that_cannot_run_has_not_passed() {
+    for quirk in [Quirk::DeniesProbes, Quirk::FailsProbes] {
+        let opened = block_on(ObjectResource::open_checked(created_elsewhere(quirk), path()));
+        assert!(matches!(opened, Err(FenceError::Storage { .. })), "{quirk:?}: {opened:?}");
+    }
+    let worker = worker(&created_elsewhere(Quirk::FailsProbes));
+    for _ in 0..2 {
+        let written = worker.append(&SigningCluster::new(1).exclusive("a", 34), "unsafe");
+        assert!(matches!(written, Err(FenceError::Storage { .. })), "{written:?}");
+    }
+    assert_eq!(count(&worker, "unsafe"), 0);
+}
+
+#[test]
+fn open_works_with_the_right_to_only_one_object() {
+    let worker = worker(&created_elsewhere(Quirk::DeniesProbes));
+    worker.append(&SigningCluster::new(1).exclusive("a", 34), "released").unwrap();
+    assert_eq!(worker.lines(), ["released"]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests the adapter for Redis with values that aren't tokens, unsafe settings, limits, lost responses and concurrent setups.
 
+use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use palisade_core::ids::{LockName, Slot};
 use palisade_fence::adapters::redis::{RedisMarks, SCRIPT};
@@ -9,7 +11,8 @@ use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use redis::{Commands, RedisResult, Value, cmd};
 
-use super::{FencedLines, connect, create_subject, new_subject, setup, shared_server, start};
+use super::{FencedLines, connect, create_subject, new_subject, setup, shared_server, start, start_with};
+use crate::server::Server;
 use crate::{LARGE_BYTES, relay};
 
 const NOT_TOKENS: [&str; 12] = [
@@ -142,6 +145,40 @@ fn error_names_the_unsafe_setting() {
     assert!(error.to_string().contains("cannot read appendfsync"), "{error}");
     let error = subject.claim(&cluster.exclusive("a", 34)).unwrap_err();
     assert!(error.to_string().contains("cannot read the settings"), "{error}");
+}
+
+/// Returns a server that is the only node of a Redis Cluster, once it serves all slots.
+fn start_cluster() -> Server {
+    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let bus = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let options = format!("--cluster-enabled yes --bind 127.0.0.1 --port {port} --cluster-port {bus}");
+    let server = start_with(options.split(' ').map(str::to_owned).collect());
+    let redis = &mut connect(&server);
+    cmd("CLUSTER").arg(&["ADDSLOTSRANGE", "0", "16383"]).exec(redis).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !cmd("CLUSTER").arg("INFO").query::<String>(redis).unwrap().contains("cluster_state:ok") {
+        assert!(Instant::now() < deadline, "the cluster did not start within a minute");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    server
+}
+
+#[test]
+fn redis_cluster_is_refused() {
+    let server = start_cluster();
+    let redis = &mut connect(&server);
+    let cluster = SigningCluster::new(1);
+    let error = RedisMarks::create_checked(redis, "marks").unwrap_err();
+    assert!(error.to_string().contains("cluster_enabled is 1"), "{error}");
+    // Programs of earlier releases keep running, until the hash gets the field `durable`.
+    let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
+    let fence = Fence::new(RedisMarks::create(redis, "marks").unwrap(), scope);
+    fence.claim_on(redis, &cluster.exclusive("a", 34)).unwrap();
+    let _: i64 = redis.hset("marks", "durable", 1).unwrap();
+    let error = fence.claim_on(redis, &cluster.exclusive("a", 41)).unwrap_err();
+    assert!(error.to_string().contains("cluster-enabled is yes"), "{error}");
+    let error = RedisMarks::open_checked(redis, "marks").unwrap_err();
+    assert!(matches!(error, FenceError::Unfit { .. }), "{error}");
 }
 
 #[test]

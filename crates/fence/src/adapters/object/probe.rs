@@ -4,14 +4,15 @@
 //! and a store that ignores a condition would overwrite it.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use futures_util::future::try_join_all;
 use object_store::path::Path;
-use object_store::{ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{Error, ObjectStoreExt, PutMode, UpdateVersion};
 
 use super::ObjectResource;
 use super::body::Body;
+use crate::adapters::warning::warn_once;
 use crate::error::FenceError;
 
 /// The writes of a race must overlap. Large ones take longer, and later rounds find their connections open.
@@ -19,11 +20,12 @@ const RACERS: u64 = 4;
 const ROUNDS: u64 = 3;
 const RACE_BYTES: usize = 64 << 10;
 
-/// Fails with `Unfit` unless the store rejects a second creation, and an update of a version that was replaced.
+/// Fails with `Unfit` unless the store rejects a second creation, an update of a version that was replaced, and all but
+/// one of several concurrent updates.
 pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
     let probe = probe_beside(object);
     let is_fit = respects_conditions(&probe).await;
-    // Without the right to delete, a small object stays behind.
+    // Without the right to delete, the object stays behind.
     let _ = probe.store.delete(&probe.path).await;
     if is_fit? {
         return Ok(());
@@ -34,16 +36,23 @@ pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
     Err(FenceError::Unfit { store: object.description(), reason })
 }
 
-/// Like `fully`, but a good store needs only one request, which it rejects: an update of an object that doesn't exist. An error
-/// counts as a rejection, because a program may have the right to write only the fenced object.
-pub(super) async fn quickly(object: &ObjectResource, version: &UpdateVersion) -> Result<(), FenceError> {
-    let probe = probe_beside(object);
-    if !probe.put(&Body::default(), PutMode::Update(version.clone())).await.unwrap_or(false) {
-        return Ok(());
+/// Like `fully`, but only warns if the store denies access. Released programs may have the right to write only the fenced object.
+pub(super) async fn if_allowed(object: &ObjectResource) -> Result<(), FenceError> {
+    static WARNED: Once = Once::new();
+    match fully(object).await {
+        Err(FenceError::Storage { source, .. })
+            if matches!(source.downcast_ref(), Some(Error::PermissionDenied { .. })) =>
+        {
+            let path = &object.path;
+            let warning = format!(
+                "could not test whether the store of {path} rejects stale writes; \
+                 allow access to {path}.probe-*, and use ObjectResource::open_checked"
+            );
+            warn_once(&WARNED, &warning);
+            Ok(())
+        }
+        result => result,
     }
-    let _ = probe.store.delete(&probe.path).await;
-    // Some stores check the condition only if the object exists, which is enough.
-    fully(object).await
 }
 
 fn probe_beside(object: &ObjectResource) -> ObjectResource {

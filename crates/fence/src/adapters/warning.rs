@@ -1,0 +1,10 @@
+//! Warns about released ways to use an adapter that keep working, but can't be made safe.
+
+use std::io::Write;
+use std::sync::Once;
+
+/// Prints the warning on stderr, unless `once` has been used before.
+pub(super) fn warn_once(once: &Once, warning: &str) {
+    // `eprintln` would panic if stderr is closed.
+    once.call_once(|| drop(writeln!(std::io::stderr(), "palisade: warning: {warning}")));
+}

@@ -142,7 +142,9 @@ print(connection.cursor().execute("SELECT mark FROM palisade_marks").fetchall() 
 
 
 def test_sqlite_fence_accepts_the_connection_of_django(cluster):
-    assert run("-c", DJANGO_WITH_SQLITE) == "True\n"
+    warning, result = run("-c", DJANGO_WITH_SQLITE).splitlines()
+    assert "fence.transaction" in warning
+    assert result == "True"
 
 
 def test_holder_outside_the_scope_is_rejected(client, name):

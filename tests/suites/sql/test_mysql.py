@@ -1,53 +1,20 @@
 """Tests mysql.sql, `MysqlFence` and their page, on MariaDB or on MySQL."""
 
-import contextlib
-import itertools
-import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-import databases
 import mysql.connector
 import pymysql
 import pytest
 from cluster import PROGRAM, Cluster
-from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, blocks, holder, released, releases_with
+from common import ADAPTERS, CLUSTER, LOCK, NEW, NOT_TOKENS, OLD, blocks, holder, releases_with
+from mysql_common import ERRORS, IS_MARIADB, client, fence, install_release, protect, run
 from releases import assert_kept
 
 from palisade_locks.fence import FenceError, MysqlFence, StaleToken
 
-fence = MysqlFence(LOCK, cluster=CLUSTER, capacity=2)
-numbers = itertools.count()
-IS_MARIADB = "PALISADE_MYSQLD" not in os.environ
-ERRORS = (pymysql.Error, mysql.connector.Error)
-
-
-@pytest.fixture(scope="session")
-def socket():
-    with databases.mysql() as socket:
-        yield socket
-
-
-@pytest.fixture
-def empty(socket):
-    """Returns a function that connects to a new database, which has only the table `orders`."""
-    name = f"test{next(numbers)}"
-    with contextlib.ExitStack() as stack:
-
-        def connect(driver=pymysql, **options):
-            db = driver.connect(**{"unix_socket": socket, "user": "root", "database": name} | options)
-            stack.callback(_close, db)
-            return db
-
-        connect.name = name
-        run(connect(database=None), f"CREATE DATABASE {name}")
-        run(
-            connect(autocommit=True),
-            "CREATE TABLE orders (id int, paid boolean, body longtext)",
-            "INSERT INTO orders (id) VALUES (7)",
-        )
-        yield connect
+pytestmark = pytest.mark.filterwarnings("ignore:palisade. found no trigger")
 
 
 @pytest.fixture(params=[pymysql, mysql.connector], ids=lambda driver: driver.__name__)
@@ -56,34 +23,10 @@ def connect(request, empty):
     return lambda **options: empty(request.param, **options)
 
 
-def _close(db):
-    with contextlib.suppress(*ERRORS):
-        db.close()
-
-
-def run(db, *statements, values=None):
-    with contextlib.closing(db.cursor()) as cursor:
-        for statement in statements:
-            cursor.execute(statement, values)
-            rows = [tuple(row) for row in cursor.fetchall()] if cursor.description else None
-    return rows
-
-
 def write(db, token, body):
     fence.admit(db, holder(token))
     run(db, "UPDATE orders SET body = %s", values=[body])
     db.commit()
-
-
-def protect(db):
-    for event in ("INSERT", "UPDATE", "DELETE"):
-        run(db, f"CREATE TRIGGER on_{event} BEFORE {event} ON orders FOR EACH ROW CALL palisade_require('{CLUSTER}', '{LOCK}')")
-
-
-def client(socket, database, text):
-    """Runs SQL with the command-line client."""
-    command = ["mariadb", "--no-defaults", "-u", "root", "-S", socket, database]
-    return subprocess.run(command, input=text, capture_output=True, text=True)
 
 
 @pytest.mark.parametrize("isolation", ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ"])
@@ -229,11 +172,17 @@ def test_timeout_of_the_page_ends_a_frozen_transaction(connect):
 
 
 def test_sql_of_the_page_works(socket, empty):
-    for text in [(ADAPTERS / "mysql.sql").read_text(), *blocks("mysql.md"), blocks("mysql.md")[0]]:
+    run(empty(), "CREATE USER job")
+    protection, claim, check = blocks("mysql.md")
+    for text in [(ADAPTERS / "mysql.sql").read_text(), protection.replace("shop.", f"{empty.name}.")]:
         result = client(socket, empty.name, text)
         assert result.returncode == 0, result.stderr
+    result = client(socket, empty.name, claim + check, user="job")
+    assert result.returncode == 0, result.stderr
+    for statement in ("TRUNCATE orders", "DROP TABLE orders", "ALTER TABLE orders DROP paid", "DROP TRIGGER orders_update"):
+        assert "denied" in client(socket, empty.name, statement, user="job").stderr
     assert run(empty(), "SELECT paid FROM orders") == [(1,)]
-    assert "PF412" in client(socket, empty.name, blocks("mysql.md")[0].replace(str(NEW), str(OLD))).stderr
+    assert "PF412" in client(socket, empty.name, check.replace(str(NEW), str(OLD))).stderr
     assert "PF428" in client(socket, empty.name, "DELETE FROM orders").stderr
 
 
@@ -300,11 +249,6 @@ def interface(db):
     columns = """SELECT concat_ws(' ', table_name, column_name, data_type) FROM information_schema.columns
         WHERE table_schema = database() AND table_name LIKE 'palisade%'"""
     return [line for (line,) in run(db, parameters) + run(db, columns)]
-
-
-def install_release(socket, connect, release):
-    installed = client(socket, connect.name, released("mysql.sql", release))
-    assert installed.returncode == 0, installed.stderr
 
 
 @pytest.mark.parametrize("release", releases_with("mysql.sql"))

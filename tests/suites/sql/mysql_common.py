@@ -1,0 +1,50 @@
+"""What the tests of MySQL and MariaDB share."""
+
+import contextlib
+import os
+import subprocess
+
+import mysql.connector
+import pymysql
+from common import CLUSTER, LOCK, holder, released
+
+from palisade_locks.fence import MysqlFence
+
+IS_MARIADB = "PALISADE_MYSQLD" not in os.environ
+ERRORS = (pymysql.Error, mysql.connector.Error)
+LEVELS = ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+fence = MysqlFence(LOCK, cluster=CLUSTER, capacity=2)
+
+
+def close(db):
+    with contextlib.suppress(*ERRORS):
+        db.close()
+
+
+def run(db, *statements, values=None):
+    with contextlib.closing(db.cursor()) as cursor:
+        for statement in statements:
+            cursor.execute(statement, values)
+            rows = [tuple(row) for row in cursor.fetchall()] if cursor.description else None
+    return rows
+
+
+def claim(db, token, slot=0):
+    fence.claim(db, holder(token, slot=slot))
+    db.commit()
+
+
+def protect(db, table="orders", lock=LOCK, events=("INSERT", "UPDATE", "DELETE")):
+    for event in events:
+        run(db, f"CREATE TRIGGER {table}_{event} BEFORE {event} ON {table} FOR EACH ROW CALL palisade_require('{CLUSTER}', '{lock}')")
+
+
+def client(socket, database, text, user="root"):
+    """Runs SQL with the command-line client."""
+    command = ["mariadb", "--no-defaults", "-u", user, "-S", socket, database]
+    return subprocess.run(command, input=text, capture_output=True, text=True)
+
+
+def install_release(socket, connect, release):
+    installed = client(socket, connect.name, released("mysql.sql", release))
+    assert installed.returncode == 0, installed.stderr

@@ -147,17 +147,22 @@ def test_check_without_triggers_warns_once(empty, check, options):
     assert ["found no trigger" in str(warning.message) for warning in caught] == [True]
     db = empty()
     call = f"CALL palisade_{check}('{CLUSTER}', '{LOCK}', 0, {OLD})"
-    assert [[code for _, code, _ in run(db, call, "SHOW WARNINGS")] for _ in range(2)] == [[30100], []]
+    expected = [[30100] if check == "share" else [], []]
+    assert [[code for _, code, _ in run(db, call, "SHOW WARNINGS")] for _ in range(2)] == expected
     protect(db)
     run(db, call, "DELETE FROM orders")
 
 
-def test_driver_that_raises_warnings_keeps_working(empty):
+@pytest.mark.parametrize("check", ["share", "admit"])
+def test_driver_that_raises_warnings_keeps_working(empty, check):
     db = empty(mysql.connector, raise_on_warnings=True)
     own = MysqlFence(LOCK, cluster=CLUSTER)
     own.create(db)
+    claim(db, OLD)
+    plain = empty(mysql.connector, raise_on_warnings=True)
+    run(plain, f"CALL palisade_admit('{CLUSTER}', '{LOCK}', 0, {OLD})", "COMMIT")
     with pytest.warns(RuntimeWarning, match="found no trigger"):
-        own.admit(db, holder(OLD))
+        getattr(own, check)(db, holder(OLD))
     assert run(db, "SELECT mark FROM palisade_marks") == [(OLD,)]
 
 

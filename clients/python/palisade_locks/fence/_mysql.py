@@ -24,6 +24,7 @@ from ._sequencer import Sequencer
 
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
+MISSING_PROCEDURE = 1305
 
 
 class MysqlFence(DatabaseFence):
@@ -72,6 +73,9 @@ class MysqlFence(DatabaseFence):
             try:
                 cursor.execute(f"CALL {procedure}(%s, %s, %s, %s)", (self._cluster, held.name, held.slot, held.token))
             except Exception as error:
+                # The procedures roll back by themselves, but a missing one can't.
+                if error.args[:1] == (MISSING_PROCEDURE,):
+                    cursor.execute("ROLLBACK")
                 if rejection := _rejection(error, held):
                     raise rejection from error
                 # Connector/Python can raise warnings, although the call has succeeded.

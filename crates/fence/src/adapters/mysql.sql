@@ -191,7 +191,7 @@ BEGIN
 END//
 
 -- Looks for open transactions with a lower token, and ends their sessions if asked to. `oldest` is the time of their first check,
--- or NULL if there are none. This runs a transaction of its own, because only READ UNCOMMITTED shows their tokens.
+-- or NULL if there are none. This runs transactions of its own, because only READ UNCOMMITTED shows their tokens.
 CREATE PROCEDURE IF NOT EXISTS palisade_find_stale(
     of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint, must_end boolean, OUT oldest datetime(6)
 )
@@ -213,8 +213,15 @@ BEGIN
         IF is_done THEN
             LEAVE each_seat;
         END IF;
+        -- The log format STATEMENT refuses FOR UPDATE under the two lower levels.
+        ROLLBACK AND NO CHAIN NO RELEASE;
+        SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;
+        START TRANSACTION;
         SELECT count(*) INTO is_unlocked FROM palisade_seats
             WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat FOR UPDATE SKIP LOCKED;
+        ROLLBACK AND NO CHAIN NO RELEASE;
+        SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+        START TRANSACTION;
         -- The connection may have got a newer token since the cursor was opened.
         SELECT count(*) INTO is_stale FROM palisade_seats
             WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat AND token < presented;
@@ -318,7 +325,7 @@ BEGIN
     -- An error alone would leave the transaction open, and the triggers would still accept the previous token of this connection.
     DECLARE EXIT HANDLER FOR SQLEXCEPTION
     BEGIN
-        SET @palisade_writer = NULL, @palisade_checked = NULL;
+        SET @palisade_writer = NULL, @palisade_checked_for = NULL;
         ROLLBACK;
         RESIGNAL;
     END;
@@ -344,7 +351,7 @@ BEGIN
             DECLARE EXIT HANDLER FOR 1568 SET is_in_transaction = TRUE;
             SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
         END;
-        CALL palisade_check_settings(NOT checked <=> @palisade_checked);
+        CALL palisade_check_settings(NOT checked <=> @palisade_checked_for);
     ELSE
         -- Without a transaction, the row lock would end before the caller writes. A savepoint survives only inside a transaction.
         BEGIN
@@ -371,9 +378,9 @@ BEGIN
     END IF;
     IF kind <> 'claim' THEN
         -- This can take the snapshot of the transaction, so it comes after the wait for the mark.
-        CALL palisade_check_settings(NOT checked <=> @palisade_checked OR @palisade_gap IS NOT NULL AND kind = 'share');
+        CALL palisade_check_settings(NOT checked <=> @palisade_checked_for OR @palisade_gap IS NOT NULL AND kind = 'share');
     END IF;
-    SET @palisade_checked = checked;
+    SET @palisade_checked_for = checked;
     IF kind = 'share' AND (@palisade_multi_primary OR @palisade_gap IS NOT NULL) THEN
         SET message = left(concat('palisade: ', coalesce(@palisade_gap,
             'a shared lock does not reach the other primaries of Galera or Group Replication; use palisade_admit')), 128);
@@ -386,7 +393,10 @@ BEGIN
         SET message = left(concat('palisade: ', coalesce(@palisade_gap,
             'found no trigger that calls palisade_require, so a stale write after an implicit commit is accepted')), 128);
         SET @palisade_warning = message;
-        SIGNAL SQLSTATE '01000' SET MYSQL_ERRNO = 30100, MESSAGE_TEXT = message;
+        -- Some drivers turn a warning into an error, which would break the programs that call palisade_admit.
+        IF kind = 'share' THEN
+            SIGNAL SQLSTATE '01000' SET MYSQL_ERRNO = 30100, MESSAGE_TEXT = message;
+        END IF;
     END IF;
 END//
 
@@ -407,10 +417,11 @@ BEGIN
     DECLARE has_shared, is_current boolean DEFAULT FALSE;
     DECLARE CONTINUE HANDLER FOR NOT FOUND BEGIN END;
     IF own IS NOT NULL AND own_seat IS NULL THEN
-        -- The connection was admitted before an upgrade, or on a server without seats.
+        -- The connection was admitted before an upgrade, or on a server without seats. With FOR UPDATE anywhere in this procedure,
+        -- MariaDB would make its shared locks exclusive too.
         SELECT min(slot) INTO slot_number FROM palisade_marks WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND writer = own;
         SELECT writer = own INTO is_current FROM palisade_marks
-            WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number FOR UPDATE;
+            WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number LOCK IN SHARE MODE;
     ELSEIF own IS NOT NULL THEN
         IF slots <> '' THEN
             SET slot_at = locate(concat(',', left(sha2(concat(cluster_bytes, '/', lock_bytes), 256), 16), ':'), slots);

@@ -123,7 +123,7 @@ def test_share_refuses_a_table_that_it_could_not_check(empty):
     name = empty.name
     run(empty(), f"CREATE USER {name}", f"GRANT SELECT, INSERT, UPDATE, CREATE, CREATE ROUTINE, EXECUTE ON {name}.* TO {name}")
     fence.create(empty(user=name))
-    run(empty(), f"CREATE DATABASE {name}_other", f"CREATE TABLE {name}_other.ledger (id int) ENGINE = MyISAM")
+    run(empty(), f"CREATE DATABASE {name}_other", f"CREATE TABLE {name}_other.ledger (id int)")
     require = f"CALL {name}.palisade_require('{CLUSTER}', '{LOCK}')"
     run(empty(database=f"{name}_other"), f"CREATE TRIGGER on_insert BEFORE INSERT ON ledger FOR EACH ROW {require}")
     db = empty()

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import pymysql
+import pymysql  # type: ignore[import-untyped]
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 SCHEMA = REPOSITORY / "crates/fence/src/adapters/mysql.sql"
@@ -121,7 +121,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=5, help="length of each run")
     arguments = parser.parse_args()
     sys.path.insert(0, str(REPOSITORY / "tests/support"))
-    import databases
+    import databases  # type: ignore[import-not-found]
 
     with databases.mysql() as socket, connect(socket, None) as db:
         set_up(db)

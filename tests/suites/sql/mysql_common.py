@@ -35,8 +35,9 @@ def claim(db, token, slot=0):
 
 
 def protect(db, table="orders", lock=LOCK, events=("INSERT", "UPDATE", "DELETE")):
+    require = f"CALL palisade_require('{CLUSTER}', '{lock}')"
     for event in events:
-        run(db, f"CREATE TRIGGER {table}_{event} BEFORE {event} ON {table} FOR EACH ROW CALL palisade_require('{CLUSTER}', '{lock}')")
+        run(db, f"CREATE TRIGGER {table}_{event} BEFORE {event} ON {table} FOR EACH ROW {require}")
 
 
 def client(socket, database, text, user="root"):

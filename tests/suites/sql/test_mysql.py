@@ -180,7 +180,8 @@ def test_sql_of_the_page_works(socket, empty):
     result = client(socket, empty.name, claim + check, user="job")
     assert result.returncode == 0, result.stderr
     for statement in ("TRUNCATE orders", "DROP TABLE orders", "ALTER TABLE orders DROP paid", "DROP TRIGGER orders_update"):
-        assert "denied" in client(socket, empty.name, statement, user="job").stderr
+        error = client(socket, empty.name, statement, user="job").stderr
+        assert "denied" in error or "do not have the SUPER privilege" in error
     assert run(empty(), "SELECT paid FROM orders") == [(1,)]
     assert "PF412" in client(socket, empty.name, check.replace(str(NEW), str(OLD))).stderr
     assert "PF428" in client(socket, empty.name, "DELETE FROM orders").stderr

@@ -38,6 +38,8 @@ pub(crate) enum Counted {
     Call,
     /// A unary keepalive, or a request for the metrics. These have their own limit, so that waiting calls can't block them.
     Keepalive,
+    /// A unary release, or a batch. These never wait for a lock, and the calls that do must not block them.
+    Release,
     /// A poll. It either waits or renews a lease, and only its body says which. So the limit is that of the connections, which
     /// waiting polls over HTTP/1.1 can't use up before those.
     Poll,

@@ -14,6 +14,7 @@ pub mod access;
 pub mod admin;
 pub mod backup;
 mod bad_argument;
+mod batch;
 pub mod common;
 pub mod error;
 pub mod floor;

@@ -19,9 +19,11 @@ use serde_json::json;
 
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
-use super::{Api, authenticate, client_of, console, kubernetes, openapi, operations, sse, unread_body};
+use super::{
+    Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse, unread_body,
+};
 use crate::coordinator::Authenticated;
-use crate::{error, metrics};
+use crate::{error, metrics, port};
 
 /// Resources may cache the public keys for this time, in seconds.
 const KEYS_MAX_AGE_S: u32 = 300;
@@ -69,7 +71,7 @@ fn health_routes(api: Api) -> Routes {
 /// Enforces the rate limit of the client's address, and requires the gRPC content type for gRPC methods.
 ///
 /// The content type protects against cross-site requests. A browser doesn't let a foreign web page send the content types of
-/// gRPC or JSON. gRPC methods require the first, and `read_body` requires the second for `POST`. So such a page can't call an
+/// gRPC or JSON. gRPC methods require the first, and `check_json` requires the second for `POST`. So such a page can't call an
 /// operation that changes anything.
 async fn check_request(State(api): State<Api>, request: Request, next: Next) -> Response {
     let content_type =
@@ -86,6 +88,9 @@ async fn check_request(State(api): State<Api>, request: Request, next: Next) -> 
         "/v1/poll" | "/palisade.v1.LockService/Poll" => {
             api.count_against(&api.poll_rates, "polls", client, 1)
         }
+        // A batch is counted once it is known whether it releases a lock.
+        "/v1/batch" | "/palisade.v1.LockService/Batch" => Ok(()),
+        _ if port::is_release(path) => api.admit(client, 1).or_else(|_| api.admit_releases(client, 1)),
         _ => api.admit(client, 1),
     };
     let admitted = admitted
@@ -144,7 +149,7 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
     let bytes;
     let input = match head.method {
         Method::GET | Method::HEAD => Input::Query(head.uri.query().unwrap_or_default()),
-        Method::POST => match read_body(&api, &head.headers, body).await {
+        Method::POST => match read_call(&api, &operation, &head.headers, body).await {
             Ok(read) => {
                 bytes = read;
                 Input::Json(&bytes)
@@ -160,17 +165,35 @@ async fn call(State(api): State<Api>, Path(operation): Path<String>, request: Re
     }
 }
 
+async fn read_call(
+    api: &Api,
+    operation: &str,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<axum::body::Bytes, v1::Error> {
+    check_json(headers)?;
+    match operation {
+        "batch" => batch::read_body(api, headers, body).await,
+        _ => input::read_body(api, headers, body).await,
+    }
+}
+
 pub(super) async fn read_body(
     api: &Api,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<axum::body::Bytes, v1::Error> {
+    check_json(headers)?;
+    input::read_body(api, headers, body).await
+}
+
+fn check_json(headers: &HeaderMap) -> Result<(), v1::Error> {
     if !input::media_type(headers).eq_ignore_ascii_case("application/json") {
         return Err(error::bad_argument(
             "the body must be JSON; send the header Content-Type: application/json",
         ));
     }
-    input::read_body(api, headers, body).await
+    Ok(())
 }
 
 /// Returns an error as a problem document (RFC 9457).

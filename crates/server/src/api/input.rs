@@ -22,14 +22,25 @@ pub(super) fn media_type(headers: &HeaderMap) -> &str {
 
 /// Reads a whole body. If its announced length is far above the limit, this fails without waiting for it.
 pub(super) async fn read_body(api: &Api, headers: &HeaderMap, body: Body) -> Result<Bytes, v1::Error> {
+    read_longer_body(api, headers, body, 0).await
+}
+
+/// Like `read_body`, but the body may exceed the limit by `extra_bytes`.
+pub(super) async fn read_longer_body(
+    api: &Api,
+    headers: &HeaderMap,
+    body: Body,
+    extra_bytes: usize,
+) -> Result<Bytes, v1::Error> {
     let max = api.coordinator.config.api_limits.body_bytes_max;
+    let allowed = max.saturating_add(extra_bytes);
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     // A client that is still sending its body can miss the response, so one that is only a little too large is read.
-    if length.is_some_and(|length| length / 2 > max as u64) {
+    if length.is_some_and(|length| length / 2 > allowed as u64) {
         return Err(error::too_large(max));
     }
-    to_bytes(body, max).await.map_err(|why| match tonic::Status::try_from_error(why.into()) {
+    to_bytes(body, allowed).await.map_err(|why| match tonic::Status::try_from_error(why.into()) {
         Ok(incomplete) => error::bad_argument(incomplete.message()),
         Err(_) => error::too_large(max),
     })

@@ -49,6 +49,7 @@ impl<'a> InternalStream<'a> {
         let permits = match limit {
             Limit::Calls => &api.calls,
             Limit::Keepalives => &api.keepalives,
+            Limit::Releases => &api.releases,
         };
         let permit = permits.try_acquire().map_err(|_| error::overloaded())?;
         let stream = api.router.open(&api.coordinator, caller.clone(), StreamKind::Unary);

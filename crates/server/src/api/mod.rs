@@ -44,6 +44,7 @@ use tokio::time::Instant;
 use tonic::service::Routes;
 
 pub(crate) use self::access::{Access, Locks};
+pub(crate) use self::batch::RELEASES_BYTES_MAX;
 pub(crate) use self::table::{Operation, WhileStalled};
 
 use crate::coordinator::Coordinator;
@@ -63,6 +64,8 @@ pub(crate) struct Api {
     calls: Arc<Semaphore>,
     /// Limits the unary keepalives in progress. They have their own limit, so that waiting calls can't block them.
     keepalives: Arc<Semaphore>,
+    /// Limits the batches and the unary releases in progress.
+    releases: Arc<Semaphore>,
     /// Limits the polls that wait for news.
     polls: Arc<Semaphore>,
     /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts
@@ -75,6 +78,8 @@ pub(crate) struct Api {
     request_rates: Arc<Rates>,
     /// Limits the polls per second from each client address. They have their own limit, so that other calls can't cost a lease.
     poll_rates: Arc<Rates>,
+    /// Limits the releases per second that exceed `request_rates`, so that other requests of the address can't block them.
+    release_rates: Arc<Rates>,
     /// Limits the `report_rejections` requests per second from each client address.
     report_rates: Arc<Rates>,
 }
@@ -87,11 +92,13 @@ impl Api {
             router,
             calls: Arc::new(Semaphore::new(limits.calls_max)),
             keepalives: Arc::new(Semaphore::new(limits.calls_max)),
+            releases: Arc::new(Semaphore::new(limits.calls_max)),
             polls: Arc::new(Semaphore::new(limits.connections_max)),
             survey: Arc::default(),
             last_catch_up: Arc::default(),
             request_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
             poll_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
+            release_rates: Arc::new(Rates::new(limits.client_requests_per_second)),
             report_rates: Arc::new(Rates::new(limits.reports_per_second)),
         }
     }
@@ -132,6 +139,11 @@ impl Api {
     /// Counts `count` requests against the rate limit of a client address. Above the limit, the error says when to retry.
     fn admit(&self, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {
         self.count_against(&self.request_rates, "requests", client, count)
+    }
+
+    /// Counts releases that `admit` has refused.
+    fn admit_releases(&self, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {
+        self.count_against(&self.release_rates, "requests", client, count)
     }
 
     fn admit_reports(&self, client: Option<IpAddr>, count: usize) -> Result<(), v1::Error> {

@@ -39,7 +39,8 @@ impl Schemas {
     pub(super) fn method_comment(&self, request: &str) -> Option<String> {
         self.files.iter().find_map(|file| {
             let mut methods = (0..).zip(&file.service.first()?.method);
-            let (at, _) = methods.find(|(_, method)| last_part(method.input_type()) == request)?;
+            let (at, _) =
+                methods.find(|(_, method)| last_part(method.input_type()) == schema_name(request))?;
             comment(file, &[SERVICES, 0, MEMBERS, at])
         })
     }
@@ -47,7 +48,7 @@ impl Schemas {
     /// Returns a reference to the schema of a message, and adds that schema to `used`.
     pub(super) fn reference(&mut self, message: &str, direction: Direction) -> Value {
         let is_shared = direction == Direction::Request && !message.ends_with("Request");
-        let name = if is_shared { format!("{message}Input") } else { message.to_owned() };
+        let name = schema_name(message).to_owned() + if is_shared { "Input" } else { "" };
         if !self.used.contains_key(&name) {
             self.used.insert(name.clone(), Value::Null);
             let schema = self.message(message, direction);
@@ -152,6 +153,11 @@ impl Schemas {
             Some((file, at, message))
         })
     }
+}
+
+/// A message that only HTTP takes has the name of its counterpart in gRPC.
+fn schema_name(message: &str) -> &str {
+    message.strip_prefix("Http").unwrap_or(message)
 }
 
 fn last_part(path: &str) -> &str {

@@ -38,7 +38,8 @@ use super::authenticate::{authenticated, grpc_caller};
 use super::http::json;
 use super::input::Input;
 use super::table::{
-    HttpOperation, LeaderRequest, Limit, Load, Operation, WhileStalled, leader_request, operations, reply,
+    HttpOperation, LeaderRequest, Limit, Load, Operation, WhileStalled, json_request, leader_request,
+    operations, reply,
 };
 use super::{Api, batch, poll, simple, stream};
 use crate::coordinator::Call;
@@ -68,11 +69,11 @@ operations! {
             run: call.poll(m),
         }
         close_session: CloseSession(call, m: CloseSessionRequest) -> CloseSessionResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
             run: call.close_session(m, reply!(Reply::SessionClosed | Reply::Done => CloseSession(CloseSessionResponse {}))),
         }
         unlock: Unlock(call, m: UnlockRequest) -> UnlockResponse {
-            access: Anyone, load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Anyone, load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
             run: call.retire_key(&m.key, reply!(Reply::SessionClosed => Unlock(UnlockResponse {}))),
         }
         acquire: Acquire(call, m: AcquireRequest) -> Grant {
@@ -80,11 +81,11 @@ operations! {
             run: call.acquire(m),
         }
         release: Release(call, m: ReleaseRequest) -> ReleaseResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
             run: call.session_command(lock::release(call.session, m).map(Command::Release), convert::session::reply),
         }
         cancel: Cancel(call, m: CancelRequest) -> CancelResponse {
-            access: Session(&m.key), load: WorkUnderWay, limit: Calls, stalled: Refused, large_read: false,
+            access: Session(&m.key), load: WorkUnderWay, limit: Releases, stalled: Refused, large_read: false,
             run: call.session_command(lock::cancel(call.session, m).map(Command::Cancel), convert::session::reply),
         }
         set_metadata: SetMetadata(call, m: SetMetadataRequest) -> SetMetadataResponse {
@@ -245,7 +246,7 @@ operations! {
             access: Session(&m.key), run: simple::renew(api, caller, m),
         }
         // The leader checks the rights for each request in the batch.
-        batch(api, caller, m: BatchRequest) -> BatchResponse {
+        batch(api, caller, m: BatchRequest | HttpBatchRequest) -> BatchResponse {
             access: Session(&m.key), run: batch::batch(api, caller, m),
         }
         poll(api, caller, m: PollRequest) -> PollResponse {

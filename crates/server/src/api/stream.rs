@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, Streaming};
 
 use super::Api;
+use super::table::{Limit, Operation};
 use crate::coordinator::Authenticated;
 use crate::error;
 use crate::stream::{EdgeStream, Frames, StreamKind};
@@ -83,7 +84,9 @@ async fn read(
 }
 
 /// Passes a frame on towards the leader. If the client has exceeded its rate limit, the requests in the frame are refused
-/// instead. `report_rejections` requests have an additional limit. If only that one is exceeded, the other requests still pass.
+/// instead, except for releases.
+///
+/// `report_rejections` requests have an additional limit. If only that one is exceeded, the other requests still pass.
 async fn handle(
     api: &Api,
     client: Option<IpAddr>,
@@ -91,7 +94,12 @@ async fn handle(
     mut frame: v1::ClientFrame,
 ) -> Result<(), Status> {
     if let Err(error) = api.admit(client, frame.requests.len()) {
-        return stream.frame_refused(frame, &error).await;
+        let releases = frame.requests.iter().filter(|request| is_release(request)).count();
+        if releases == 0 || api.admit_releases(client, releases).is_err() {
+            return stream.frame_refused(frame, &error).await;
+        }
+        let requests = frame.requests.extract_if(.., |request| !is_release(request)).collect();
+        stream.frame_refused(v1::ClientFrame { requests, ..v1::ClientFrame::default() }, &error).await?;
     }
     let is_report = |request: &v1::Request| matches!(request.op, Some(Op::ReportRejections(_)));
     let reports = frame.requests.iter().filter(|request| is_report(request)).count();
@@ -104,4 +112,8 @@ async fn handle(
         stream.frame_refused(refused, &error).await?;
     }
     stream.frame(frame).await
+}
+
+fn is_release(request: &v1::Request) -> bool {
+    request.op.as_ref().is_some_and(|op| Operation::of(op).limit == Limit::Releases)
 }

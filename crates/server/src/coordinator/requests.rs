@@ -5,8 +5,10 @@
 
 use std::sync::Arc;
 
-use palisade_core::command::{CloseSession, ClusterVersion, Command, OpenSession, RetireKey};
-use palisade_core::ids::{Principal, SessionId};
+use palisade_core::command::{
+    Acquire, CloseSession, ClusterVersion, Command, HoldOptions, OpenSession, RetireKey, Wait,
+};
+use palisade_core::ids::{Principal, RequestNumber, SessionId};
 use palisade_core::reply::{Refusal, Reply};
 use palisade_host::Moment;
 use palisade_proto::convert::{self, BadArgument};
@@ -178,12 +180,30 @@ impl Call<'_> {
     }
 
     pub(crate) fn acquire(&self, request: &v1::AcquireRequest) -> Option<Proposal> {
+        if request.locks.is_empty() && request.first_incomplete > 0 {
+            return self.forget_results(RequestNumber(request.first_incomplete));
+        }
         if let Err(error) = self.count_slots(request) {
             return self.fail(error);
         }
         let lock_delay = self.coordinator.replica.read(|table| table.header().limits.lock_delay_default);
         let command = convert::lock::acquire(self.session, request, lock_delay).map(Command::Acquire);
         self.propose_for_session(command, convert::session::reply, request.want_sequencer)
+    }
+
+    /// Makes the session forget the results before `first_incomplete`. Only an `Acquire` command can do that. One without locks
+    /// needs no right and no room, and the lock table refuses it with `BAD_ARGUMENT` after it has forgotten the results.
+    fn forget_results(&self, first_incomplete: RequestNumber) -> Option<Proposal> {
+        let empty = Acquire {
+            session: self.session,
+            number: None,
+            first_incomplete,
+            parts: Vec::new(),
+            wait: Wait::Try,
+            task: None,
+            options: HoldOptions::default(),
+        };
+        self.session_command(Ok(Command::Acquire(empty)), convert::session::reply)
     }
 
     /// Proposes a command that needs no session.

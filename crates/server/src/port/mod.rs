@@ -108,7 +108,17 @@ fn classify(path: &str) -> Counted {
         "/metrics" => Counted::Keepalive,
         // Requests for Kubernetes' Leases never wait for a lock, and most of them are renewals.
         _ if path.starts_with("/apis/") => Counted::Keepalive,
+        "Batch" | "/v1/batch" => Counted::Release,
+        _ if is_release(path) => Counted::Release,
         _ => Counted::Call,
+    }
+}
+
+/// Returns whether a call with this path only ends holds or waits.
+pub(crate) fn is_release(path: &str) -> bool {
+    match path.strip_prefix("/palisade.v1.LockService/") {
+        Some(method) => matches!(method, "Release" | "Cancel" | "Unlock" | "CloseSession"),
+        None => matches!(path, "/v1/release" | "/v1/cancel" | "/v1/unlock" | "/v1/close_session"),
     }
 }
 
@@ -137,9 +147,11 @@ pub(crate) fn admit(
             share.take(Counted::Watch, max).ok_or_else(|| error::watches_full(share.part_of(max)))?
         }
         Counted::Poll => take(Counted::Poll, config.api_limits.connections_max, "polls")?,
-        counted @ (Counted::Call | Counted::Keepalive | Counted::Connection | Counted::List) => {
-            take(counted, config.api_limits.calls_max, "calls")?
-        }
+        counted @ (Counted::Call
+        | Counted::Keepalive
+        | Counted::Release
+        | Counted::Connection
+        | Counted::List) => take(counted, config.api_limits.calls_max, "calls")?,
     };
     exchange.set_permit(permit);
     Ok(())

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::exchange::{Charge, Exchange};
 use super::items::{self, Shape};
+use crate::api::RELEASES_BYTES_MAX;
 use crate::config::ApiLimits;
 use crate::shares::Counted;
 
@@ -25,11 +26,15 @@ pub(super) fn limit(request: Request, exchange: &Arc<Exchange>, limits: &ApiLimi
     let path = request.uri().path();
     let is_grpc = path.starts_with("/palisade.") || path.starts_with("/grpc.");
     let is_stream = exchange.counted == Counted::Stream || path.starts_with("/grpc.reflection.");
+    let mut limits = *limits;
+    if path == "/v1/batch" {
+        limits.body_bytes_max = limits.body_bytes_max.saturating_add(RELEASES_BYTES_MAX);
+    }
     request.map(|body| {
         let reader = Reader {
             chunks: body.into_data_stream(),
             exchange: exchange.clone(),
-            limits: *limits,
+            limits,
             deadline: (!is_stream).then(|| Instant::now() + BODY_TIMEOUT),
             unread: Bytes::new(),
         };

@@ -131,7 +131,7 @@ impl Router {
         kind: StreamKind,
     ) -> Arc<EdgeStream> {
         let current = self.current.read();
-        let window = coordinator.config.api_limits.stream_requests_max;
+        let window = super::window(&coordinator.config.api_limits);
         let share = coordinator.shares.of(Some(&caller.principal));
         let stream = Arc::new(EdgeStream {
             id: self.next_stream.fetch_add(1, Ordering::Relaxed),

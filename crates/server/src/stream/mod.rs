@@ -11,3 +11,9 @@ mod queue;
 pub(crate) use edge::{EdgeStream, Route, Router};
 pub(crate) use kind::StreamKind;
 pub(crate) use queue::{ClientQueue, Deliver, FRAME_BYTES, Frames, LARGE_BYTES, refuse_without_room};
+
+/// Returns how many requests a client may send before it waits for a response. They may all be in one frame, so a client that
+/// keeps to this number breaks neither limit.
+pub(crate) fn window(limits: &crate::config::ApiLimits) -> u32 {
+    limits.stream_requests_max.min(u32::try_from(limits.frame_requests_max).unwrap_or(u32::MAX))
+}

@@ -1,0 +1,82 @@
+//! Checks a batch, and converts it to requests for the leader.
+
+use std::mem::take;
+
+use palisade_proto::convert;
+use palisade_proto::v1::{self, request::Op};
+
+use crate::error;
+
+/// Maximum number of requests in one call. Each grant is signed while later log entries wait.
+pub(super) const REQUESTS_MAX: usize = 1_024;
+
+/// A batch that has arrived over HTTP or gRPC.
+pub(in crate::api) type Batch = v1::HttpBatchRequest;
+
+/// Returns the numbers of all requests.
+fn numbers(batch: &Batch) -> impl Iterator<Item = u64> {
+    let releases = batch.release.iter().map(|release| release.number);
+    let starts = batch.start.iter().map(|start| start.number);
+    releases.chain(starts).chain(batch.acquire.iter().map(|acquire| acquire.number))
+}
+
+pub(super) fn count(batch: &Batch) -> usize {
+    numbers(batch).count()
+}
+
+pub(super) fn check(batch: &Batch) -> Result<(), v1::Error> {
+    convert::session::check_key(&batch.key)?;
+    let count = count(batch);
+    if count > REQUESTS_MAX {
+        let text = format!("a batch can have at most {REQUESTS_MAX} requests, but this one has {count}");
+        return Err(error::bad_argument(text));
+    }
+    if numbers(batch).any(|number| number == 0) {
+        return Err(error::bad_argument("each request in a batch needs a `number`, which starts with 1"));
+    }
+    Ok(())
+}
+
+/// Returns the requests in the order in which they are applied, and removes the acquire requests from the batch.
+pub(super) fn take_operations(batch: &mut Batch) -> Vec<Op> {
+    let acquires = take(&mut batch.acquire);
+    let key = || batch.key.clone();
+    let releases = batch.release.iter().map(|&v1::BatchRelease { number, token }| match token {
+        0 => Op::Cancel(v1::CancelRequest { key: key(), number }),
+        _ => Op::Release(v1::ReleaseRequest { key: key(), number, token, ..Default::default() }),
+    });
+    // The first progress report starts the maximum hold time. It has a fixed number, so a repeated one has no effect.
+    let starts = batch.start.iter().map(|&v1::BatchStart { number, token }| {
+        Op::ReportProgress(v1::ReportProgressRequest { key: key(), number, token, report: 1 })
+    });
+    let acquires = acquires.into_iter().map(|acquire| acquire_operation(batch, acquire));
+    let close = batch.close.then(|| Op::Unlock(v1::UnlockRequest { key: key() }));
+    releases.chain(starts).chain(acquires).chain(close).collect()
+}
+
+fn acquire_operation(batch: &Batch, acquire: v1::HttpBatchAcquire) -> Op {
+    let v1::HttpBatchAcquire { number, lock, wait, lock_delay_ms, capacity, mode, metadata, hold_max_ms } =
+        acquire;
+    Op::Acquire(v1::AcquireRequest {
+        key: batch.key.clone(),
+        number,
+        first_incomplete: batch.first_incomplete,
+        locks: vec![v1::LockPart { lock, mode, capacity, lock_delay_ms, ..Default::default() }],
+        wait,
+        want_sequencer: true,
+        metadata,
+        hold_max_ms,
+        ..Default::default()
+    })
+}
+
+/// Returns `None` for the request that closes the session.
+pub(super) fn number_of(operation: &Op) -> Option<u64> {
+    match operation {
+        Op::Acquire(request) => Some(request.number),
+        Op::Release(request) => Some(request.number),
+        Op::Cancel(request) => Some(request.number),
+        Op::ReportProgress(request) => Some(request.number),
+        _ => None,
+    }
+}

@@ -54,6 +54,7 @@ class Actor:
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
         self.process = subprocess.Popen(command, env=environment, **pipes)
         self._calls, self._numbers = {}, itertools.count(1)
+        self._sending = threading.Lock()
         threading.Thread(target=self._read, daemon=True).start()
         self._connected = self._send("connect", context=str(context), ttl_ms=int(ttl * 1000))
 
@@ -74,6 +75,12 @@ class Actor:
         call = self.lock(name, **options)
         call.result()
         return call
+
+    def once(self, name, key, **options):
+        return self.send("once", name=name, key=key, **options)
+
+    def finish(self, job, **options):
+        return self.send("finish", lock=job.number, **options)
 
     def check(self, held):
         return self.send("check", lock=held.number)
@@ -105,7 +112,8 @@ class Actor:
     def _send(self, do, **fields):
         call = Call(next(self._numbers))
         self._calls[call.number] = call
-        print(json.dumps({"id": call.number, "do": do, **fields}), file=self.process.stdin, flush=True)
+        with self._sending:
+            print(json.dumps({"id": call.number, "do": do, **fields}), file=self.process.stdin, flush=True)
         return call
 
     def _read(self):

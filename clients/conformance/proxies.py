@@ -16,8 +16,10 @@ from scenario import LONG_TTL, MEDIUM_TTL, Skipped, scenario
 class Proxy(ThreadingHTTPServer):
     """Passes plain HTTP on to the cluster, as root. `refusal(connection)` can return a status and a body to send instead."""
 
-    def __init__(self, cluster):
-        super().__init__(("127.0.0.1", 0), Handler)
+    request_queue_size = 128
+
+    def __init__(self, cluster, handler=None):
+        super().__init__(("127.0.0.1", 0), handler or Handler)
         self.cluster, self.connections, self.refusal = cluster, set(), lambda connection: None
         # Fields that the proxy replaces in each response.
         self.changes = {}
@@ -26,14 +28,24 @@ class Proxy(ThreadingHTTPServer):
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def do_POST(self):
         self.server.connections.add(self)
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.fields = fields
         if not (answer := self.server.refusal(self)):
-            status, document = self.server.cluster.request(0, self.path, fields)
-            answer = status, json.dumps(document | self.server.changes)
+            answer = self.forward(fields)
+        self.respond(answer)
+
+    def forward(self, fields, failed=()):
+        """Returns the status and the body of the cluster's response. `failed` are more failures of single requests."""
+        status, document = self.server.cluster.request(0, self.path, fields)
+        if failed and status == 200:
+            document["failed"] += failed
+        return status, json.dumps(document | self.server.changes)
+
+    def respond(self, answer):
         with contextlib.suppress(OSError):
             self.send_response(answer[0])
             self.send_header("Content-Length", str(len(answer[1].encode())))
@@ -44,8 +56,8 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-def actor_behind_a_proxy(test, ttl=MEDIUM_TTL):
-    proxy = test.enter_context(Proxy(test.cluster))
+def actor_behind_a_proxy(test, ttl=MEDIUM_TTL, handler=None):
+    proxy = test.enter_context(Proxy(test.cluster, handler))
     test.callback(proxy.shutdown)
     plain = {"authority": None, "server_name": None, "token": None}
     actor = test.actor(test.cluster.write_context(endpoints=[f"127.0.0.1:{proxy.server_port}"], **plain), ttl)

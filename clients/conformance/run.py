@@ -19,6 +19,9 @@ import security  # noqa: F401
 import inputs  # noqa: F401
 import proxies  # noqa: F401
 import many_locks  # noqa: F401
+import jobs  # noqa: F401
+import releases  # noqa: F401
+import random_use  # noqa: F401
 from cluster import Cluster
 from scenario import SCENARIOS, Skipped, Test
 

@@ -7,12 +7,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use palisade_client::{
-    AcquireError, CallError, Client, ClientConfig, ConfigError, EndReason, LockGuard, LockName, LostReason,
-    ReleaseError,
+    AcquireBuilder, AcquireError, CallError, Client, ClientConfig, ConfigError, EndReason, HoldError,
+    LockGuard, LockName, LostReason, OnceError, RecordError, ReleaseError, Run,
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
 
 /// One line of the input. Each kind of call uses only some of the fields.
 #[derive(Default, Deserialize)]
@@ -29,9 +30,13 @@ struct Call {
     shared: bool,
     metadata: String,
     lock_delay_ms: Option<u64>,
-    /// For `check` and `unlock`: the ID of the `lock` call that acquired the lock.
+    hold_max_ms: Option<u64>,
+    key: String,
+    /// For `finish`: whether the job returns an error.
+    fail: bool,
+    /// For `check`, `unlock` and `finish`: the ID of the call that acquired the lock.
     lock: u64,
-    /// For `cancel`: the ID of the `lock` call to cancel.
+    /// For `cancel`: the ID of the call to cancel.
     of: u64,
 }
 
@@ -43,13 +48,20 @@ struct Actor {
     client: OnceLock<Client>,
     /// The held locks, by the ID of their `lock` call.
     guards: Mutex<HashMap<u64, LockGuard>>,
+    /// The running jobs, by the ID of their `once` call.
+    jobs: Mutex<HashMap<u64, mpsc::Sender<ToJob>>>,
 }
+
+/// A `check` or `finish` call for a job, and the channel for its answer.
+type ToJob = (Call, oneshot::Sender<Answer>);
 
 impl Actor {
     async fn run(self: Arc<Self>, call: Call) -> Answer {
         match call.r#do.as_str() {
             "connect" => self.connect(&call),
             "lock" => self.lock(&call).await,
+            "once" => self.once(call).await,
+            "check" | "finish" if self.jobs.lock().contains_key(&call.lock) => self.ask_job(call).await,
             "check" => self.check(&call),
             "unlock" => self.unlock(&call).await,
             "holder" => self.holder(&call).await,
@@ -77,7 +89,7 @@ impl Actor {
         Ok(json!({ "ok": true, "grpc": true }))
     }
 
-    async fn lock(&self, call: &Call) -> Answer {
+    fn request(&self, call: &Call) -> AcquireBuilder {
         let mut request = self.client().lock(&call.name).capacity(call.capacity.unwrap_or(1));
         if let Some(timeout) = call.timeout_ms {
             request = request.timeout(Duration::from_millis(timeout));
@@ -85,28 +97,50 @@ impl Actor {
         if let Some(delay) = call.lock_delay_ms {
             request = request.lock_delay(Duration::from_millis(delay));
         }
+        if let Some(limit) = call.hold_max_ms {
+            request = request.hold_max(Duration::from_millis(limit));
+        }
         if call.shared {
             request = request.shared();
         }
-        let guard = request.metadata(&call.metadata).with_sequencer().await.map_err(not_acquired)?;
+        request.metadata(&call.metadata)
+    }
+
+    async fn lock(&self, call: &Call) -> Answer {
+        let guard = self.request(call).with_sequencer().await.map_err(not_acquired)?;
         let sequencer = guard.sequencer().await.map_err(call_failed)?;
-        let (id, lost) = (call.id, guard.lost());
-        tokio::spawn(async move {
-            if lost.await != LostReason::Ended(EndReason::Released) {
-                println!("{}", json!({ "event": "lost", "lock": id }));
-            }
-        });
+        let id = call.id;
+        report_loss(id, &guard);
         let answer =
             json!({ "ok": true, "token": guard.token().get(), "slot": guard.slot(), "sequencer": sequencer });
         self.guards.lock().insert(id, guard);
         Ok(answer)
     }
 
+    /// Answers when the job starts, or when `once` returns without it.
+    async fn once(&self, call: Call) -> Answer {
+        let (started, mut start) = mpsc::channel(1);
+        let (to_job, calls) = mpsc::channel(1);
+        let job = tokio::spawn(run_once(self.request(&call), call.id, call.key, started, calls));
+        let cancel = AbortOnDrop(job.abort_handle());
+        let answer =
+            start.recv().await.unwrap_or_else(|| Err(failure("INTERNAL", "the job has panicked")))?;
+        std::mem::forget(cancel);
+        self.jobs.lock().insert(call.id, to_job);
+        Ok(answer)
+    }
+
+    async fn ask_job(&self, call: Call) -> Answer {
+        let job = self.jobs.lock()[&call.lock].clone();
+        let (reply, answer) = oneshot::channel();
+        let _ = job.send((call, reply)).await;
+        answer.await.unwrap_or_else(|_| Err(failure("lost", "the job has ended")))
+    }
+
     fn check(&self, call: &Call) -> Answer {
         let guards = self.guards.lock();
         let guard = guards.get(&call.lock).ok_or_else(|| failure("lost", "the lock was released"))?;
-        guard.ensure_held().map_err(|error| failure("lost", error))?;
-        Ok(json!({ "ok": true }))
+        check(guard)
     }
 
     async fn unlock(&self, call: &Call) -> Answer {
@@ -127,6 +161,74 @@ impl Actor {
             leader.map(|it| json!({ "token": it.token.get(), "client": it.client, "metadata": it.value }));
         Ok(json!({ "ok": true, "holder": holder }))
     }
+}
+
+/// Cancels a call of `once` if the task that waits for its start is aborted.
+struct AbortOnDrop(tokio::task::AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+async fn run_once(
+    request: AcquireBuilder,
+    id: u64,
+    key: String,
+    started: mpsc::Sender<Answer>,
+    mut calls: mpsc::Receiver<ToJob>,
+) {
+    let mut finish = None;
+    let job = async |run: &Run| {
+        report_loss(id, run);
+        let token = run.token().get();
+        let answer =
+            json!({ "ok": true, "ran": true, "token": token, "idempotency_key": run.idempotency_key() });
+        let _ = started.try_send(Ok(answer));
+        while let Some((call, reply)) = calls.recv().await {
+            if call.r#do == "finish" {
+                finish = Some(reply);
+                return if call.fail { Err("the job has failed") } else { Ok(()) };
+            }
+            let _ = reply.send(check(run));
+        }
+        Err("the job was canceled")
+    };
+    let result = request.once(&key, job).await;
+    let answer = result.map(|ran| json!({ "ok": true, "ran": ran.is_some() })).map_err(once_failed);
+    match finish {
+        Some(reply) => drop(reply.send(answer)),
+        None => drop(started.try_send(answer)),
+    }
+}
+
+fn once_failed(error: OnceError<&str>) -> Value {
+    let name = match &error {
+        OnceError::NotAcquired(error) => return not_acquired(error.clone()),
+        OnceError::NotStarted(reason) | OnceError::NotRecorded(reason) => match reason {
+            RecordError::OtherCheckpoint(_) => "BAD_ARGUMENT",
+            RecordError::NotSaved(HoldError::Refused { name, .. }) => name,
+            RecordError::NotSaved(HoldError::Unavailable { .. } | HoldError::ClientClosed) => "UNAVAILABLE",
+            _ => "lost",
+        },
+        _ => "failed",
+    };
+    failure(name, &error)
+}
+
+fn check(guard: &LockGuard) -> Answer {
+    guard.ensure_held().map_err(|error| failure("lost", error))?;
+    Ok(json!({ "ok": true }))
+}
+
+fn report_loss(id: u64, guard: &LockGuard) {
+    let lost = guard.lost();
+    tokio::spawn(async move {
+        if lost.await != LostReason::Ended(EndReason::Released) {
+            println!("{}", json!({ "event": "lost", "lock": id }));
+        }
+    });
 }
 
 fn failure(name: &str, message: impl Display) -> Value {

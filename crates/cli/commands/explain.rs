@@ -6,6 +6,7 @@ use palisade_proto::convert::error::Row;
 use serde_json::{Value, json};
 
 use super::Failure;
+use super::client_errors::{self, ClientError};
 use super::columns::{self, with_prose};
 use crate::args::Globals;
 use crate::exit::{self, Exit};
@@ -29,11 +30,22 @@ pub(crate) struct ExplainArgs {
 pub(crate) fn run(globals: &Globals, arguments: &ExplainArgs) -> Result<Exit, Failure> {
     let Some(code) = &arguments.code else {
         let rows: Vec<Row> = ErrorName::ALL.map(ErrorName::row).into();
-        Output::new(globals).report(SCHEMA, |_| list(&rows), || document(&rows, None))?;
+        let of_clients: Vec<ClientError> = client_errors::all().collect();
+        let to_text = |_| format!("{}\n\n{}", list(&rows), client_list(&of_clients));
+        Output::new(globals).report(SCHEMA, to_text, || with_client_errors(&rows, &of_clients))?;
         return Ok(Exit::OK);
     };
     if let Ok(number) = code.parse::<u8>() {
         return explain_exit_code(globals, number);
+    }
+    if let Some(error) = client_errors::all().find(|error| error.name.eq_ignore_ascii_case(code)) {
+        let text = format!(
+            "{}   reported by a client library\n\n{}",
+            error.name,
+            explanation(error.meaning, error.advice)
+        );
+        Output::new(globals).report(SCHEMA, |_| text, || with_client_errors(&[], &[error]))?;
+        return Ok(Exit::OK);
     }
     let Some(row) = ErrorName::parse(&code.to_ascii_uppercase()).map(ErrorName::row) else {
         let unknown = anyhow::anyhow!("there is no error {code:?}. List all names with: palisade explain");
@@ -70,15 +82,30 @@ fn list(rows: &[Row]) -> String {
 
 /// Returns the explanation of one error: its status codes, its meaning and what to do.
 fn details(row: &Row) -> String {
-    format!(
-        "{}   gRPC {:?}, HTTP {}, exit code {}\n\n{}\n{}",
-        row.name,
-        row.code,
-        row.http,
-        row.exit,
-        columns::sentence(plain(row.meaning)),
-        columns::sentence(format!("What to do: {}", plain(row.advice)))
+    let Row { name, code, http, exit, meaning, advice } = row;
+    format!("{name}   gRPC {code:?}, HTTP {http}, exit code {exit}\n\n{}", explanation(meaning, advice))
+}
+
+fn explanation(meaning: &str, advice: &str) -> String {
+    let advice = columns::sentence(format!("What to do: {}", plain(advice)));
+    format!("{}\n{advice}", columns::sentence(plain(meaning)))
+}
+
+fn client_list(errors: &[ClientError]) -> String {
+    with_prose(
+        ["CLIENT ERROR", "MEANING"],
+        errors.iter().map(|error| [error.name.to_owned(), plain(error.meaning)]),
     )
+}
+
+/// The errors of clients have no status codes, so they are in a list of their own.
+fn with_client_errors(rows: &[Row], errors: &[ClientError]) -> Value {
+    let errors = errors.iter().map(
+        |error| json!({ "name": error.name, "meaning": plain(error.meaning), "advice": plain(error.advice) }),
+    );
+    let mut document = document(rows, None);
+    document["client_errors"] = errors.collect();
+    document
 }
 
 /// Removes the Markdown of bold text. Backticks stay, because they separate commands and names from the text.

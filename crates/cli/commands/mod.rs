@@ -11,6 +11,7 @@ mod backup_parser;
 mod backup_queries;
 pub(crate) mod bench;
 pub(crate) mod check;
+mod client_errors;
 mod columns;
 pub(crate) mod completions;
 pub(crate) mod config;

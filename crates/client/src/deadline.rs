@@ -98,6 +98,13 @@ impl HoldDeadlines {
         self.last_report.fetch_max(sent.as_nanos(), Ordering::AcqRel);
     }
 
+    /// Returns the end of the maximum hold time. `None` if there is none, or if no report has a response yet.
+    pub(crate) fn hold_end(&self) -> Option<Moment> {
+        let limit = self.hold_max?;
+        let first = self.first_report.load(Ordering::Acquire);
+        (first != NEVER).then(|| Moment::from_nanos(first) + limit)
+    }
+
     /// Returns the time until the next deadline, and 0 after it. `None` if there is no deadline, or if no report has a response
     /// yet.
     pub(crate) fn remaining(&self, now: Moment) -> Option<Duration> {
@@ -106,9 +113,8 @@ impl HoldDeadlines {
             return None;
         }
         let last = self.last_report.load(Ordering::Acquire);
-        let hold_end = self.hold_max.map(|limit| Moment::from_nanos(first) + limit);
         let progress_due = self.progress_timeout.map(|interval| Moment::from_nanos(last) + interval);
-        let next = hold_end.into_iter().chain(progress_due).min()?;
+        let next = self.hold_end().into_iter().chain(progress_due).min()?;
         Some(next.since(now))
     }
 }

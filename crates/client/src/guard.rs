@@ -128,16 +128,16 @@ impl LockGuard {
         self.check().map_err(|reason| {
             let session = &self.held.acquisition.session;
             let pause = session.client.pauses.during_lease(session.shared.deadline(), session.shared.now());
-            LockLost { reason, pause }
+            LockLost { reason, pause, is_overdue: self.held.acquisition.is_overdue() }
         })
     }
 
     /// Waits until the lock is lost or released, and returns the reason.
     ///
-    /// A lock from [`Client::lock`](crate::Client::lock) is lost as soon as its local lease ends. A lock of a `Session` that
-    /// you opened yourself only gets the state `Suspended` then. So does any lock whose maximum hold time or progress timeout
-    /// has passed. For a suspended lock, this future continues to wait until the client learns that the hold has ended. To
-    /// stop your work in time, use [`LockGuard::suspended`].
+    /// A lock from [`Client::lock`](crate::Client::lock) is lost as soon as its local lease or its maximum hold time ends. A lock
+    /// of a `Session` that you opened yourself only gets the state `Suspended` then. So does any lock whose progress timeout has
+    /// passed. For a suspended lock, this future continues to wait until the client learns that the hold has ended. To stop your
+    /// work in time, use [`LockGuard::suspended`].
     pub fn lost(&self) -> impl Future<Output = LostReason> + Send + 'static {
         let held = self.held.clone();
         async move { held.until(HeldPart::reason).await }
@@ -165,7 +165,14 @@ impl LockGuard {
     /// Waits until another client is waiting for the lock.
     pub fn contended(&self) -> impl Future<Output = ()> + Send + 'static {
         let held = self.held.clone();
-        async move { held.until(|held| held.is_contended().then_some(())).await }
+        async move {
+            held.until(|held| (held.is_contended() || held.reason().is_some()).then_some(())).await;
+            if !held.is_contended() {
+                // Otherwise a task that still waits here would keep the session and the client alive.
+                drop(held);
+                std::future::pending().await
+            }
+        }
     }
 
     /// Returns the sequencer, a signed JWT that proves this grant to other services. Unless you requested it with

@@ -15,6 +15,7 @@
 //! - A [`Client`] has one connection to the cluster. It repeats requests after a lost connection or a leader change.
 //! - A [`Session`] is kept alive in the background. A [`LockGuard`] represents one held lock, and a [`GuardSet`] several.
 //! - An [`Election`] chooses a leader, [`Shards`] share work among processes, and a [`Watch`] follows the events of locks.
+//! - [`Client::once`] runs a scheduled job on only one of your machines.
 //! - Each kind of operation has its own error type in [`error`]. Each variant says whether the operation took effect.
 //!
 //! The rest is for *resources*, the storage or services that a lock protects:
@@ -53,6 +54,7 @@ mod known_nodes;
 mod lock;
 mod nodes;
 mod nodes_file;
+mod once;
 mod pause;
 mod rejections;
 mod session;
@@ -78,6 +80,7 @@ pub use guard::{LockGuard, Released};
 pub use guard_set::GuardSet;
 pub use known_nodes::Discovery;
 pub use lock::AcquireBuilder;
+pub use once::{OnceError, OnceRecord, RecordError, Run};
 pub use pause::{LockLost, Pause};
 pub use rejections::RejectionReporter;
 pub use session::Session;

@@ -34,7 +34,7 @@ pub struct AcquireBuilder<G = LockGuard> {
     /// `Err` if `Client::lock` got an invalid lock name. The error is only returned when the request is awaited, so that the
     /// caller handles all errors in one place.
     owner: Result<Owner, NameError>,
-    spec: AcquireSpec,
+    pub(crate) spec: AcquireSpec,
     guard: PhantomData<fn() -> G>,
 }
 
@@ -94,8 +94,10 @@ impl<G> AcquireBuilder<G> {
         self
     }
 
-    /// Ends the hold after this time: 1 s to 30 days. The end reason is `overdue`, a lock-delay follows, and the session stays
-    /// open. The time counts from the first progress report, which the client sends by itself before it returns the guard.
+    /// Ends the hold after this time: 1 s to 30 days. A lock-delay follows, because the work may still run. The time counts from
+    /// the first progress report, which the client sends by itself before it returns the guard.
+    ///
+    /// A lock from [`Client::lock`] is then lost for good. A session that you opened yourself keeps its other locks.
     pub fn hold_max(mut self, limit: Duration) -> Self {
         self.spec.hold_max = Some(limit);
         self
@@ -265,6 +267,11 @@ async fn wait_in_new_session(
             Err(AcquireError::SessionLost(LostReason::Ended(EndReason::Expired) | LostReason::Unknown)) => {}
             Err(error) => return Err(error),
             Ok(granted) => {
+                if let Some(end) =
+                    granted.guards().find_map(|guard| guard.held.acquisition.deadlines.hold_end())
+                {
+                    session.shared.end_with_hold(end);
+                }
                 session.shared.end_with_lease();
                 return Ok(granted);
             }

@@ -29,13 +29,14 @@ impl fmt::Display for Pause {
 
 /// The error of [`LockGuard::ensure_held`](crate::LockGuard::ensure_held).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}{}", .pause.map(|pause| format!(" ({pause})")).unwrap_or_default())]
+#[error("{reason}{}{}", if *.is_overdue { " (its hold_max has passed)" } else { "" }, .pause.map(|pause| format!(" ({pause})")).unwrap_or_default())]
 #[non_exhaustive]
 pub struct LockLost {
     /// The error of [`LockGuard::check`](crate::LockGuard::check).
     pub reason: NotHolding,
     /// The pause in which the lease ran out, if there was one.
     pub pause: Option<Pause>,
+    pub(crate) is_overdue: bool,
 }
 
 /// The client's task writes this, and guards read it.

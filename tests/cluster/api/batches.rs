@@ -5,21 +5,21 @@ use std::time::Duration;
 use palisade_testkit::live::{Http, HttpClient, Live, eventually, merged, new_key};
 use serde_json::{Value, json};
 
-const TTL_MS: u64 = 60_000;
+pub(super) const TTL_MS: u64 = 60_000;
 
 /// A session at one node.
-struct Session {
-    http: HttpClient,
-    key: String,
+pub(super) struct Session {
+    pub(super) http: HttpClient,
+    pub(super) key: String,
 }
 
 impl Session {
-    fn at(live: &Live, node: usize) -> Self {
+    pub(super) fn at(live: &Live, node: usize) -> Self {
         Self { http: live.http(node), key: new_key() }
     }
 
     /// Repeats a call until it gets a response that isn't a temporary error.
-    async fn call(&self, operation: &str, fields: Value) -> Http {
+    pub(super) async fn call(&self, operation: &str, fields: Value) -> Http {
         let body = merged(json!({ "key": self.key }), &fields);
         eventually("a final response", async || {
             let response = self.http.post(&format!("/v1/{operation}"), &body).await?;
@@ -29,7 +29,7 @@ impl Session {
     }
 
     /// Opens the session with requests for these locks, whose numbers start with 1.
-    async fn open(&self, ttl_ms: u64, locks: &[&str]) -> Value {
+    pub(super) async fn open(&self, ttl_ms: u64, locks: &[&str]) -> Value {
         let acquire: Vec<Value> = locks
             .iter()
             .zip(1..)
@@ -38,19 +38,19 @@ impl Session {
         self.call("batch", json!({ "ttl_ms": ttl_ms, "acquire": acquire })).await.json()
     }
 
-    async fn poll(&self, after: &Value, wait_ms: u64) -> Value {
+    pub(super) async fn poll(&self, after: &Value, wait_ms: u64) -> Value {
         self.call("poll", json!({ "after": after, "wait_ms": wait_ms })).await.json()
     }
 }
 
-async fn read(live: &Live, operation: &str, body: Value) -> Value {
+pub(super) async fn read(live: &Live, operation: &str, body: Value) -> Value {
     let path = format!("/v1/{operation}");
     eventually(operation, async || live.http(0).post(&path, &body).await.filter(|it| it.status == 200))
         .await
         .json()
 }
 
-fn numbers(list: &Value) -> Vec<u64> {
+pub(super) fn numbers(list: &Value) -> Vec<u64> {
     list.as_array().unwrap().iter().map(|item| item["number"].as_u64().unwrap()).collect()
 }
 
@@ -168,4 +168,66 @@ async fn calls_that_wait_for_a_lock_leave_room_for_polls() {
     })
     .await;
     assert_eq!(session.http.post("/v1/poll", &json!({ "key": session.key })).await.unwrap().status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_overdue_hold_gets_its_lock_delay_and_is_news() {
+    let live = Live::start(3).await;
+    let session = Session::at(&live, live.followers().await[0]);
+    let limited = |number, lock, ms| json!({ "number": number, "lock": lock, "hold_max_ms": ms, "lock_delay_ms": 60_000 });
+    let acquire = [
+        limited(1, "started", 3_000),
+        limited(2, "never", 1_000),
+        limited(3, "stays", 0),
+        limited(4, "bad", 999),
+    ];
+    let first = session.call("batch", json!({ "ttl_ms": TTL_MS, "acquire": acquire })).await.json();
+    assert_eq!((numbers(&first["granted"]), numbers(&first["failed"])), (vec![1, 2, 3], vec![4]));
+    let start = json!({ "start": [{ "number": 1, "token": first["granted"][0]["token"] }] });
+    assert_eq!(session.call("batch", start.clone()).await.json()["failed"], json!([]));
+    let mut after = json!(0);
+    eventually("only the lock without a limit is left", async || {
+        // A repeated start doesn't extend the hold.
+        session.call("batch", start.clone()).await;
+        let news = session.poll(&after, 200).await;
+        after = news["index"].clone();
+        (news["active"]["numbers"] == json!([3])).then_some(())
+    })
+    .await;
+    assert_eq!(session.call("batch", start).await.json()["failed"][0]["title"], "OVERDUE");
+    for lock in ["started", "never"] {
+        let state = read(&live, "get_lock", json!({ "lock": lock })).await;
+        assert_eq!(state["lock"]["slots"][0]["lock_delay"]["delay_ms"], 60_000, "{state}");
+    }
+}
+
+#[tokio::test]
+async fn grpc_takes_the_released_batch_and_openapi_shows_hold_max() {
+    use palisade_proto::v1;
+    let live = Live::start(1).await;
+    // These literals name all fields, as programs of earlier releases may do.
+    let acquire = v1::BatchAcquire {
+        number: 1,
+        lock: "a".into(),
+        wait: false,
+        lock_delay_ms: None,
+        capacity: 0,
+        mode: 0,
+        metadata: String::new(),
+    };
+    let batch = v1::BatchRequest {
+        key: new_key(),
+        ttl_ms: TTL_MS,
+        client: String::new(),
+        release: Vec::new(),
+        acquire: vec![acquire],
+        first_incomplete: 1,
+        close: false,
+    };
+    let mut service = v1::lock_service_client::LockServiceClient::new(live.channel(0));
+    assert_eq!(service.batch(batch).await.unwrap().into_inner().granted.len(), 1);
+    let document = live.http(0).get("/openapi.json").await.unwrap().json();
+    let schemas = &document["components"]["schemas"];
+    assert!(schemas["BatchRequest"]["properties"]["start"].is_object());
+    assert!(schemas["BatchAcquireInput"]["properties"]["hold_max_ms"].is_object());
 }

@@ -5,3 +5,4 @@ mod console_api;
 mod health;
 mod http;
 mod http_copies;
+mod releases;

@@ -73,6 +73,11 @@ fn config_shows_the_origin_of_each_option() {
 fn errors_and_exit_codes_are_explained() {
     assert!(text(&["explain", "not_held"]).contains("Stop the work that needs the lock."));
     assert!(text(&["explain", "session_ended"]).contains("which is in `ended`"));
+    for name in ["UNAVAILABLE", "TLS_FAILED", "BAD_CONTEXT", "LOCK_LOST", "NOT_RENEWED", "UNLOCKED", "FORKED"]
+    {
+        assert!(text(&["explain", &name.to_lowercase()]).contains("What to do: "), "{name}");
+        assert_eq!(json(&["-o", "json", "explain", name])["client_errors"][0]["name"], name);
+    }
     let lost = json(&["-o", "json", "explain", "123"]);
     assert_eq!(
         lost["exit"]["meaning"],

@@ -3,6 +3,7 @@
 
 mod admin;
 mod checkpoint;
+mod once;
 mod overdue;
 mod shards;
 mod shared;

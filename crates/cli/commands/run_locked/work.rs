@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
 
-use palisade_client::{Client, ContextInUse, GuardSet, LockGuard, Session, SessionState};
+use palisade_client::{Client, ContextInUse, GuardSet, LockGuard, OnceRecord, Session, SessionState};
 use palisade_host::{Clock, SystemClock};
 use rustix::process::Signal;
 
@@ -168,7 +168,7 @@ impl Work<'_> {
             .then(|| self.guard().previous().map_or(&[][..], |previous| previous.checkpoint.as_bytes()));
         let files = CommandFiles::new(checkpoint, self.options.progress_timeout.is_some())?;
         environment.optional = files.environment();
-        let key = self.plan.once.map(|key| format!("{}:{key}", self.guard().lock()));
+        let key = self.plan.once.map(|key| OnceRecord::idempotency_key(self.guard().lock(), key));
         environment.optional.extend(key.map(|key| ("PALISADE_IDEMPOTENCY_KEY", key.into())));
         Ok((environment, files))
     }

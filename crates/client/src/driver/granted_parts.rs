@@ -84,6 +84,12 @@ impl GrantedParts {
         self.releases.is_empty() && self.parts.iter().all(|(_, state)| *state == PartState::Ended)
     }
 
+    /// Returns the acquisition if the program has dropped all its guards, and their futures.
+    pub(super) fn unused(&self) -> Option<&HeldAcquisition> {
+        let is_unused = self.parts.iter().all(|(part, _)| Arc::strong_count(part) == 1);
+        self.parts.first().filter(|_| is_unused).map(|(part, _)| &*part.acquisition)
+    }
+
     pub(super) fn part(&self, part_index: usize) -> Option<&Arc<HeldPart>> {
         self.parts.get(part_index).map(|(part, _)| part)
     }
@@ -154,7 +160,7 @@ impl GrantedParts {
     pub(super) fn lose(self, reason: LostReason) {
         self.invalidate_guards(reason);
         for mut release in self.releases {
-            release.fail(if reason == LostReason::LeaseEnded {
+            release.fail(if reason.is_local_deadline() {
                 // The release was requested while the lease was valid, and the cluster may have committed it. So the caller
                 // gets `Unavailable`, which means that the effect is unknown.
                 CallError::Unavailable { last: "the lease ended before the response".to_owned() }

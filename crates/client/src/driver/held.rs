@@ -15,6 +15,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::response::Result as ResponseBody;
 use tokio::sync::{Notify, oneshot};
 
+use super::session_state::lost_reason;
 use super::{Command, Dropped, SessionHandle, SessionState};
 use crate::deadline::HoldDeadlines;
 use crate::error::{CallError, LostReason};
@@ -46,6 +47,11 @@ impl HeldAcquisition {
             metadata_revision: AtomicU64::new(0),
             progress_reports: AtomicU64::new(0),
         }
+    }
+
+    /// Returns whether the maximum hold time has passed.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.deadlines.hold_end().is_some_and(|end| end <= self.session.shared.now())
     }
 
     /// Returns the time until the lease or one of the holder's own deadlines ends. `None` if one has ended.
@@ -120,7 +126,7 @@ impl HeldPart {
         let (reply, response) = oneshot::channel();
         let session = &self.acquisition.session;
         if session.shared.lose_if_lease_ended() {
-            return Err(CallError::SessionLost(LostReason::LeaseEnded));
+            return Err(CallError::SessionLost(lost_reason(&session.shared)));
         }
         let acquisition = self.acquisition.id;
         let command = Command::Release { acquisition, session: session.shared.clone(), part_index, reply };
@@ -135,6 +141,10 @@ impl HeldPart {
         // session expire instead, and the lock-delay follows.
         if self.acquisition.session.shared.lose_if_lease_ended() {
             return;
+        }
+        // The same applies to any lock after its maximum hold time. The cluster is about to end that hold.
+        if self.acquisition.is_overdue() {
+            return self.lose(LostReason::Ended(EndReason::Overdue));
         }
         self.lose(LostReason::Ended(EndReason::Released));
         self.acquisition.session.client.clean_up(Dropped::Guard(self.acquisition.id, self.part_index));

@@ -12,12 +12,14 @@
 //! - [`binding`] resumes the sessions on a new stream or with a new leader. If the connected node doesn't respond,
 //!   [`leader_probe`] asks another node for the leader.
 //! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
+//! - [`ending`] tells all callers and guards when the task ends.
 //!
 //! Leases and the detection of process pauses use `Moment`, whose clock also runs while the machine is suspended. Timeouts and
 //! the waits between connection attempts use tokio's `Instant`.
 
 mod binding;
 mod denial;
+mod ending;
 mod granted_parts;
 mod grants;
 mod handle;
@@ -46,7 +48,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Settings;
 use crate::connector::Denials;
-use crate::error::{AcquireError, CallError, LostReason, OpenError};
+use crate::error::{AcquireError, CallError, OpenError};
 use crate::pause::Pauses;
 use crate::spec::AcquireSpec;
 
@@ -272,7 +274,6 @@ impl Driver {
             }
             self.reconnect_if_needed(&mut link, &mut outbound);
         }
-        self.end();
     }
 
     /// Handles a batch of commands. An empty batch means that all handles of the client were dropped. Then the task
@@ -331,6 +332,9 @@ impl Driver {
                 self.reconnect = Some(Reconnect::ToSelected);
             }
             LinkEvent::Failed(status) => {
+                if status.code() == tonic::Code::OutOfRange {
+                    self.queue.halve_frames();
+                }
                 self.lose_outdated_sessions();
                 if let Some(denial) = self.denials.record_failure(&self.settings.connector, &status) {
                     self.fail_callers(&denial);
@@ -356,23 +360,6 @@ impl Driver {
                 self.route.record_failure(now, random)
             }
         };
-    }
-
-    fn has_ended(&self) -> bool {
-        let Some(end_at) = self.end_at else { return false };
-        (self.sessions.is_empty() && self.openings.is_empty()) || Instant::now() >= end_at
-    }
-
-    /// Makes the task end when all sessions are closed, and at `deadline` at the latest.
-    fn end_by(&mut self, deadline: Instant) {
-        self.end_at = Some(self.end_at.map_or(deadline, |end_at| end_at.min(deadline)));
-    }
-
-    fn end(mut self) {
-        self.queue.give_up_sent_calls();
-        for record in std::mem::take(&mut self.sessions).into_values() {
-            record.lose(LostReason::ClientClosed);
-        }
     }
 
     /// Returns a random number between 0 and 1.

@@ -19,6 +19,8 @@ use crate::error::CallError;
 
 /// With this many unsent requests, the client's background task stops taking new calls from the application.
 const UNSENT_MAX: usize = 1_024;
+/// A frame takes no further request once it has this many bytes. So it stays within a node's default limits of bytes and items.
+const FRAME_BYTES: usize = 32 << 10;
 /// Shortest pause before a request is repeated.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The pause doubles up to this limit. Each pause is then extended by up to half at random.
@@ -27,6 +29,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The reason for giving up a request that `CallOp::overwrites`.
 pub(super) const MAYBE_CHANGED: &str =
     "the change may have taken effect; read the current value before you repeat it";
+
+/// The reason for giving up a sent request when the client ends.
+pub(super) const CLOSED_EARLY: &str = "the client was closed before the response";
 
 /// A request. Most variants have only the numbers that identify it. Everything else is in the records of the client's task
 /// (`record.rs`), and each copy is built from them when it is sent.
@@ -79,6 +84,15 @@ pub(super) struct CallOp {
 }
 
 impl Op {
+    /// Reports an unknown outcome if the request was sent. `ClientClosed` would tell the caller that it had no effect.
+    pub(super) fn give_up_if_sent(&mut self) {
+        if let Self::Call(call) = self
+            && call.first_sent.is_some()
+        {
+            call.give_up(CLOSED_EARLY);
+        }
+    }
+
     /// Returns whether the request is still needed. A caller whose deadline has passed gets `Unavailable`.
     pub(super) fn is_wanted(&mut self, now: Instant, last_error: &str) -> bool {
         match self {
@@ -136,6 +150,8 @@ pub(super) struct RequestQueue {
     next_tag: u64,
     /// The node's limit on requests in flight.
     window: usize,
+    /// A frame takes no further request once it has this many bytes.
+    pub(super) frame_bytes: usize,
 }
 
 impl RequestQueue {
@@ -150,6 +166,7 @@ impl RequestQueue {
             random: seed,
             next_tag: 1,
             window: 1,
+            frame_bytes: FRAME_BYTES,
         }
     }
 
@@ -167,6 +184,11 @@ impl RequestQueue {
 
     pub(super) fn set_window(&mut self, window: u32) {
         self.window = usize::try_from(window).unwrap_or(usize::MAX).max(1);
+    }
+
+    /// Call this if a node has refused a frame as too large. Otherwise it would refuse the same releases forever.
+    pub(super) fn halve_frames(&mut self) {
+        self.frame_bytes = self.frame_bytes.div_ceil(2);
     }
 
     pub(super) fn push(&mut self, op: Op) {
@@ -262,16 +284,10 @@ impl RequestQueue {
         }
     }
 
-    /// Call this when the client ends. `ClientClosed` would tell the caller of a sent request that it had no effect.
+    /// Call this when the client ends.
     pub(super) fn give_up_sent_calls(&mut self) {
         let in_flight = self.in_flight.values_mut().map(|copy| &mut copy.op);
-        for op in in_flight.chain(&mut self.unsent).chain(&mut self.paused) {
-            if let Op::Call(call) = op
-                && call.first_sent.is_some()
-            {
-                call.give_up("the client was closed before the response");
-            }
-        }
+        in_flight.chain(&mut self.unsent).chain(&mut self.paused).for_each(Op::give_up_if_sent);
     }
 
     /// Returns `Unavailable` to callers whose deadline has passed, and removes requests that are no longer needed.

@@ -19,9 +19,6 @@ use super::{BATCH_MAX, Command, Driver, Dropped};
 use crate::error::{AcquireError, CallError, LostReason};
 use crate::spec::AcquireSpec;
 
-/// A frame takes no further request once it has this many bytes. So it stays within a node's limits of bytes and items.
-const FRAME_BYTES: usize = 32 << 10;
-
 /// The next step for a request that was taken from the queue. `session` is 0 if the request needs no session.
 enum Prepared {
     Send {
@@ -194,7 +191,7 @@ impl Driver {
     pub(super) fn next_frame(&mut self) -> Option<v1::ClientFrame> {
         let sent = self.host.clock.now();
         let (mut requests, mut bytes) = (Vec::new(), 0);
-        while requests.len() < BATCH_MAX && bytes < FRAME_BYTES {
+        while requests.len() < BATCH_MAX && bytes < self.queue.frame_bytes {
             let Some(op) = self.queue.next() else { break };
             match self.prepare(&op, sent) {
                 Prepared::Send { session, message } => {

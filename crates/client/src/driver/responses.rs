@@ -160,6 +160,9 @@ impl Driver {
             // The cluster has refused the cancel without recording it. A delayed copy of the acquire request could still get
             // the lock, so repeat the cancel.
             Err(error) if wire::is_forgotten(&error) => {
+                // The next acquire request then raises `first_incomplete` past this number. That makes room for results, and
+                // refuses a delayed copy as well.
+                record.complete(number);
                 self.queue.repeat_later(Op::Cancel { session, number }, None, now);
             }
             Ok(_) | Err(_) => {

@@ -39,6 +39,8 @@ pub(crate) struct SessionShared {
     /// If true, the session is lost when its local lease ends, instead of being suspended. `Client::lock` sets this after the
     /// grant, for the session that it opens for its lock.
     ends_with_lease: AtomicBool,
+    /// When such a session is lost at the latest, because its lock has a maximum hold time. `u64::MAX` means never.
+    hold_end: AtomicU64,
     states: watch::Sender<SessionState>,
 }
 
@@ -50,6 +52,7 @@ impl SessionShared {
             clock,
             deadline: AtomicU64::new(deadline.as_nanos()),
             ends_with_lease: AtomicBool::new(false),
+            hold_end: AtomicU64::new(u64::MAX),
             states,
         }
     }
@@ -85,17 +88,24 @@ impl SessionShared {
         self.ends_with_lease.store(true, Ordering::SeqCst);
     }
 
-    /// Marks the session as lost if `end_with_lease` was called and the local lease has ended. Returns whether the session is
-    /// lost for this reason.
+    /// Makes `end_with_lease` also apply at the end of a maximum hold time.
+    pub(crate) fn end_with_hold(&self, end: Moment) {
+        self.hold_end.store(end.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// Marks the session as lost if `end_with_lease` was called, and the local lease or the maximum hold time has ended. Returns
+    /// whether the session is lost for one of these reasons.
     pub(crate) fn lose_if_lease_ended(&self) -> bool {
         if !self.ends_with_lease.load(Ordering::SeqCst) {
             return false;
         }
-        let lost = SessionState::Lost(LostReason::LeaseEnded);
         if self.state() == SessionState::Suspended {
-            self.report(lost);
+            self.report(SessionState::Lost(LostReason::LeaseEnded));
         }
-        self.reported() == lost
+        if self.now().as_nanos() >= self.hold_end.load(Ordering::SeqCst) {
+            self.report(SessionState::Lost(LostReason::Ended(EndReason::Overdue)));
+        }
+        matches!(self.reported(), SessionState::Lost(reason) if reason.is_local_deadline())
     }
 
     /// Changes the state, unless the session is lost.

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::record::{SessionRecord, Stage};
 use super::request_queue::Op;
+use super::session_state::lost_reason;
 use super::{Driver, Reconnect, Renewal, SessionState, TICK};
 use crate::error::{AcquireError, CallError, LostReason};
 
@@ -48,9 +49,16 @@ impl Driver {
         for (session, record) in self.sessions.extract_if(.., |_, record| record.shared.lose_if_lease_ended())
         {
             // The program's logger can block, so tell the holder first.
-            record.lose(LostReason::LeaseEnded);
-            tracing::warn!(session, "a lock is lost: its lease was not renewed in time");
+            let reason = lost_reason(&record.shared);
+            record.lose(reason);
+            match reason {
+                LostReason::LeaseEnded => {
+                    tracing::warn!(session, "a lock is lost: its lease was not renewed in time")
+                }
+                _ => tracing::warn!(session, "a lock is lost: its maximum hold time has passed"),
+            }
         }
+        self.forget_abandoned_sessions(now);
         let (mut is_renewal_due, mut is_waiting) = (false, false);
         for record in self.sessions.values_mut() {
             record.update_state(now, instant);

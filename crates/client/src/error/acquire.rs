@@ -148,9 +148,10 @@ pub enum AcquireError {
         ended: EndReason,
     },
     /// The effect is unknown, because the cluster didn't respond in time. The client cancels the request in the background,
-    /// which also releases the lock if it was granted.
+    /// which also releases the lock if it was granted. If the client was closed before the response, the request ends with the
+    /// session.
     #[error(
-        "the cluster did not respond to the request for {lock} in time; check whether most nodes are running"
+        "the cluster did not respond to the request for {lock} in time, so its outcome is unknown; check whether most nodes are running"
     )]
     Unavailable {
         /// The requested locks.

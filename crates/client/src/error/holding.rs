@@ -20,9 +20,11 @@ pub enum ReleaseError {
     /// No effect: the session had ended, and the hold with it.
     #[error("the lock was already lost with its session ({0})")]
     SessionLost(LostReason),
-    /// The effect is unknown, because the cluster didn't respond in time. The client repeats the release until it gets a
-    /// response or the session ends.
-    #[error("the cluster did not respond to the release in time; the client repeats it in the background")]
+    /// The effect is unknown, because the cluster didn't respond in time, or before the client was closed. The client
+    /// repeats the release until it gets a response, or the session or the client ends.
+    #[error(
+        "the cluster did not respond to the release in time, so its outcome is unknown; the client repeats it unless it is closed"
+    )]
     Unavailable,
     /// No effect: the cluster refused the request for another reason.
     #[error("the cluster refused the request ({name}): {message}")]
@@ -42,6 +44,9 @@ impl From<CallError> for ReleaseError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Unavailable { .. } => Self::Unavailable,
+            CallError::SessionLost(LostReason::Ended(ended @ EndReason::Overdue)) => {
+                Self::NotHeld { ended: Some(ended), superseded_by: None }
+            }
             CallError::SessionLost(reason) => Self::SessionLost(reason),
             CallError::Refused { name, message } => Self::Refused { name, message },
             CallError::ClientClosed => Self::ClientClosed,
@@ -110,6 +115,9 @@ impl From<CallError> for HoldError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Unavailable { last } => Self::Unavailable { last },
+            CallError::SessionLost(LostReason::Ended(ended @ EndReason::Overdue)) => {
+                Self::NotHeld { ended: Some(ended), superseded_by: None }
+            }
             CallError::SessionLost(reason) => Self::SessionLost(reason),
             CallError::Refused { name, message } => Self::Refused { name, message },
             CallError::ClientClosed => Self::ClientClosed,

@@ -54,6 +54,13 @@ pub enum LostReason {
     ClientClosed,
 }
 
+impl LostReason {
+    /// Returns whether a session was lost because the lease or the maximum hold time of its only lock has ended.
+    pub(crate) fn is_local_deadline(self) -> bool {
+        matches!(self, Self::LeaseEnded | Self::Ended(EndReason::Overdue))
+    }
+}
+
 impl std::fmt::Display for LostReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -5,6 +5,7 @@ mod admin;
 mod cases;
 mod deadlines;
 mod elections;
+mod ending;
 mod exactly_once;
 mod fake;
 mod guard_sets;

@@ -1,0 +1,120 @@
+//! Runs a job unless it has already succeeded with the same key, on any machine (docs/use/cron.md).
+
+mod record;
+
+use std::ops::Deref;
+
+use palisade_core::mode::Mode;
+
+pub use self::record::{OnceRecord, RecordError};
+use crate::{AcquireBuilder, AcquireError, Client, LockGuard};
+
+/// One attempt of a job: the [`LockGuard`] of its lock, and its idempotency key.
+#[derive(Debug)]
+pub struct Run {
+    guard: LockGuard,
+    idempotency_key: String,
+}
+
+impl Run {
+    /// Returns `NAME:KEY`, which is the same if the job has to be repeated. Pass it to services that can't check tokens.
+    pub fn idempotency_key(&self) -> &str {
+        &self.idempotency_key
+    }
+
+    /// Returns the guard, which a fence checks.
+    pub fn guard(&self) -> &LockGuard {
+        &self.guard
+    }
+}
+
+impl Deref for Run {
+    type Target = LockGuard;
+
+    fn deref(&self) -> &LockGuard {
+        &self.guard
+    }
+}
+
+/// The reason why a job isn't recorded as done. `E` is the error of the job.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum OnceError<E> {
+    /// The job didn't start, because the lock was not acquired. An invalid key gives `BadArgument`.
+    #[error("{0}")]
+    NotAcquired(AcquireError),
+    /// The job didn't start, because its record is unusable.
+    #[error("could not start the job: {0}")]
+    NotStarted(RecordError),
+    /// The job has failed, so the next call with this key repeats it.
+    #[error("{0}")]
+    Failed(E),
+    /// The job has succeeded, but may run again.
+    #[error("could not record that the job has run, so it may run again: {0}")]
+    NotRecorded(RecordError),
+}
+
+impl Client {
+    /// Runs a job under the lock `name`, unless it has already succeeded with this key. For options such as a timeout, use
+    /// [`AcquireBuilder::once`], which has the details.
+    ///
+    /// # Errors
+    ///
+    /// See [`OnceError`].
+    pub async fn once<T, E>(
+        &self,
+        name: &str,
+        key: &str,
+        job: impl AsyncFnOnce(&Run) -> Result<T, E>,
+    ) -> Result<Option<T>, OnceError<E>> {
+        self.lock(name).once(key, job).await
+    }
+}
+
+impl AcquireBuilder {
+    /// Acquires the lock, runs `job`, records `key`, and releases the lock. Returns `None` without running the job if the key is
+    /// among the last 32 of this lock. `palisade lock --once` and the other clients use the same record.
+    ///
+    /// Nothing is recorded if the job fails or panics, if the lock is lost, or if you drop the future during the job. A lost lock
+    /// doesn't interrupt the job, so use `run.check()` or `run.lost()`.
+    ///
+    /// # Errors
+    ///
+    /// See [`OnceError`].
+    pub async fn once<T, E>(
+        self,
+        key: &str,
+        job: impl AsyncFnOnce(&Run) -> Result<T, E>,
+    ) -> Result<Option<T>, OnceError<E>> {
+        self.check_once(key)
+            .map_err(|message| OnceError::NotAcquired(AcquireError::BadArgument { message }))?;
+        let guard = self.acquire().await.map_err(OnceError::NotAcquired)?;
+        let run = Run { idempotency_key: OnceRecord::idempotency_key(guard.lock(), key), guard };
+        let result = run_unless_recorded(&run, key, job).await;
+        // The result is final, and the client repeats a release that has no response.
+        let _ = run.guard.release().await;
+        result
+    }
+
+    fn check_once(&self, key: &str) -> Result<(), String> {
+        if self.spec.parts.iter().any(|part| part.capacity > 1 || part.mode == Mode::Shared) {
+            return Err("`once` needs an exclusive lock with one slot".to_owned());
+        }
+        OnceRecord::check_key(key)
+    }
+}
+
+async fn run_unless_recorded<T, E>(
+    run: &Run,
+    key: &str,
+    job: impl AsyncFnOnce(&Run) -> Result<T, E>,
+) -> Result<Option<T>, OnceError<E>> {
+    let record = OnceRecord::open(run).await.map_err(OnceError::NotStarted)?;
+    if record.contains(key) {
+        return Ok(None);
+    }
+    run.ensure_held().map_err(|lost| OnceError::NotStarted(lost.into()))?;
+    let value = job(run).await.map_err(OnceError::Failed)?;
+    record.add(run, key).await.map_err(OnceError::NotRecorded)?;
+    Ok(Some(value))
+}

@@ -1,41 +1,42 @@
-// This file sends the acquire and release requests of a session. One batch is under way at a time, and the next one collects
-// meanwhile.
+// This file sends the requests of a session. One batch is under way at a time, and the next one collects meanwhile.
+// decide.go says what happens to each request afterwards.
 
 package palisade
 
 import (
 	"context"
-	"net/http"
+	"fmt"
 	"runtime"
 	"strconv"
 	"time"
 )
 
 const (
-	// acquiresMax, releasesMax and batchBytesMax keep a batch within the limits of a node.
+	// These keep a batch within the limits of a node.
+	requestsMax   = 1024
 	acquiresMax   = 256
 	releasesMax   = 512
 	batchBytesMax = 128 << 10
-	// retryPause is the time between a failure and the next batch.
+	// retryPause is the time between a failure and the repeat.
 	retryPause = 50 * time.Millisecond
 )
 
+// requests has acquisitions in the three lists of a batch. A start begins the maximum hold time of a grant.
+type requests struct{ releases, starts, acquires []*acquisition }
+
+func (r *requests) count() int { return len(r.releases) + len(r.starts) + len(r.acquires) }
+
 // An outbox has the requests that the next batches must send.
 type outbox struct {
-	acquires, releases []*acquisition
-	isSending          bool
-	// suspects is the number of acquire requests that are sent one at a time, because one of them made a batch invalid.
-	suspects int
-}
-
-type batch struct {
-	acquires, releases []*acquisition
-	closes             bool
+	requests
+	isSending bool
+	// batchLimit is the maximum number of requests in the next batch.
+	batchLimit int
 }
 
 // flushLocked starts to send if there is something to do.
 func (s *session) flushLocked() {
-	if !s.isSending && (len(s.acquires)+len(s.releases) > 0 || s.shouldCloseLocked()) {
+	if !s.isSending && (s.count() > 0 || s.shouldCloseLocked()) {
 		s.isSending = true
 		go s.send()
 	}
@@ -50,68 +51,101 @@ func (s *session) send() {
 	for {
 		// The callers that the last response has woken may have their next requests ready.
 		runtime.Gosched()
-		b, body := s.nextBatch()
+		batch, body := s.nextBatch()
 		if body == nil {
 			return
 		}
 		reply, failure := s.cluster.call(context.Background(), "batch", body, limits)
-		s.mutex.Lock()
-		var retry batch
-		if failure == nil {
-			retry = s.applyBatchLocked(b, reply)
-		} else {
-			retry = s.failBatchLocked(b, failure)
-		}
-		mustPause := s.requeueLocked(retry) && s.suspects == 0
-		s.mutex.Unlock()
-		if mustPause {
+		if mustPause := s.settle(batch, reply, failure); mustPause {
 			time.Sleep(retryPause)
 		}
 	}
 }
 
 // nextBatch takes requests from the outbox, and returns them with their JSON. That is nil if there is nothing to send.
-func (s *session) nextBatch() (b batch, body []byte) {
+func (s *session) nextBatch() (requests, []byte) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	body = append(body, `{"key":"`+s.key+`","acquire":[`...)
-	var firstIncomplete int64
-	for len(s.acquires) > 0 && len(b.acquires) < acquiresMax && len(body) < batchBytesMax {
-		a := s.acquires[0]
-		if s.acquires = s.acquires[1:]; !s.isActiveLocked(a) {
-			continue
-		}
-		if firstIncomplete == 0 && a.index == 0 {
-			firstIncomplete = a.number
-		}
-		body = append(append(appendItem(body, a.number), ','), a.request[1:]...)
-		a.wasSent, b.acquires = true, append(b.acquires, a)
-		if s.suspects > 0 {
-			s.suspects--
-			break
-		}
-	}
-	body = append(body, `],"release":[`...)
-	for len(s.releases) > 0 && len(b.releases) < releasesMax {
-		a := s.releases[0]
-		s.releases, b.releases = s.releases[1:], append(b.releases, a)
-		if body = appendItem(body, a.number); a.lock != nil {
-			body = strconv.AppendInt(append(body, `,"token":`...), a.grant.Token, 10)
-		}
-		body = append(body, '}')
-	}
-	body = strconv.AppendInt(append(body, `],"first_incomplete":`...), firstIncomplete, 10)
-	if b.closes = len(s.releases) == 0 && s.shouldCloseLocked(); b.closes {
+	batch := s.takeLocked()
+	closes := false
+	if len(s.releases) == 0 && s.shouldCloseLocked() {
 		s.stop()
-		body = append(body, `,"close":true`...)
-	} else if len(b.acquires)+len(b.releases) == 0 {
+		closes = !s.mustExpire
+	}
+	if batch.count() == 0 && !closes {
 		s.isSending = false
-		return b, nil
+		return batch, nil
+	}
+	body := s.writeLocked(batch)
+	if closes {
+		body = append(body, `,"close":true`...)
 	} else if !s.isOpen && !s.isOver() {
 		body = strconv.AppendInt(append(body, `,"ttl_ms":`...), s.ttl.Milliseconds(), 10)
 		body = append(append(body, `,"client":`...), toJSON(s.client)...)
 	}
-	return b, append(body, '}')
+	return batch, append(body, '}')
+}
+
+func (s *session) takeLocked() (batch requests) {
+	for len(s.releases) > 0 && len(batch.releases) < releasesMax && batch.count() < s.batchLimit {
+		batch.releases = append(batch.releases, pop(&s.releases))
+	}
+	for len(s.starts) > 0 && len(batch.starts) < acquiresMax && batch.count() < s.batchLimit {
+		if a := pop(&s.starts); s.isActiveLocked(a) {
+			a.beginHoldTime()
+			batch.starts = append(batch.starts, a)
+		}
+	}
+	for size := 0; len(s.acquires) > 0 && len(batch.acquires) < acquiresMax && batch.count() < s.batchLimit && size < batchBytesMax; {
+		if a := pop(&s.acquires); s.isActiveLocked(a) && a.grant == nil {
+			a.wasSent = true
+			size += len(a.request)
+			batch.acquires = append(batch.acquires, a)
+		}
+	}
+	return batch
+}
+
+func pop(queue *[]*acquisition) *acquisition {
+	first := (*queue)[0]
+	*queue = (*queue)[1:]
+	return first
+}
+
+// writeLocked returns the JSON of a batch, without its closing brace.
+func (s *session) writeLocked(batch requests) []byte {
+	body := []byte(`{"key":"` + s.key + `","acquire":[`)
+	for _, a := range batch.acquires {
+		body = append(append(appendItem(body, a.number), ','), a.request[1:]...)
+	}
+	// Older nodes refuse this field.
+	if len(batch.starts) > 0 {
+		body = append(body, `],"start":[`...)
+	}
+	for _, a := range batch.starts {
+		body = append(appendToken(appendItem(body, a.number), a), '}')
+	}
+	body = append(body, `],"release":[`...)
+	for _, a := range batch.releases {
+		body = appendItem(body, a.number)
+		if a.wasDelivered() {
+			body = appendToken(body, a)
+		}
+		body = append(body, '}')
+	}
+	return strconv.AppendInt(append(body, `],"first_incomplete":`...), s.firstIncompleteLocked(batch), 10)
+}
+
+// firstIncompleteLocked returns the lowest number that still needs a response. Such requests are in the order of their numbers.
+func (s *session) firstIncompleteLocked(batch requests) int64 {
+	for _, list := range [][]*acquisition{batch.acquires, s.acquires} {
+		for _, a := range list {
+			if a.index == 0 && s.isActiveLocked(a) {
+				return a.number
+			}
+		}
+	}
+	return s.lastNumber + 1
 }
 
 // appendItem begins an object with this number in a JSON list.
@@ -122,8 +156,55 @@ func appendItem(list []byte, number int64) []byte {
 	return strconv.AppendInt(append(list, `{"number":`...), number, 10)
 }
 
-// applyBatchLocked handles a response, and returns the requests that must be sent again.
-func (s *session) applyBatchLocked(b batch, reply *response) (retry batch) {
+func appendToken(item []byte, a *acquisition) []byte {
+	return strconv.AppendInt(append(item, `,"token":`...), a.grant.Token, 10)
+}
+
+// A settlement applies the outcome of one batch to its requests.
+type settlement struct {
+	// common has what is the same for all requests.
+	common   situation
+	failures map[int64]*Error
+	// again goes to the front of the outbox, and resting to its end, after a pause.
+	again     requests
+	resting   []*acquisition
+	isSplit   bool
+	mustPause bool
+}
+
+// settle handles the response or the failure of a batch, and returns whether the next one must wait.
+func (s *session) settle(batch requests, reply *response, failure *Error) bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	result := settlement{common: situation{failure: failure, isWholeCall: failure != nil, isAlone: batch.count() == 1}}
+	if failure == nil {
+		result.failures = s.applyBatchLocked(reply)
+	} else if failure.Is(ErrLost) {
+		s.abandonLocked(*failure)
+	}
+	for _, a := range batch.releases {
+		s.settleReleaseLocked(a, &result)
+	}
+	for _, a := range batch.starts {
+		if s.settleAcquireLocked(a, &result, &result.again.starts) == actDone {
+			s.delayed = append(s.delayed, a)
+		}
+	}
+	for _, a := range batch.acquires {
+		s.settleAcquireLocked(a, &result, &result.again.acquires)
+	}
+	s.deliverLocked()
+	s.requeueLocked(result.again, result.resting)
+	if result.isSplit {
+		s.batchLimit = (batch.count() + 1) / 2
+	} else if s.batchLimit < requestsMax {
+		s.batchLimit *= 2
+	}
+	return result.mustPause
+}
+
+// applyBatchLocked applies a response, and returns the failures in it by number.
+func (s *session) applyBatchLocked(reply *response) map[int64]*Error {
 	if reply.SafeMs > 0 {
 		s.isOpen, s.lease, s.failure = true, reply.lease(), nil
 	}
@@ -132,76 +213,86 @@ func (s *session) applyBatchLocked(b batch, reply *response) (retry batch) {
 			s.updateLocked(&states[index])
 		}
 	}
-	s.deliverLocked()
 	failures := make(map[int64]*Error, len(reply.Failed))
 	for index, failed := range reply.Failed {
 		reply.Failed[index].status = failed.Status
 		failures[failed.Number] = &reply.Failed[index].Error
 	}
-	for _, a := range b.acquires {
-		if failure := failures[a.number]; failure != nil && failure.isFinal() {
-			s.failLocked(a, failure)
-		} else if failure != nil {
-			retry.acquires, s.failure = append(retry.acquires, a), failure
-		}
-	}
-	for _, a := range b.releases {
-		if failure := failures[a.number]; failure != nil && failure.Is(ErrLost) {
-			a.finish(failure)
-		} else if failure == nil || s.isOver() {
-			a.finish(nil)
-		} else {
-			retry.releases = append(retry.releases, a)
-		}
-	}
-	return retry
+	return failures
 }
 
-// failBatchLocked handles the failure of a whole call, and returns the requests that must be sent again.
-func (s *session) failBatchLocked(b batch, failure *Error) (retry batch) {
-	if failure.Is(ErrLost) {
-		s.abandonLocked(*failure)
-		// The work has ended within its local lease. So it did no harm if the session has expired or was closed since.
-		var loss error = failure
-		if failure.Name == "SESSION_EXPIRED" || failure.Name == "SESSION_CLOSED" {
-			loss = nil
-		}
-		for _, a := range b.releases {
-			a.finish(loss)
-		}
-		return batch{}
+func (r *settlement) situationOf(a *acquisition, kind requestKind) situation {
+	own := r.common
+	own.kind = kind
+	if !own.isWholeCall {
+		own.failure = r.failures[a.number]
 	}
-	isInvalid := failure.status == http.StatusBadRequest || failure.status == http.StatusRequestEntityTooLarge
-	if isInvalid && len(b.acquires) > 1 {
-		s.suspects = len(b.acquires)
-		return b
-	}
-	for _, a := range b.acquires {
-		if a.waits && (failure.hasTimedOut || a.isPatient && failure.Name == unavailable) {
-			a.isPatient, retry.acquires = true, append(retry.acquires, a)
-		} else {
-			s.failLocked(a, failure)
-		}
-	}
-	if !isInvalid || len(b.acquires) == 0 {
-		for _, a := range b.releases {
-			a.finish(failure)
-		}
-	}
-	// A session that is still renewed would keep these locks forever.
-	if !s.isOver() {
-		retry.releases = b.releases
-	}
-	return retry
+	return own
 }
 
-// requeueLocked puts requests back at the front of the outbox, and returns whether there were any.
-func (s *session) requeueLocked(retry batch) bool {
-	if len(retry.acquires)+len(retry.releases) == 0 {
-		return false
+// settleAcquireLocked handles an acquire request or a start, and adds it to again if it must be repeated.
+func (s *session) settleAcquireLocked(a *acquisition, result *settlement, again *[]*acquisition) action {
+	own := result.situationOf(a, a.kind())
+	decision := decide(own)
+	switch decision {
+	case actSplit:
+		result.isSplit = true
+		*again = append(*again, a)
+	case actRepeat:
+		a.isPatient = a.isPatient || own.isWholeCall
+		s.failure = own.failure
+		result.mustPause = true
+		*again = append(*again, a)
+	case actFail, actRestart:
+		// The caller starts again if the error matches ErrLost.
+		s.failLocked(a, own.failure)
 	}
-	s.acquires, s.releases = append(retry.acquires, s.acquires...), append(retry.releases, s.releases...)
-	return true
+	return decision
+}
+
+func (s *session) settleReleaseLocked(a *acquisition, result *settlement) {
+	own := result.situationOf(a, releaseRequest)
+	if own.failure != nil {
+		if a.failedAt == 0 {
+			a.failedAt = now().steady
+		}
+		own.isSessionOver = s.isOver()
+		own.isStuck = isStuck(s.lease.sent.steady-a.failedAt, s.ttl)
+	}
+	switch decide(own) {
+	case actDone:
+		a.finish(nil)
+	case actSplit:
+		result.isSplit = true
+		result.again.releases = append(result.again.releases, a)
+	case actRepeat:
+		result.resting = append(result.resting, a)
+	case actReport:
+		a.finish(own.failure)
+		result.resting = append(result.resting, a)
+	case actGiveUp:
+		a.finish(own.failure)
+		detail := fmt.Sprintf("the client gave up its session, because it could not release %s (%s)", a.name, own.failure.describe())
+		s.abandonLocked(Error{Name: lockLost, Detail: detail, Advice: "Stop the work, and acquire the lock again."})
+	case actFail, actLost:
+		a.finish(own.failure)
+	}
+}
+
+func (s *session) requeueLocked(again requests, resting []*acquisition) {
+	if again.count() > 0 {
+		s.releases = append(again.releases, s.releases...)
+		s.starts = append(again.starts, s.starts...)
+		s.acquires = append(again.acquires, s.acquires...)
+	}
+	if len(resting) > 0 {
+		time.AfterFunc(retryPause, func() {
+			s.mutex.Lock()
+			defer s.mutex.Unlock()
+			s.releases = append(s.releases, resting...)
+			s.flushLocked()
+		})
+	}
 }
 
 // finish tells the caller of a release its result, unless there is one already.

@@ -30,7 +30,7 @@ const (
 	cleanupWait = 500 * time.Millisecond
 	// confirmWait is how long the cluster has, after the deadline of a wait, to confirm that the lock is busy.
 	confirmWait = 2 * time.Second
-	// readsMax limits the calls of Holder that are under way, and with them the connections.
+	// readsMax limits the calls of Holder and Once that are under way, and with them the connections.
 	readsMax = 2
 )
 
@@ -90,11 +90,12 @@ type lockRequest struct {
 	Mode        string `json:"mode,omitempty"`
 	Metadata    string `json:"metadata,omitempty"`
 	LockDelayMs *int64 `json:"lock_delay_ms,omitempty"`
+	HoldMaxMs   *int64 `json:"hold_max_ms,omitempty"`
 	// handoverTimeout is only for OwnShards, and isn't sent.
 	handoverTimeout time.Duration
 }
 
-// An Option changes the request of [Client.Lock], [Client.TryLock] or [Client.OwnShards].
+// An Option changes the request of [Client.Lock], [Client.TryLock], [Client.Once] or [Client.OwnShards].
 type Option func(*lockRequest)
 
 // Capacity makes the lock a semaphore with this number of slots. All its users must give the same number.
@@ -133,25 +134,49 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	holdMax, err := request.holdMax()
+	if err != nil {
+		return nil, err
+	}
+	limit := limitOfCall(ctx, request)
 	for isRepeated := false; ; isRepeated = true {
 		a := &acquisition{
-			name: request.Lock, request: toJSON(request), waits: request.Wait, isPatient: isRepeated,
+			name: request.Lock, request: toJSON(request), waits: request.Wait, isPatient: isRepeated, holdMax: holdMax,
 			decided: make(chan error, 1), released: make(chan error, 1),
 		}
 		s, err := c.add(a)
 		if err != nil {
 			return nil, err
 		}
-		if err = awaitDecision(ctx, s, a); err == nil {
-			return a.lock, nil
+		if err = awaitDecision(ctx, s, a, limit); err == nil {
+			return newLock(s, a), nil
 		}
 		if !errors.Is(err, ErrLost) {
-			select {
-			case <-a.released:
-			case <-time.After(cleanupWait):
-			}
+			awaitCleanup(a, limit)
 			return nil, err
 		}
+	}
+}
+
+// limitOfCall returns when a call must end, even if no node has responded. It is zero if the call has no limit.
+func limitOfCall(ctx context.Context, request lockRequest) (limit time.Time) {
+	if !request.Wait {
+		limit = time.Now().Add(callTimeout)
+	}
+	if deadline, ok := ctx.Deadline(); ok && (limit.IsZero() || deadline.Add(confirmWait).Before(limit)) {
+		limit = deadline.Add(confirmWait)
+	}
+	return limit
+}
+
+func awaitCleanup(a *acquisition, limit time.Time) {
+	wait := cleanupWait
+	if !limit.IsZero() {
+		wait = shorter(wait, time.Until(limit))
+	}
+	select {
+	case <-a.released:
+	case <-time.After(wait):
 	}
 }
 
@@ -170,10 +195,10 @@ func (c *Client) add(a *acquisition) (_ *session, err error) {
 }
 
 // awaitDecision returns nil if the acquisition has its lock.
-func awaitDecision(ctx context.Context, s *session, a *acquisition) error {
+func awaitDecision(ctx context.Context, s *session, a *acquisition, limit time.Time) error {
 	var unanswered <-chan time.Time
-	if !a.waits {
-		timer := time.NewTimer(callTimeout)
+	if !limit.IsZero() {
+		timer := time.NewTimer(time.Until(limit))
 		defer timer.Stop()
 		unanswered = timer.C
 	}
@@ -189,10 +214,19 @@ func awaitDecision(ctx context.Context, s *session, a *acquisition) error {
 				s.withdraw(a, ctx.Err())
 			} else {
 				s.timeOut(a, ctx.Err())
-				unanswered = time.After(confirmWait)
+				// A context can report a timeout without a deadline, or before it.
+				unanswered = earliest(limit, time.Now().Add(confirmWait))
 			}
 		}
 	}
+}
+
+// earliest returns a channel that fires at the earlier time. limit can be zero.
+func earliest(limit, other time.Time) <-chan time.Time {
+	if limit.IsZero() || other.Before(limit) {
+		limit = other
+	}
+	return time.After(time.Until(limit))
 }
 
 // toJSON encodes a value that consists of strings and numbers, which can't fail.
@@ -219,6 +253,29 @@ func (c *Client) Holder(ctx context.Context, name string) (*Holder, error) {
 }
 
 func (c *Client) holders(ctx context.Context, name string) (holders []Holder, _ error) {
+	state, err := c.readLock(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, slot := range state.Slots {
+		holders = append(holders, slot.Held.Holders...)
+	}
+	return holders, nil
+}
+
+func (c *Client) readLock(ctx context.Context, name string) (*lockState, error) {
+	reply, err := c.callLimited(ctx, "get_lock", map[string]any{"lock": name})
+	if err != nil {
+		return nil, err
+	}
+	if reply.Lock == nil {
+		return nil, unreachable("the response doesn't describe %s", name)
+	}
+	return reply.Lock, nil
+}
+
+// callLimited makes a call outside the batches. Only readsMax of these are under way at a time.
+func (c *Client) callLimited(ctx context.Context, operation string, fields map[string]any) (*response, error) {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	select {
@@ -227,17 +284,11 @@ func (c *Client) holders(ctx context.Context, name string) (holders []Holder, _ 
 	case <-limited.Done():
 	}
 	limits := limits{hedgeDelay: renewHedgeDelay(c.ttl), timeout: callTimeout}
-	reply, failure := c.cluster.call(limited, "get_lock", toJSON(map[string]string{"lock": name}), limits)
+	reply, failure := c.cluster.call(limited, operation, toJSON(fields), limits)
 	if failure != nil && ctx.Err() != nil {
 		return nil, fmt.Errorf("palisade: %w, after %s", ctx.Err(), failure.describe())
 	} else if failure != nil {
 		return nil, failure
 	}
-	if reply.Lock == nil {
-		return nil, unreachable("the response doesn't describe %s", name)
-	}
-	for _, slot := range reply.Lock.Slots {
-		holders = append(holders, slot.Held.Holders...)
-	}
-	return holders, nil
+	return reply, nil
 }

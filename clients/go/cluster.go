@@ -12,6 +12,7 @@ package palisade
 import (
 	"context"
 	"net/http"
+	"runtime"
 	"time"
 )
 
@@ -60,7 +61,13 @@ type limits struct {
 // A cluster chooses the nodes for each call.
 type cluster struct{ transport *transport }
 
-func newCluster(initial *settings) *cluster { return &cluster{newTransport(initial)} }
+// newCluster returns a cluster that closes its connections once no client and no session uses it.
+func newCluster(initial *settings) *cluster {
+	c := &cluster{newTransport(initial)}
+	// Closing a connection can block, and would then stop the finalizers of the program.
+	runtime.SetFinalizer(c, func(c *cluster) { go c.transport.members.closeIdleConnections() })
+	return c
+}
 
 // An outcome is the result of one copy: either reply or failure is set. node is an index into the routes.
 type outcome struct {

@@ -4,20 +4,28 @@ package palisade
 
 import (
 	"context"
-	"fmt"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // A Lock is a lock that you have acquired. It is renewed until you unlock or lose it, and is safe for concurrent use.
+//
+// If a held Lock becomes garbage, the client logs a warning. It also ends the hold, unless you have called Token, Sequencer or Done.
 type Lock struct {
 	session     *session
 	acquisition *acquisition
-	// done is closed when the lock is lost or unlocked.
-	done      chan struct{}
-	unlocking sync.Once
-	// ended says why the hold has ended, and is nil while the lock is held. The session's mutex guards it.
-	ended error
+	unlocking   sync.Once
+	// isReliedOn is set once the caller has a value with which it can work on without the Lock.
+	isReliedOn atomic.Bool
+}
+
+// newLock returns the caller's handle. The session doesn't point to it, so it can become garbage.
+func newLock(s *session, a *acquisition) *Lock {
+	lock := &Lock{session: s, acquisition: a}
+	runtime.SetFinalizer(lock, (*Lock).finalize)
+	return lock
 }
 
 // Name returns the name of the lock.
@@ -25,19 +33,28 @@ func (l *Lock) Name() string { return l.acquisition.name }
 
 // Token returns the fencing token, which is higher than that of every earlier holder. Shared holders that overlap
 // in time have the same one.
-func (l *Lock) Token() int64 { return l.acquisition.grant.Token }
+func (l *Lock) Token() int64 {
+	l.isReliedOn.Store(true)
+	return l.acquisition.grant.Token
+}
 
 // Slot returns the slot of a semaphore, or 0 for an ordinary lock. Storage needs one high-water mark for each slot.
 func (l *Lock) Slot() int { return l.acquisition.grant.Slot }
 
 // Sequencer returns a signed JWT that proves the grant to other services. It is empty if the cluster has no key.
-func (l *Lock) Sequencer() string { return l.acquisition.grant.Sequencer }
+func (l *Lock) Sequencer() string {
+	l.isReliedOn.Store(true)
+	return l.acquisition.grant.Sequencer
+}
 
 // String returns the name and the token. Without this method, printing a Lock would show its secret session key.
-func (l *Lock) String() string { return fmt.Sprintf("%s (token %d)", l.Name(), l.Token()) }
+func (l *Lock) String() string { return l.acquisition.String() }
 
 // Done returns a channel that is closed when the lock is lost or unlocked. [Lock.Err] then has the reason.
-func (l *Lock) Done() <-chan struct{} { return l.done }
+func (l *Lock) Done() <-chan struct{} {
+	l.isReliedOn.Store(true)
+	return l.acquisition.done
+}
 
 // Context returns a child of parent that also ends when the lock is lost or unlocked. From Go 1.20 on, its cause is
 // then [Lock.Err]. Each child needs a goroutine until it ends, so call Context before a loop instead of inside it.
@@ -49,7 +66,7 @@ func (l *Lock) Context(parent context.Context) context.Context {
 	}
 	go func() {
 		select {
-		case <-l.Done():
+		case <-l.acquisition.done:
 			cancel(l.Err())
 		case <-ctx.Done():
 		}
@@ -62,15 +79,26 @@ func (l *Lock) Context(parent context.Context) context.Context {
 func (l *Lock) Err() error {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
-	l.session.checkLocked()
-	return l.ended
+	l.checkLocked()
+	return l.acquisition.ended
 }
 
-// Remaining returns how long the local lease lasts without another renewal. It returns 0 if the lock isn't held.
+// checkLocked reads the clocks, and returns the rest of the local lease or of the maximum hold time.
+func (l *Lock) checkLocked() time.Duration {
+	remaining := l.session.checkLocked()
+	if l.acquisition.holdMax == 0 {
+		return remaining
+	}
+	l.session.checkHoldLocked(l.acquisition, l.session.checked)
+	return shorter(remaining, l.acquisition.holdTime.remaining(l.session.checked))
+}
+
+// Remaining returns how long the local lease lasts without another renewal, at most until [HoldMax].
+// It returns 0 if the lock isn't held.
 func (l *Lock) Remaining() time.Duration {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
-	if remaining := l.session.checkLocked(); l.ended == nil {
+	if remaining := l.checkLocked(); l.acquisition.ended == nil {
 		return remaining
 	}
 	return 0
@@ -84,6 +112,7 @@ func (l *Lock) Remaining() time.Duration {
 // Further calls do nothing and return nil.
 func (l *Lock) Unlock() (err error) {
 	l.unlocking.Do(func() {
+		runtime.SetFinalizer(l, nil)
 		if err = l.beginRelease(); err == nil {
 			err = l.awaitRelease()
 		}
@@ -95,10 +124,10 @@ func (l *Lock) Unlock() (err error) {
 func (l *Lock) beginRelease() error {
 	l.session.mutex.Lock()
 	defer l.session.mutex.Unlock()
-	if l.session.checkLocked(); l.ended != nil {
-		return l.ended
+	if l.checkLocked(); l.acquisition.ended != nil {
+		return l.acquisition.ended
 	}
-	l.endLocked(ErrUnlocked)
+	l.acquisition.end(ErrUnlocked)
 	l.session.releaseLocked(l.acquisition)
 	return nil
 }
@@ -112,9 +141,4 @@ func (l *Lock) awaitRelease() error {
 	case <-timer.C:
 		return unreachable("no node confirmed the release of %v within %v", l, callTimeout)
 	}
-}
-
-func (l *Lock) endLocked(reason error) {
-	l.ended = reason
-	close(l.done)
 }

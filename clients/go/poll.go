@@ -11,7 +11,7 @@ import (
 // tick is the time between two checks of the lease. A later check shows that the process was paused.
 const tick = 100 * time.Millisecond
 
-// broken is the only way in which a session can lose one of its locks.
+// broken explains the loss of a single lock that is within its maximum hold time.
 var broken = Error{
 	Name: "LOCK_BROKEN", Detail: "an admin has broken the lock", status: http.StatusGone,
 	Advice: "Stop the work. Ask the admin before you acquire the lock again.",
@@ -46,6 +46,7 @@ func (s *session) watch() {
 		}
 		s.mutex.Lock()
 		s.checkLocked()
+		s.checkHoldsLocked(s.checked)
 		if s.isOpen && !s.isRenewing && !s.isOver() && s.lease.untilRenewal(s.checked) <= 0 {
 			s.isRenewing = true
 			go s.renew()
@@ -138,6 +139,7 @@ func (s *session) applyNewsLocked(reply *response) {
 		for _, number := range reply.Active.Numbers {
 			s.active[number] = true
 		}
+		s.checkHoldsLocked(s.checked)
 		for _, a := range s.acquisitions {
 			if s.isGoneLocked(a) {
 				s.loseLocked(a, broken)

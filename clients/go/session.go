@@ -35,9 +35,37 @@ type acquisition struct {
 	// index is a log entry at which the acquisition waited or held. It is 0 until the cluster has responded.
 	index int64
 	grant *grant
-	lock  *Lock
-	// decided gets nil once lock is set, or the reason why there is none. released gets the result of the release.
+	// holdMax is 0 if the hold has no limit. holdTime counts from the first sending of the start.
+	holdMax   time.Duration
+	holdTime  lease
+	holdTimer *time.Timer
+	// done is nil until the caller gets the lock. It is closed when the lock is lost or unlocked, and ended says why.
+	done  chan struct{}
+	ended error
+	// failedAt is when the release first failed, on the steady clock, or 0.
+	failedAt time.Duration
+	// decided gets nil once done is set, or the reason why there is no lock. released gets the result of the release.
 	decided, released chan error
+}
+
+func (a *acquisition) String() string { return fmt.Sprintf("%s (token %d)", a.name, a.grant.Token) }
+
+func (a *acquisition) wasDelivered() bool { return a.done != nil }
+
+func (a *acquisition) end(reason error) {
+	a.ended = reason
+	close(a.done)
+}
+
+func (a *acquisition) kind() requestKind {
+	switch {
+	case a.grant != nil || a.waits && a.isPatient:
+		return patientRequest
+	case a.waits:
+		return waitRequest
+	default:
+		return tryRequest
+	}
 }
 
 type session struct {
@@ -54,6 +82,10 @@ type session struct {
 	acquisitions map[int64]*acquisition
 	lastNumber   int64
 	holds        int
+	// limited has the holds with a maximum time.
+	limited map[int64]*acquisition
+	// mustExpire is set once a hold has exceeded that time. Closing the session could release it without its lock-delay.
+	mustExpire bool
 	// usedAt is when the last acquisition ended.
 	usedAt time.Time
 	// delayed has the grants that wait for a renewal, because too little of the lease is left.
@@ -74,7 +106,7 @@ func newSession(client *Client, lingers bool) (*session, error) {
 	s := &session{
 		cluster: client.cluster, key: hex.EncodeToString(key[:]), client: client.name, ttl: client.ttl,
 		lingers: lingers && client.ttl <= lingerTTLMax, acquisitions: map[int64]*acquisition{},
-		usedAt: time.Now(), news: news{checked: now()},
+		usedAt: time.Now(), news: news{checked: now()}, limited: map[int64]*acquisition{}, outbox: outbox{batchLimit: requestsMax},
 	}
 	s.running, s.stop = context.WithCancel(context.Background())
 	return s, nil
@@ -124,7 +156,7 @@ func (s *session) isActiveLocked(a *acquisition) bool { return s.acquisitions[a.
 
 // failLocked ends an acquisition that has no lock yet, and tells its caller why.
 func (s *session) failLocked(a *acquisition, reason error) {
-	if s.isActiveLocked(a) && a.lock == nil {
+	if s.isActiveLocked(a) && !a.wasDelivered() {
 		s.releaseLocked(a)
 		a.decided <- reason
 	}
@@ -144,21 +176,25 @@ func (s *session) releaseLocked(a *acquisition) {
 func (s *session) removeLocked(a *acquisition) {
 	delete(s.acquisitions, a.number)
 	delete(s.waiters, a.number)
-	if a.lock != nil {
+	if a.wasDelivered() {
 		s.holds--
+	}
+	if a.holdTimer != nil {
+		a.holdTimer.Stop()
+		delete(s.limited, a.number)
 	}
 	s.usedAt = time.Now()
 }
 
 // loseLocked ends an acquisition that the cluster no longer has, or won't keep. The caller of a wait starts again.
 func (s *session) loseLocked(a *acquisition, reason Error) {
-	if a.lock == nil {
+	if !a.wasDelivered() {
 		s.failLocked(a, &reason)
 		return
 	}
 	s.removeLocked(a)
-	reason.Detail = fmt.Sprintf("lost %v: %s", a.lock, reason.Detail)
-	a.lock.endLocked(&reason)
+	reason.Detail = fmt.Sprintf("lost %v: %s", a, reason.Detail)
+	a.end(&reason)
 }
 
 // abandonLocked ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay.
@@ -182,7 +218,11 @@ func (s *session) updateLocked(state *grant) {
 	case state.Token != 0:
 		a.grant = state
 		delete(s.waiters, a.number)
-		s.delayed = append(s.delayed, a)
+		if a.holdMax > 0 {
+			s.starts = append(s.starts, a)
+		} else {
+			s.delayed = append(s.delayed, a)
+		}
 	case a.timeout != nil:
 		s.failLocked(a, a.timeout)
 	default:
@@ -197,11 +237,15 @@ func (s *session) deliverLocked() {
 		return
 	}
 	for _, a := range s.delayed {
-		if s.isActiveLocked(a) {
-			a.lock = &Lock{session: s, acquisition: a, done: make(chan struct{})}
-			s.holds++
-			a.decided <- nil
+		if s.checkHoldLocked(a, s.checked); !s.isActiveLocked(a) {
+			continue
 		}
+		a.done = make(chan struct{})
+		s.holds++
+		if a.holdMax > 0 {
+			s.watchHoldLocked(a)
+		}
+		a.decided <- nil
 	}
 	s.delayed = nil
 }

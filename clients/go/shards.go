@@ -46,8 +46,8 @@ func (c *Client) OwnShards(ctx context.Context, group string, count int, work fu
 	if group == "" || count < 1 || count > shardsMax {
 		return badArgument("a group needs a name and 1 to %d shards, but %q has %d", shardsMax, group, count)
 	}
-	if request.Capacity != nil || request.Mode != "" {
-		return badArgument("shards can't have the options Capacity and Shared")
+	if request.Capacity != nil || request.Mode != "" || request.HoldMaxMs != nil {
+		return badArgument("shards can't have the options Capacity, Shared and HoldMax")
 	}
 	request.Capacity = &count
 	for hasJoined := false; ; {

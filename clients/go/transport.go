@@ -32,13 +32,21 @@ type response struct {
 	SafeMs    int64 `json:"safe_ms"`
 	RenewMs   int64 `json:"renew_ms"`
 	Addresses *addresses
-	Lock      *struct {
-		Slots []struct{ Held struct{ Holders []Holder } }
-	}
+	Lock      *lockState
+	Revision  *int64
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
 	// raw is only set for Kubernetes' API.
 	raw rawResponse
+}
+
+type lockState struct {
+	Token int64
+	Slots []struct {
+		Slot       int
+		Checkpoint string
+		Held       struct{ Holders []Holder }
+	}
 }
 
 // A grant says that an acquisition held its lock at a log index. In the list Queued, it says that it waited then.
@@ -146,7 +154,7 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
 	reply := &response{sent: sent}
-	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil) {
+	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil) {
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}
@@ -155,6 +163,10 @@ func decode(endpoint string, status int, content []byte, sent instant) (*respons
 			failure.Advice = "This client needs newer nodes, so upgrade the nodes first."
 		}
 		return nil, failure
+	}
+	if status == http.StatusRequestEntityTooLarge {
+		detail := "a proxy at " + endpoint + " refused the request as too large"
+		return nil, &Error{Name: "TOO_LARGE", Detail: detail, Advice: "Raise the limit of the proxy.", status: status}
 	}
 	failure = unreachable("%s sent status %d, but not the response of a Palisade node", endpoint, status)
 	// A proxy may have passed the request on before it gave up.

@@ -17,20 +17,21 @@ import (
 // A command is one line of input. Of and Lock are IDs of earlier lock commands. The durations hold milliseconds, despite their
 // type.
 type command struct {
-	ID, Of, Lock                int
-	Do, Context, Name, Metadata string
-	Capacity                    *int
-	Shared                      bool
-	TTL                         time.Duration  `json:"ttl_ms"`
-	Timeout                     *time.Duration `json:"timeout_ms"`
-	LockDelay                   *time.Duration `json:"lock_delay_ms"`
+	ID, Of, Lock                     int
+	Do, Context, Name, Metadata, Key string
+	Capacity                         *int
+	HoldMax                          *time.Duration `json:"hold_max_ms"`
+	Shared, Fail                     bool
+	TTL                              time.Duration  `json:"ttl_ms"`
+	Timeout                          *time.Duration `json:"timeout_ms"`
+	LockDelay                        *time.Duration `json:"lock_delay_ms"`
 }
 
 type message map[string]any
 
 var (
 	client *palisade.Client
-	// locks maps the ID of a lock command to the *palisade.Lock that it acquired.
+	// locks maps the ID of a lock command to its *palisade.Lock, and that of a once command to its *palisade.Run.
 	locks sync.Map
 )
 
@@ -49,10 +50,17 @@ func main() {
 		case "cancel":
 			cancels[c.Of]()
 			answer(c, message{}, nil)
+		case "finish":
+			running, _ := jobs.Load(c.Lock)
+			running.(chan command) <- c
 		default:
 			ctx, cancel := context.WithCancel(context.Background())
 			cancels[c.ID] = cancel
 			go func() {
+				if c.Do == "once" {
+					once(ctx, c)
+					return
+				}
 				result, err := perform(ctx, c)
 				answer(c, result, err)
 			}()
@@ -66,7 +74,7 @@ func perform(ctx context.Context, c command) (message, error) {
 	case "lock":
 		return lock(ctx, c)
 	case "check":
-		return message{}, held.(*palisade.Lock).Err()
+		return message{}, held.(interface{ Err() error }).Err()
 	case "unlock":
 		return message{}, held.(*palisade.Lock).Unlock()
 	case "holder":
@@ -76,7 +84,7 @@ func perform(ctx context.Context, c command) (message, error) {
 	return nil, fmt.Errorf("the command %q is unknown", c.Do)
 }
 
-func lock(ctx context.Context, c command) (message, error) {
+func optionsOf(c command) []palisade.Option {
 	options := []palisade.Option{palisade.Metadata(c.Metadata)}
 	if c.Capacity != nil {
 		options = append(options, palisade.Capacity(*c.Capacity))
@@ -87,6 +95,13 @@ func lock(ctx context.Context, c command) (message, error) {
 	if c.LockDelay != nil {
 		options = append(options, palisade.LockDelay(*c.LockDelay*time.Millisecond))
 	}
+	if c.HoldMax != nil {
+		options = append(options, palisade.HoldMax(*c.HoldMax*time.Millisecond))
+	}
+	return options
+}
+
+func lock(ctx context.Context, c command) (message, error) {
 	acquire := client.Lock
 	if c.Timeout != nil && *c.Timeout == 0 {
 		acquire = client.TryLock
@@ -95,7 +110,7 @@ func lock(ctx context.Context, c command) (message, error) {
 		ctx, cancel = context.WithTimeout(ctx, *c.Timeout*time.Millisecond)
 		defer cancel()
 	}
-	held, err := acquire(ctx, c.Name, options...)
+	held, err := acquire(ctx, c.Name, optionsOf(c)...)
 	if err != nil {
 		return nil, err
 	}
@@ -127,6 +142,8 @@ func classify(err error) string {
 		return "lost"
 	case errors.Is(err, context.Canceled):
 		return "canceled"
+	case errors.Is(err, errJob):
+		return "failed"
 	case errors.As(err, &named):
 		return named.Name
 	}

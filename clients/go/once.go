@@ -1,0 +1,198 @@
+// This file runs a job once for each key. It keeps the same record as `palisade lock --once` (docs/use/cron.md).
+
+package palisade
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	onceKeysMax        = 32
+	onceKeyBytesMax    = 100
+	checkpointBytesMax = 4096
+	// The revisions keep a delayed copy of the empty record from overwriting the real one.
+	reserveRevision = 1
+	recordRevision  = 2
+)
+
+// A Run is one attempt of a job in [Client.Once]. It holds the job's lock.
+type Run struct {
+	lock *Lock
+	key  string
+}
+
+// Token returns the fencing token of this attempt.
+func (r *Run) Token() int64 { return r.lock.Token() }
+
+// Sequencer is like [Lock.Sequencer].
+func (r *Run) Sequencer() string { return r.lock.Sequencer() }
+
+// Err is like [Lock.Err].
+func (r *Run) Err() error { return r.lock.Err() }
+
+// IdempotencyKey returns NAME:KEY, which is the same in each attempt. Send it to services that can't check a token.
+func (r *Run) IdempotencyKey() string { return r.lock.Name() + ":" + r.key }
+
+// Once waits for the lock, and calls job unless that has already succeeded with this key. ran says whether it has called job.
+//
+// The context of job ends with ctx, or when the lock is lost. The key is recorded only if job returns nil before that. Otherwise
+// the next caller repeats the job. The options are [HoldMax], [LockDelay] and [Metadata].
+func (c *Client) Once(ctx context.Context, name, key string, job func(context.Context, *Run) error, options ...Option) (ran bool, err error) {
+	if err := checkOnce(key, options); err != nil {
+		return false, err
+	}
+	lock, err := c.Lock(ctx, name, options...)
+	if err != nil {
+		return false, err
+	}
+	defer lock.unlockWithin(ctx)
+	held, cancel := context.WithCancel(ctx)
+	defer cancel()
+	held = lock.Context(held)
+	keys, err := c.openRecord(held, lock)
+	if stop := interruption(ctx, lock); stop != nil {
+		return false, stop
+	}
+	if err != nil || contains(keys, key) {
+		return false, err
+	}
+	if err := job(held, &Run{lock, key}); err != nil {
+		return true, err
+	}
+	// A job that was told to stop may return nil with its work half done.
+	if stop := interruption(ctx, lock); stop != nil {
+		return true, stop
+	}
+	if err := c.saveCheckpoint(held, lock, withKey(keys, key), recordRevision); err != nil {
+		return true, fmt.Errorf("palisade: could not record that %s has run for %q, so it may run again: %w", name, key, err)
+	}
+	return true, nil
+}
+
+func interruption(ctx context.Context, lock *Lock) error {
+	if err := lock.Err(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// unlockWithin releases the lock, but waits for the response only a moment longer than ctx. The client keeps trying anyway.
+func (l *Lock) unlockWithin(ctx context.Context) {
+	unlocked := make(chan error, 1)
+	go func() { unlocked <- l.Unlock() }()
+	select {
+	case <-unlocked:
+	case <-ctx.Done():
+		select {
+		case <-unlocked:
+		case <-time.After(cleanupWait):
+		}
+	}
+}
+
+func checkOnce(key string, options []Option) error {
+	var request lockRequest
+	for _, option := range options {
+		option(&request)
+	}
+	switch {
+	case request.Capacity != nil || request.Mode != "":
+		return badArgument("Once can't have the options Capacity and Shared")
+	case strings.TrimSpace(key) == "":
+		return badArgument("the key is empty")
+	case len(key) > onceKeyBytesMax:
+		return badArgument("the key must have at most %d bytes, but has %d", onceKeyBytesMax, len(key))
+	case !utf8.ValidString(key) || strings.IndexFunc(key, unicode.IsControl) >= 0:
+		return badArgument("the key %q has a control character, or isn't UTF-8", key)
+	}
+	return nil
+}
+
+// openRecord returns the keys that have succeeded, the oldest first.
+func (c *Client) openRecord(ctx context.Context, lock *Lock) ([]string, error) {
+	state, err := c.readLock(ctx, lock.Name())
+	if err != nil {
+		return nil, err
+	}
+	if state.Token != lock.Token() {
+		return nil, &Error{Name: lockLost, Detail: fmt.Sprintf("lost %v before the job began", lock)}
+	}
+	for _, slot := range state.Slots {
+		if slot.Slot == 0 && slot.Checkpoint != "" {
+			return parseRecord(lock.Name(), slot.Checkpoint)
+		}
+	}
+	// If the cluster has no room for another checkpoint, fail before the job runs. Afterwards, each process would repeat it.
+	return nil, c.saveCheckpoint(ctx, lock, "[]", reserveRevision)
+}
+
+func (c *Client) saveCheckpoint(ctx context.Context, lock *Lock, text string, revision int) error {
+	_, err := c.callLimited(ctx, "set_checkpoint", map[string]any{
+		"key": lock.session.key, "number": lock.acquisition.number, "token": lock.Token(),
+		"lock": lock.Name(), "checkpoint": text, "revision": revision,
+	})
+	if lost := lock.Err(); err != nil && lost != nil {
+		return lost
+	}
+	return err
+}
+
+func parseRecord(name, checkpoint string) ([]string, error) {
+	foreign := badArgument("the checkpoint of %s doesn't come from Once; use another lock", name)
+	var items []any
+	if json.Unmarshal([]byte(checkpoint), &items) != nil || items == nil {
+		return nil, foreign
+	}
+	var keys []string
+	for _, item := range items {
+		key, isText := item.(string)
+		if !isText {
+			return nil, foreign
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// withKey returns the checkpoint with one more key. Keys with many quotes need more room, so then fewer are kept.
+func withKey(keys []string, key string) string {
+	var quoted []string
+	for _, each := range append(keys, key) {
+		quoted = append(quoted, quote(each))
+	}
+	for len(quoted) > onceKeysMax || len("[]")+len(strings.Join(quoted, ",")) > checkpointBytesMax {
+		quoted = quoted[1:]
+	}
+	return "[" + strings.Join(quoted, ",") + "]"
+}
+
+// quote escapes only what JSON requires. encoding/json escapes more, so fewer keys would fit than in the other clients.
+func quote(text string) string {
+	var escaped strings.Builder
+	for _, character := range text {
+		switch {
+		case character < ' ':
+			fmt.Fprintf(&escaped, `\u%04x`, character)
+		case character == '"' || character == '\\':
+			escaped.WriteString(`\` + string(character))
+		default:
+			escaped.WriteRune(character)
+		}
+	}
+	return `"` + escaped.String() + `"`
+}
+
+func contains(keys []string, key string) bool {
+	for _, each := range keys {
+		if each == key {
+			return true
+		}
+	}
+	return false
+}

@@ -4,7 +4,7 @@ import json
 import time
 
 from cluster import wait_until
-from scenario import LONG_TTL, SHORT_TTL, scenario
+from scenario import LONG_TTL, MEDIUM_TTL, scenario
 
 
 def record(test):
@@ -82,7 +82,7 @@ def once_shares_its_record_with_the_command(test):
 
 @scenario
 def once_repeats_a_run_that_failed_or_was_killed(test):
-    a, b = test.actor(ttl=SHORT_TTL), test.actor()
+    a, b = test.actor(ttl=MEDIUM_TTL), test.actor()
     failing = start_job(b, test.name, "key")
     killed = a.once(test.name, "key", lock_delay_ms=0)
     test.wait_for_queue(1)

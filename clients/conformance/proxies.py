@@ -4,8 +4,10 @@ import contextlib
 import json
 import socket
 import subprocess
+import sys
 import threading
 import time
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from cluster import PROGRAM, free_port, wait_until
@@ -25,6 +27,11 @@ class Proxy(ThreadingHTTPServer):
         self.changes = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
+    def handle_error(self, request, client_address):
+        # Clients drop connections whose responses they no longer need.
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
+
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
@@ -40,10 +47,25 @@ class Handler(BaseHTTPRequestHandler):
 
     def forward(self, fields, failed=()):
         """Returns the status and the body of the cluster's response. `failed` are more failures of single requests."""
-        status, document = self.server.cluster.request(0, self.path, fields)
+        status, document = self._request(fields)
         if failed and status == 200:
             document["failed"] += failed
         return status, json.dumps(document | self.server.changes)
+
+    def _request(self, fields):
+        """Keeps its connection to the node, because a handshake for each call would take most of the time."""
+        try:
+            self._node.request("POST", self.path, json.dumps(fields), self.server.cluster.headers())
+            response = self._node.getresponse()
+            return response.status, json.load(response)
+        except (OSError, HTTPException) as error:
+            self._node.close()
+            return 503, {"detail": str(error)}
+
+    def handle(self):
+        self._node = self.server.cluster.connect(0)
+        with contextlib.closing(self._node):
+            super().handle()
 
     def respond(self, answer):
         with contextlib.suppress(OSError):

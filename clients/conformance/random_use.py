@@ -128,8 +128,6 @@ def start(test):
     proxy, actor = actor_behind_a_proxy(test, LONG_TTL, FaultyHandler)
     # The client must not find a way around the proxy.
     proxy.changes = {"addresses": {"leader": "", "members": [], "token_base": 1}}
-    # Clients drop connections whose responses they no longer need.
-    proxy.handle_error = lambda *_: None
     return proxy, Application(test, actor)
 
 

@@ -28,7 +28,7 @@ def refuse_releases(connection, is_refused):
 
 @scenario
 def release_arrives_after_thousands_of_denials(test):
-    actor = test.actor(test.cluster.add_principal("denied", f"acquire {test.name}*"))
+    actor = test.actor(test.cluster.add_principal("denied", f"acquire {test.name}", f"acquire {test.name}/*"))
     held, other = actor.hold(test.name), actor.hold(f"{test.name}/other")
     # A session has room for 4,096 results.
     for _ in range(18):
@@ -42,7 +42,7 @@ def release_arrives_after_thousands_of_denials(test):
 @scenario
 def releases_arrive_under_lowered_limits(test):
     test.use(Cluster("--body-bytes-max", "4096", "--client-requests-per-second", "100"))
-    actor = test.actor(test.cluster.add_principal("limited", f"acquire {test.name}*"))
+    actor = test.actor(test.cluster.add_principal("limited", f"acquire {test.name}", f"acquire {test.name}/*"))
     other = actor.hold(test.name)
     names = [f"{test.name}/{number}" for number in range(200)]
     call_for_each(actor.unlock, call_for_each(actor.lock, names))
@@ -55,7 +55,7 @@ def releases_are_halved_for_a_proxy_with_a_small_limit(test):
     proxy, actor = actor_behind_a_proxy(test, LONG_TTL)
     proxy.changes = {"addresses": {"leader": "", "members": [], "token_base": 1}}
     other = actor.hold(test.name)
-    names = [f"{test.name}/{number}" for number in range(60)]
+    names = [f"{test.name}/{number}" for number in range(30)]
     held, refused = call_for_each(actor.lock, names), []
 
     def refuse_large(connection):

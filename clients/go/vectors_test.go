@@ -31,9 +31,11 @@ type vector struct {
 	SafeUntil         time.Duration `json:"safe_until"`
 }
 
-func vectors(t *testing.T, name string) []vector {
+func vectors(t *testing.T, name string) []vector { return casesOf[vector](t, name) }
+
+func casesOf[T any](t *testing.T, name string) []T {
 	var sections map[string]json.RawMessage
-	var section struct{ Cases []vector }
+	var section struct{ Cases []T }
 	must(t, json.Unmarshal([]byte(readFile(t, "../vectors.json")), &sections))
 	must(t, json.Unmarshal(sections[name], &section))
 	expect(t, "there are cases", len(section.Cases) > 0, true)

@@ -1,0 +1,39 @@
+//go:build ignore
+
+// Start this scheduler on several machines. One of them writes the report of each minute.
+// It needs gocron, so copy it into your own module, without the first line.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"github.com/go-co-op/gocron"
+	"palisade.example/palisade"
+)
+
+func main() {
+	client, err := palisade.Connect(palisade.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	scheduler := gocron.NewScheduler(time.UTC)
+	_, err = scheduler.Cron("* * * * *").Do(func() {
+		// The nearest tick is the same on all machines, even if their clocks differ by some seconds.
+		key := time.Now().UTC().Round(time.Minute).Format(time.RFC3339)
+		if _, err := client.Once(context.Background(), "report", key, report, palisade.HoldMax(time.Minute)); err != nil {
+			log.Print(err)
+		}
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	scheduler.StartBlocking()
+}
+
+func report(ctx context.Context, run *palisade.Run) error {
+	fmt.Println("writing", run.IdempotencyKey(), "with token", run.Token())
+	return ctx.Err()
+}

@@ -22,42 +22,54 @@ class Canceled(BaseException):
     """Interrupts a thread that waits for a lock, as KeyboardInterrupt does in the main thread."""
 
 
-class ThreadedLock:
-    """Uses a lock of the synchronous client from a thread of its own."""
+class JobFailed(Exception):
+    """The error of a job that the call `finish` tells to fail."""
 
-    def __init__(self, lock):
-        self.lock, self.thread = lock, ThreadPoolExecutor(1)
+
+class ThreadedBlock:
+    """Uses a lock or a job of the synchronous client from a thread of its own."""
+
+    def __init__(self, manager):
+        self.manager, self.thread = manager, ThreadPoolExecutor(1)
 
     async def __aenter__(self):
         # Python delivers signals only to the main thread. To interrupt this lock's thread, make its wait raise `Canceled`.
         # This needs the acquisition that `__enter__` waits for. So create it here, and make `_prepare` return it to `__enter__`.
-        acquisition = self.lock._prepare(None)
-        self.lock._prepare = lambda _: acquisition
+        lock = getattr(self.manager, "_lock", self.manager)
+        acquisition = lock._prepare(None, lock._timeout)
+        lock._prepare = lambda *_: acquisition
+        entering = asyncio.wrap_future(self.thread.submit(self.manager.__enter__))
         try:
-            return await asyncio.wrap_future(self.thread.submit(self.lock.__enter__))
+            return await asyncio.shield(entering)
         except asyncio.CancelledError:
-            acquisition.granted.set_exception(Canceled())
-            raise
+            acquisition.engine.call(lambda: acquisition.granted.fail(Canceled()))
+        try:
+            return await entering
+        except Canceled:
+            raise asyncio.CancelledError from None
 
     async def __aexit__(self, *error):
-        await asyncio.wrap_future(self.thread.submit(self.lock.__exit__, *error))
+        await asyncio.wrap_future(self.thread.submit(self.manager.__exit__, *error))
 
 
 class Actor:
     """Has one method for each kind of call. Each call runs in its own task."""
 
     def __init__(self):
-        # The key of both dicts is the ID of a call. `tasks` also has (ID, "work") for the task that runs the `with` block.
-        self.client, self.tasks, self.holds = None, {}, {}
+        # The key of all dicts is the ID of a call. `waiting` has the task of a `with` statement until its block begins.
+        self.client, self.tasks, self.waiting, self.holds = None, {}, {}, {}
 
     def start(self, call):
-        self.tasks[call["id"]] = asyncio.create_task(self.answer(call))
+        task = self.tasks[call["id"]] = asyncio.create_task(self.answer(call))
+        task.add_done_callback(lambda _: self.tasks.pop(call["id"]))
 
     async def answer(self, call):
         try:
             print_line(id=call["id"], ok=True, **await getattr(self, call["do"])(call) or {})
         except asyncio.CancelledError:
             print_line(id=call["id"], error="canceled", message="the wait was canceled")
+        except JobFailed:
+            print_line(id=call["id"], error="failed", message="the job has failed")
         except PalisadeError as error:
             name = {LockTimeout: "timeout", LockLost: "lost"}.get(type(error), error.name)
             print_line(id=call["id"], error=name, message=str(error))
@@ -67,40 +79,64 @@ class Actor:
         self.client = connect(context=call["context"], ttl=call["ttl_ms"] / 1000)
 
     async def lock(self, call):
-        options = {name: call[name] for name in ("capacity", "shared", "metadata") if name in call}
-        options |= {name: call[f"{name}_ms"] / 1000 for name in ("timeout", "lock_delay") if f"{name}_ms" in call}
-        lock, loop = self.client.lock(call["name"], **options), asyncio.get_running_loop()
-        granted, finished = loop.create_future(), asyncio.Event()
-
-        async def work():
-            async with lock if IS_ASYNC else ThreadedLock(lock) as held:
-                granted.set_result(held)
-                # The async client cancels this block if the lock is lost. Ignore that, and continue until the call `unlock`.
-                while not finished.is_set():
-                    with contextlib.suppress(asyncio.CancelledError):
-                        await finished.wait()
-
-        working = self.tasks[call["id"], "work"] = asyncio.create_task(work())
-        await asyncio.wait([granted, working], return_when=asyncio.FIRST_COMPLETED)
-        held = (granted if granted.done() else working).result()
-        self.holds[call["id"]] = held, finished, working
-        held.on_lost(lambda: loop.call_soon_threadsafe(lambda: print_line(event="lost", lock=call["id"])))
+        held = await self.enter(call, self.client.lock(call["name"], **options_of(call)))
         return {"token": held.token, "slot": held.slot, "sequencer": held.sequencer}
 
+    async def once(self, call):
+        run = await self.enter(call, self.client.once(call["name"], key=call["key"], **options_of(call)))
+        return {"ran": True, "token": run.token, "idempotency_key": run.idempotency_key} if run else {"ran": False}
+
+    async def enter(self, call, manager):
+        """Returns the value of a `with` statement, whose block lasts until `unlock` or `finish`. A skipped job ends at once."""
+        loop = asyncio.get_running_loop()
+        granted, finished = loop.create_future(), loop.create_future()
+
+        async def work():
+            async with manager if IS_ASYNC else ThreadedBlock(manager) as value:
+                self.waiting.pop(call["id"], None)
+                if not value:
+                    return value
+                granted.set_result(value)
+                # The async client cancels this block if the lock is lost. Ignore that, and continue until the call `unlock`.
+                while not finished.done():
+                    with contextlib.suppress(asyncio.CancelledError):
+                        await asyncio.wait([finished])
+                if finished.result():
+                    raise JobFailed
+
+        working = self.waiting[call["id"]] = asyncio.create_task(work())
+        await asyncio.wait([granted, working], return_when=asyncio.FIRST_COMPLETED)
+        self.waiting.pop(call["id"], None)
+        if not granted.done():
+            return working.result()
+        held = getattr(granted.result(), "held", granted.result())
+        self.holds[call["id"]] = held, finished, working
+        held.on_lost(lambda: loop.call_soon_threadsafe(lambda: print_line(event="lost", lock=call["id"])))
+        return granted.result()
+
     async def cancel(self, call):
-        self.tasks[call["of"], "work"].cancel()
+        if working := self.waiting.pop(call["of"], None):
+            working.cancel()
 
     async def check(self, call):
         self.holds[call["lock"]][0].check()
 
     async def unlock(self, call):
         _, finished, working = self.holds[call["lock"]]
-        finished.set()
+        if not finished.done():
+            finished.set_result(call.get("fail", False))
         await working
+
+    finish = unlock
 
     async def holder(self, call):
         holder = await (self.client.holder(call["name"]) if IS_ASYNC else asyncio.to_thread(self.client.holder, call["name"]))
         return {"holder": holder and dataclasses.asdict(holder)}
+
+
+def options_of(call):
+    options = {name: call[name] for name in ("capacity", "shared", "metadata") if name in call}
+    return options | {name: call[f"{name}_ms"] / 1000 for name in ("timeout", "lock_delay", "hold_max") if f"{name}_ms" in call}
 
 
 def print_line(**answer):

@@ -14,6 +14,7 @@ from ._client import AsyncClient, Client, Holder, connect, connect_async
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held, Shard
 from ._lock import AsyncLock, Lock
+from ._once import Run
 
 __all__ = [
     "AsyncClient",
@@ -25,6 +26,7 @@ __all__ = [
     "LockLost",
     "LockTimeout",
     "PalisadeError",
+    "Run",
     "Shard",
     "connect",
     "connect_async",

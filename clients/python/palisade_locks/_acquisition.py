@@ -3,21 +3,27 @@
 import asyncio
 import functools
 import json
+import math
 import os
 import socket
 import sys
-from concurrent.futures import Future
+import time
+import weakref
 
-from ._engine import engine
+from ._engine import Watch, engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
-from ._nodes import RESPONSE_SECONDS, Nodes
+from ._log import log
+from ._nodes import Link
+from ._outcome import Outcome
 from ._request import Request
 from ._session import Session
 
 # After a timeout, the cluster has this long to confirm that the lock is busy.
-CONFIRM_SECONDS = 2
+CONFIRM_SECONDS = 1.8
+# The caller stops waiting this long after its timeout, whatever the engine does. The README promises 2 s.
+OVERTIME_SECONDS = 1.9
 # The cluster's default.
 LOCK_DELAY_MS = 15_000
 CLIENT_NAME_BYTES_MAX = 128
@@ -26,8 +32,8 @@ CLIENT_NAME_BYTES_MAX = 128
 class Sessions:
     """Has the latest session of a client. Only the engine uses it."""
 
-    def __init__(self, nodes: Nodes, client_name: str | None, held_type: type[Held] = Held) -> None:
-        self._nodes, self._client_name, self._held_type = nodes, client_name, held_type
+    def __init__(self, link: Link, client_name: str | None, held_type: type[Held] = Held) -> None:
+        self.link, self._client_name, self._held_type = link, client_name, held_type
         self._latest: Session | None = None
 
     def current(self) -> Session:
@@ -35,7 +41,7 @@ class Sessions:
         if latest is None or latest.is_over or latest.engine.is_inherited:
             was_busy = latest is not None and latest.was_just_used()
             name = self._client_name or _process_name()
-            latest = self._latest = Session(self._nodes, name, was_busy=was_busy, held_type=self._held_type)
+            latest = self._latest = Session(self.link.nodes, name, was_busy=was_busy, held_type=self._held_type)
         return latest
 
     def abandon(self, reason: LockLost) -> None:
@@ -44,66 +50,103 @@ class Sessions:
             self._latest.abandon(reason)
 
 
+class Anchor:
+    """The lock object and the application's `Held` refer to this. Once it is garbage, nobody can release the lock."""
+
+
 class Acquisition:
     """Acquires and releases one lock. `timeout` is in seconds: 0 doesn't wait, and `None` waits forever.
 
-    `start` and `end` can be called from any thread, and the futures `granted` and `ended` deliver their results. The caller has
-    this object before anything is sent, and calls `end` in every case. So the lock is released even if a KeyboardInterrupt or a
-    cancellation arrives at the moment of the grant.
+    `start` and `end` can be called from any thread, and `granted` and `ended` deliver their results. The caller has this object
+    before anything is sent, and calls `end` in every case. Where it can't, the engine ends the acquisition: see `watch` and `loop`.
     """
 
-    def __init__(self, sessions: Sessions, options: Document, timeout: float | None) -> None:
-        self._sessions, self._options, self._timeout = sessions, options, timeout
+    def __init__(self, sessions: Sessions, options: Document, timeout: float | None, patience: float = CONFIRM_SECONDS) -> None:
+        self.sessions, self.options, self._timeout, self._patience = sessions, options, timeout, patience
         self._json = json.dumps(options | {"wait": timeout != 0})
         self._current: tuple[Session, Request] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._watch: Watch | None = None
         self._is_ending = False
+        self.began = time.monotonic()
+        self.deadline = math.inf if timeout is None else self.began + timeout + OVERTIME_SECONDS
         self.engine = engine()
-        self.granted: Future[Held] = Future()
+        # The event loop without which the caller can't continue. Set it before `start`.
+        self.loop: asyncio.AbstractEventLoop | None = None
+        # The application has the lock, so work under it may run.
+        self.is_delivered = False
+        # The caller has called `end`.
+        self.has_ended = False
+        self.granted: Outcome[Held] = Outcome()
         # Completes after `end`. The result is `None`, unless the cluster says that the lock was already lost.
-        self.ended: Future[LockLost | None] = Future()
-        # Mark both futures as running. Otherwise canceling a task that awaits one of them would cancel the future as well.
-        self.granted.set_running_or_notify_cancel()
-        self.ended.set_running_or_notify_cancel()
+        self.ended: Outcome[LockLost | None] = Outcome()
+
+    @property
+    def is_over(self) -> bool:
+        """Returns whether the application no longer uses the lock, or never has in this process."""
+        watch = self._watch
+        return self.has_ended or self._is_ending or (watch is not None and watch() is None) or self.engine.is_inherited
+
+    def watch(self, guard: weakref.ref[object] | None) -> Anchor | None:
+        """Ends the acquisition with the guard of a `with` statement. Without a guard, it ends with the returned anchor."""
+        anchor = None if guard else Anchor()
+        watch = Watch(guard() if guard else anchor, self.engine.dropped.append)
+        watch.work = self._end if guard else functools.partial(self._forget, "its lock object became garbage")
+        self._watch = watch
+        return anchor
 
     def start(self) -> None:
         self.engine.call(self._start)
 
     def end(self) -> None:
         """Leaves the queue, or releases the lock. Stop the work under the lock first: a release skips the lock-delay."""
-        self.engine.call(self._end)
+        # A child process that was forked inside the block must not release the lock of its parent.
+        if not self.engine.is_inherited:
+            self.engine.call(self._end)
+        self.has_ended = True
+
+    async def save_checkpoint(self, checkpoint: str, revision: int) -> None:
+        if not self._current or not self._current[1].held:
+            raise LockLost("RELEASED", f"{self.options['lock']} is no longer held")
+        session, request = self._current
+        assert request.held
+        hold = {"key": session.key, "number": request.number, "token": request.held.token, "lock": request.name, "slot": 0}
+        await session.nodes.ask("set_checkpoint", hold | {"checkpoint": checkpoint, "revision": revision})
 
     def _start(self) -> None:
+        if self._is_ending:
+            return
         if self._timeout == 0:
-            self._timer = self.engine.loop.call_later(RESPONSE_SECONDS, self._give_up)
+            self._timer = self.engine.loop.call_at(self.began + self._patience, self._give_up)
         elif self._timeout is not None:
-            self._timer = self.engine.loop.call_later(self._timeout, self._time_out)
-        self._send(Request(self._options, self._json, self._decide, waits=self._timeout != 0))
+            self._timer = self.engine.loop.call_at(self.began + self._timeout, self._time_out, self._timeout)
+        if self.loop:
+            self.engine.checks.add(self._check_loop)
+        self._send(Request(self.options, self._json, self._decide, waits=self._timeout != 0))
 
     def _send(self, request: Request) -> None:
-        session = self._sessions.current()
+        session = self.sessions.current()
         self._current = session, request
         session.add(request)
 
     def _decide(self, request: Request, result: Held | PalisadeError) -> None:
         if isinstance(result, LockLost):
             # The request or its session has ended before the grant, for example while this process was frozen.
-            self._send(Request(self._options, self._json, self._decide, request.waits, True, request.timeout))
+            self._send(Request(self.options, self._json, self._decide, request.waits, True, request.timeout))
             return
         self._stop_timer()
-        if self.granted.done():
-            return
         if isinstance(result, Held):
-            self.granted.set_result(result)
+            self.granted.succeed(result)
         else:
-            self.granted.set_exception(result)
+            # Several requests can fail with one error. Its traceback would keep the frames of all their callers.
+            self.granted.fail(type(result)(*result.args))
 
-    def _time_out(self) -> None:
+    def _time_out(self, timeout: float) -> None:
         # Callers take `LockTimeout` to mean that somebody else holds the lock, so the cluster must have said that.
         if self._current:
             session, request = self._current
-            self._timer = self.engine.loop.call_later(CONFIRM_SECONDS, self._give_up)
-            detail = f"could not acquire {request.name} within {self._timeout:g} s"
+            self._timer = self.engine.loop.call_at(self.began + timeout + self._patience, self._give_up)
+            detail = f"could not acquire {request.name} within {timeout:g} s"
             session.time_out(request, LockTimeout("WAIT_TIMED_OUT", detail, "Try again, or wait longer."))
 
     def _give_up(self) -> None:
@@ -114,26 +157,46 @@ class Acquisition:
         if self._timer:
             self._timer.cancel()
 
-    def _end(self) -> None:
+    def _check_loop(self) -> None:
+        loop = self.loop
+        if loop and loop.is_closed():
+            self._forget("its event loop was closed")
+
+    def _forget(self, why: str) -> None:
+        """Ends an acquisition that nobody can end. Work may still run under the lock, so it stays for its lock-delay."""
+        held = self._current[1].held if self._current else None
+        if held and self.is_delivered and not self.has_ended and held.remaining:
+            detail = f"stopped holding {held.name}, because {why} before the release"
+            log.leak(f"{detail}; use a `with` statement, or keep the lock object and call `release`")
+            held._lose(LockLost("LOCK_LOST", detail))
+            self._end(lease=0)
+        else:
+            self._end()
+
+    def _end(self, lease: float | None = None) -> None:
         if self._is_ending:
             return
         self._is_ending = True
+        self._watch = self.loop = None
         self._stop_timer()
+        self.engine.checks.discard(self._check_loop)
         if not self._current:
-            self.ended.set_result(None)
+            self.ended.succeed(None)
             return
         session, request = self._current
         self._current = None
+        if request.held:
+            request.held._release()
         if not (request.held and request.held._loss):
-            request.when_finished(self.ended.set_result)
+            request.when_finished(self.ended.succeed)
             session.release(request)
             return
         # A release skips the lock-delay, but a write that the loss has interrupted may still be on its way. Usually the hold
         # has ended anyway. After the rejection by a fence, the cluster may still have it, so release it when it would be free.
-        self.ended.set_result(None)
+        self.ended.succeed(None)
         if session.is_active(request):
-            delay = session.nodes.ttl + self._options.get("lock_delay_ms", LOCK_DELAY_MS) / 1000
-            self.engine.loop.call_later(delay, functools.partial(session.release, request))
+            delay = (session.nodes.ttl if lease is None else lease) + self.options.get("lock_delay_ms", LOCK_DELAY_MS) / 1000
+            self.engine.loop.call_later(delay, session.release, request)
 
 
 def _process_name() -> str:

@@ -1,25 +1,30 @@
 """Defines `Client` for threads, `AsyncClient` for asyncio, and the functions that create them."""
 
-import asyncio
 import functools
 import inspect
 import os
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from . import _context
 from ._acquisition import Sessions
-from ._engine import engine
+from ._engine import engine, prepare_for_fork
+from ._errors import PalisadeError
 from ._held import Shard
 from ._lock import AsyncLock, Lock
 from ._member import Group, Member, Starter
-from ._nodes import Nodes
+from ._nodes import CALLER_SECONDS, Link, Nodes
+from ._once import AsyncOnce, Once
 from ._rules import Seconds, seconds
 from ._shard_work import run_in_tasks, run_in_threads
 
 L = TypeVar("L", Lock, AsyncLock)
+T = TypeVar("T")
+
+HOLD_MAX_SECONDS_MAX = 30 * 86_400
 
 
 @dataclass(frozen=True)
@@ -37,7 +42,8 @@ class BaseClient(Generic[L]):
     def __init__(self, nodes: Nodes, client_name: str | None) -> None:
         if not 2 <= nodes.ttl <= 86_400:
             raise ValueError(f"the TTL must be between 2 s and 24 h, but is {nodes.ttl} s")
-        self._nodes, self._client_name, self._sessions = nodes, client_name, Sessions(nodes, client_name)
+        self._nodes, self._client_name = Link(nodes), client_name
+        self._sessions = Sessions(self._nodes, client_name)
 
     def lock(
         self,
@@ -48,6 +54,7 @@ class BaseClient(Generic[L]):
         shared: bool = False,
         metadata: str = "",
         lock_delay: Seconds | None = None,
+        hold_max: Seconds | None = None,
     ) -> L:
         """Returns a context manager that holds the lock during its block. It also works as a decorator.
 
@@ -57,6 +64,7 @@ class BaseClient(Generic[L]):
             shared: Hold the lock together with other shared holders.
             metadata: Text that others can read with `holder`, for example your address.
             lock_delay: The seconds for which nobody gets the lock after your lease expires. `None` is the cluster's setting.
+            hold_max: Lose the lock after this many seconds, from 1 s to 30 days, so that work that hangs can't keep it.
         """
         request = {
             "lock": name,
@@ -66,6 +74,10 @@ class BaseClient(Generic[L]):
         }
         if lock_delay is not None:
             request["lock_delay_ms"] = round(seconds(lock_delay) * 1000)
+        if hold_max is not None:
+            if not 1 <= seconds(hold_max) <= HOLD_MAX_SECONDS_MAX:
+                raise PalisadeError("BAD_ARGUMENT", f"hold_max must be between 1 s and 30 days, but is {seconds(hold_max)} s")
+            request["hold_max_ms"] = round(seconds(hold_max) * 1000)
         return self._lock_type(self._sessions, request, timeout)
 
     def _member(self, name: str, count: int, lock_delay: Seconds | None, handover: Seconds) -> Callable[[Starter], Member]:
@@ -90,11 +102,20 @@ class Client(BaseClient[Lock]):
 
     def holder(self, name: str) -> Holder | None:
         """Returns the current holder, or the first of several. It may have changed by the time you use the result."""
-        return engine().submit(self._holder(name)).result()
+        return _call(self._holder(name))
 
     def cluster_id(self) -> str:
         """Asks a node for the ID of its cluster, which a fence needs."""
-        return engine().submit(self._cluster_id()).result()
+        return _call(self._cluster_id())
+
+    def once(
+        self, name: str, key: str, *, timeout: Seconds | None = None, lock_delay: Seconds | None = None, hold_max: Seconds | None = None
+    ) -> Once:
+        """Returns a context manager for a job that must succeed once for each key. Put the work below `if run:`.
+
+        The block holds the lock `name`, with the options of `lock`. The key is recorded if the block ends without an exception.
+        """
+        return Once(self.lock(name, timeout=timeout, lock_delay=lock_delay, hold_max=hold_max), key)
 
     def own_shards(
         self,
@@ -128,11 +149,17 @@ class AsyncClient(BaseClient[AsyncLock]):
 
     async def holder(self, name: str) -> Holder | None:
         """Works like `Client.holder`."""
-        return await asyncio.wrap_future(engine().submit(self._holder(name)))
+        return await _call_async(self._holder(name))
 
     async def cluster_id(self) -> str:
         """Works like `Client.cluster_id`."""
-        return await asyncio.wrap_future(engine().submit(self._cluster_id()))
+        return await _call_async(self._cluster_id())
+
+    def once(
+        self, name: str, key: str, *, timeout: Seconds | None = None, lock_delay: Seconds | None = None, hold_max: Seconds | None = None
+    ) -> AsyncOnce:
+        """Works like `Client.once`, for `async with`."""
+        return AsyncOnce(self.lock(name, timeout=timeout, lock_delay=lock_delay, hold_max=hold_max), key)
 
     async def own_shards(
         self,
@@ -145,6 +172,20 @@ class AsyncClient(BaseClient[AsyncLock]):
     ) -> None:
         """Works like `Client.own_shards`, with a task for each shard. A loss cancels the task. To leave, cancel this call."""
         await run_in_tasks(self._member(group, count, lock_delay, handover_timeout), work)
+
+
+def _call(work: Coroutine[Any, Any, T]) -> T:
+    outcome = engine().submit(work)
+    outcome.wait(time.monotonic() + CALLER_SECONDS)
+    prepare_for_fork()
+    return outcome.get()
+
+
+async def _call_async(work: Coroutine[Any, Any, T]) -> T:
+    outcome = engine().submit(work)
+    await outcome.wait_async(time.monotonic() + CALLER_SECONDS)
+    prepare_for_fork()
+    return outcome.get()
 
 
 def connect(

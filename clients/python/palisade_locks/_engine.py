@@ -1,7 +1,10 @@
 """Runs the engine: one asyncio event loop per process, in a daemon thread, that all clients share.
 
 The engine does all network I/O, so a caller that blocks its own thread or event loop doesn't delay renewals. The thread doesn't
-survive a fork, so a child process starts its own engine.
+survive a fork, so a child process starts its own engine. The engine ends when the last client has become garbage.
+
+A signal handler can raise an exception at almost any point of the main thread. So the functions that callers use here take no
+mutex that is written in Python, and catch no exception that such a handler might raise.
 """
 
 import asyncio
@@ -9,67 +12,96 @@ import atexit
 import contextlib
 import os
 import selectors
+import socket
 import threading
+import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
+from ._context import Context
 from ._http import Pool
 from ._log import log
+from ._outcome import Outcome
+from ._threads import new_mutex, unpatched, will_fork_in_c
 
 T = TypeVar("T")
 
 # An exiting process waits at most this long for its unlock requests, and for the reports that fences send to the cluster.
 EXIT_SECONDS = 5
+# How often the engine looks for closed event loops, and for connections that no client needs.
+TIDY_SECONDS = 1
+
+
+class User(Protocol):
+    @property
+    def context(self) -> Context: ...
+
+
+class Watch(weakref.ref[object]):
+    """A weak reference whose callback is `Engine.dropped.append`. The engine then runs `work`.
+
+    A callback in Python would run in the application's thread, and swallow an exception from a signal handler.
+    """
+
+    __slots__ = ("work",)
+    work: Callable[[], None]
 
 
 class Engine:
     def __init__(self) -> None:
-        # With epoll, a forked child would share the list of watched sockets with its parent.
-        self.loop = asyncio.SelectorEventLoop(getattr(selectors, "PollSelector", selectors.SelectSelector)())
+        self._pid = os.getpid()
+        self.loop = asyncio.SelectorEventLoop(_new_selector())
         self.pool = Pool()
         # One function for each session. `drain` calls them at exit, so that the waiters leave their queues.
         self.wait_cancelers: set[Callable[[], None]] = set()
-        self._unfinished: set[asyncio.Task[None]] = set()
+        # These run every TIDY_SECONDS.
+        self.checks: set[Callable[[], None]] = set()
+        self.dropped: deque[Watch] = deque()
+        self._unfinished: set[asyncio.Task[Any]] = set()
+        self._submitted: set[asyncio.Task[Any]] = set()
         self._inbox: deque[Callable[[], None]] = deque()
-        self._is_woken = False
-        threading.Thread(target=self.loop.run_forever, name="palisade", daemon=True).start()
+        self._is_woken = self._is_stopping = False
+        self._stopped: Outcome[None] = Outcome()
+        # `loop.call_soon_threadsafe` ignores each OSError, including a TimeoutError from a signal handler.
+        self._bell, self._ear = socket.socketpair()
+        self._bell.setblocking(False)
+        self._ear.setblocking(False)
+        unpatched("_thread", "start_new_thread")(self._run, ())
 
     @property
     def is_inherited(self) -> bool:
-        """Returns whether this engine was inherited through a fork, so that it doesn't run in this process."""
-        return self is not _current
+        """Returns whether this engine was inherited through a fork. A fork in C runs no hooks, so this compares process IDs."""
+        return self._pid != os.getpid()
 
     def call(self, work: Callable[[], None]) -> None:
         """Runs `work` in the loop. Calls from many threads share one wakeup, which is a system call."""
-        self._inbox.append(work)
-        if not self._is_woken:
-            try:
-                self._is_woken = True
-                self.loop.call_soon_threadsafe(self._run_inbox)
-            except BaseException:
-                # Otherwise a KeyboardInterrupt at this moment would leave all later work in the inbox.
-                self.loop.call_soon_threadsafe(self._run_inbox)
-                raise
-
-    def _run_inbox(self) -> None:
-        self._is_woken = False
         try:
-            for _ in range(len(self._inbox)):
-                self._inbox.popleft()()
-        finally:
-            if self._inbox:
-                self.loop.call_soon(self._run_inbox)
+            self._inbox.append(work)
+            if not self._is_woken:
+                self._is_woken = True
+                self._ring()
+        except BaseException:
+            # Otherwise a KeyboardInterrupt at this moment would leave all later work in the inbox.
+            self._ring()
+            raise
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> Future[T]:
-        return asyncio.run_coroutine_threadsafe(work, self.loop)
+    def submit(self, work: Coroutine[Any, Any, T]) -> Outcome[T]:
+        outcome: Outcome[T] = Outcome()
+
+        async def run() -> None:
+            try:
+                outcome.succeed(await work)
+            except Exception as error:
+                outcome.fail(error)
+
+        self.call(lambda: self._keep(run(), self._submitted))
+        return outcome
 
     def finish_before_exit(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs `work` in the background. An exiting process waits up to EXIT_SECONDS for it. Call this inside the loop."""
-        task = self.loop.create_task(work)
-        self._unfinished.add(task)
-        task.add_done_callback(self._unfinished.discard)
+        self._keep(work, self._unfinished)
 
     async def drain(self) -> None:
         """Ends all waits for locks, and waits for the work of `finish_before_exit`. This runs when the process exits."""
@@ -79,38 +111,166 @@ class Engine:
         if self._unfinished:
             await asyncio.wait(self._unfinished)
 
+    def run_inbox(self) -> None:
+        self._is_woken = False
+        count = len(self._inbox)
+        try:
+            # A block that has ended comes before the next request of its thread.
+            while self.dropped:
+                self.dropped.popleft().work()
+            for _ in range(count):
+                self._inbox.popleft()()
+        finally:
+            if self._inbox:
+                self.loop.call_soon(self.run_inbox)
 
-_mutex = threading.Lock()
+    def stop_if_idle(self) -> None:
+        """Ends the thread unless a session or a report needs it, and waits for that."""
+        is_stopping = self.submit(self._stop_if_idle())
+        deadline = time.monotonic() + TIDY_SECONDS
+        if is_stopping.wait(deadline) and is_stopping.get():
+            self._stopped.wait(deadline)
+
+    def _keep(self, work: Coroutine[Any, Any, None], tasks: set[asyncio.Task[Any]]) -> None:
+        task = self.loop.create_task(work)
+        tasks.add(task)
+        task.add_done_callback(tasks.discard)
+
+    def _ring(self) -> None:
+        if not self._is_stopping:
+            with contextlib.suppress(BlockingIOError):
+                self._bell.send(b"!")
+
+    def _answer_bell(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            self._ear.recv(4096)
+        self.run_inbox()
+
+    def _run(self) -> None:
+        self.loop.add_reader(self._ear.fileno(), self._answer_bell)
+        self.loop.call_later(TIDY_SECONDS, self._tidy)
+        self.loop.run_forever()
+        self.loop.run_until_complete(self._close_connections())
+        self.loop.close()
+        self._bell.close()
+        self._ear.close()
+        self._stopped.succeed(None)
+
+    async def _close_connections(self) -> None:
+        if others := asyncio.all_tasks() - {asyncio.current_task()}:
+            for task in others:
+                task.cancel()
+            await asyncio.wait(others)
+        self.pool.keep_only(set())
+        # A transport closes its socket in the next turn of the loop.
+        await asyncio.sleep(0)
+
+    def _tidy(self) -> None:
+        global _current
+        self.loop.call_later(TIDY_SECONDS, self._tidy)
+        self.run_inbox()
+        for check in list(self.checks):
+            check()
+        self.pool.keep_only({user.context for each in _users.copy() if (user := each())})
+        if not self._is_idle() or self._submitted or (_users and _current is self):
+            return
+        with _mutex():
+            if _current is self:
+                # `engine` reads `_current` without the mutex. Its caller is a user by then, so look for users afterwards.
+                _current = None
+                if _users:
+                    _current = self
+                    return
+        self._stop()
+
+    def _is_idle(self) -> bool:
+        return not (self.wait_cancelers or self._unfinished or self._inbox)
+
+    async def _stop_if_idle(self) -> bool:
+        global _current
+        if self._unfinished:
+            await asyncio.wait(self._unfinished, timeout=TIDY_SECONDS / 2)
+        if not self._is_idle() or self._submitted != {asyncio.current_task()}:
+            return False
+        _current = None
+        self._stop()
+        return True
+
+    def _stop(self) -> None:
+        self._is_stopping = True
+        self.loop.stop()
+
+
 _current: Engine | None = None
+# One mutex for each process, because a thread that doesn't survive a fork may have held that of the parent.
+_mutexes: dict[int, contextlib.AbstractContextManager[object]] = {}
+_users: set[weakref.ref[User]] = set()
 # A forked child keeps a reference to each inherited engine. Otherwise the garbage collector would run the cleanup code of the
 # parent's tasks in the child.
 _inherited: list[Engine] = []
 
 
+def add_user(user: User) -> None:
+    """Keeps the engine, and the idle connections with the user's context, for as long as `user` exists."""
+    _users.add(weakref.ref(user, _users.discard))
+
+
 def engine() -> Engine:
     """Returns the engine of this process, and starts it if necessary."""
     global _current
-    with _mutex:
+    current = _current
+    if current and not current.is_inherited:
+        return current
+    with _mutex():
+        _forget_inherited()
         if _current is None:
             _current = Engine()
         return _current
 
 
+def prepare_for_fork() -> None:
+    """Stops an idle engine in the master of uWSGI. A worker can inherit a thread's request for the GIL, and then hangs."""
+    if will_fork_in_c() and _current and not _current.is_inherited and threading.active_count() == 1:
+        _current.stop_if_idle()
+
+
+def _mutex() -> contextlib.AbstractContextManager[object]:
+    return _mutexes.setdefault(os.getpid(), new_mutex())
+
+
+def _new_selector() -> selectors.BaseSelector:
+    # With epoll, a forked child would share the list of watched sockets with its parent.
+    if not hasattr(selectors, "PollSelector"):
+        return selectors.SelectSelector()
+
+    class Selector(selectors.PollSelector):
+        # gevent replaces this attribute of the base class.
+        _selector_cls = unpatched("select", "poll")
+
+    return Selector()
+
+
+def _forget_inherited() -> None:
+    global _current
+    if _current and _current.is_inherited:
+        _inherited.append(_current)
+        _current.loop.set_exception_handler(lambda *_: None)
+        _current = None
+
+
 def _reset_in_child() -> None:
-    global _mutex, _current
-    # Other threads don't survive a fork, and one of them may have held the mutex.
-    parent, _current, _mutex = _current, None, threading.Lock()
-    if parent:
-        _inherited.append(parent)
-        parent.loop.set_exception_handler(lambda *_: None)
-        parent.pool.close_in_child()
+    # After a fork in C, the sockets stay open. The host may have given their numbers to other files before the next call.
+    if _current:
+        _current.pool.close_in_child()
+    _mutexes.clear()
+    _forget_inherited()
 
 
 @atexit.register
 def _drain() -> None:
-    if _current:
-        with contextlib.suppress(TimeoutError):
-            _current.submit(_current.drain()).result(EXIT_SECONDS)
+    current = _current
+    if current and not current.is_inherited and not current._is_idle():
+        current.submit(current.drain()).wait(time.monotonic() + EXIT_SECONDS)
     log.flush()
 
 

@@ -1,15 +1,35 @@
 """Defines `Held`, the value of a `with` block. It reads the local lease, which _poller.py extends after each renewal."""
 
 import copy
-import threading
+import functools
 from collections.abc import Callable
+from typing import Self
 
 from ._engine import engine
 from ._errors import LockLost
-from ._http import Document, run_in_thread
+from ._http import Document
 from ._local_lease import LocalLease
+from ._rules import Lease, Moment
+from ._threads import Work, greenlet_starter, new_mutex, run_in_thread
 
 STOP_ADVICE = "Stop the work, then acquire the lock again."
+
+
+class HoldState:
+    """The part of a `Held` that changes. The application's `Held` shares it with that of the engine."""
+
+    def __init__(self) -> None:
+        self.mutex = new_mutex()
+        self.loss: LockLost | None = None
+        self.is_released = False
+        # The time for which `hold_max` allows the lock to be held.
+        self.limit: Lease | None = None
+        # None of these blocks.
+        self.listeners: list[Work] = []
+
+
+def hold_max_loss(name: str, limit: Lease) -> LockLost:
+    return LockLost("LOCK_LOST", f"held {name} for longer than its hold_max of {limit.safe:g} s", STOP_ADVICE)
 
 
 class Held:
@@ -33,10 +53,9 @@ class Held:
         self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
         self.token, self.slot, self.sequencer = grant["token"], grant["slot"], grant["sequencer"]
         self._engine, self._local_lease = engine(), lease
-        self._mutex = threading.RLock()
-        self._loss: LockLost | None = None
-        self._is_released = False
-        self._listeners: list[Callable[[], object]] = []
+        self._state = HoldState()
+        # The engine watches this object, to notice that the application can no longer reach the lock.
+        self._anchor: object = None
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
@@ -46,11 +65,17 @@ class Held:
         """The seconds for which you can rely on the lock without another renewal. It is 0 after a loss or the release."""
         if self._engine.is_inherited:
             return 0.0
-        with self._mutex:
-            if not (remaining := self._local_lease.remaining()):
+        state = self._state
+        with state.mutex:
+            remaining = self._local_lease.remaining()
+            if not remaining:
                 why = self._local_lease.explain_end()
                 self._lose(LockLost("NOT_RENEWED", f"could not renew {self.name} in time{why}", STOP_ADVICE))
-            return 0.0 if self._loss or self._is_released else remaining
+            elif state.limit:
+                remaining = min(remaining, state.limit.remaining(Moment.now()))
+                if not remaining:
+                    self._lose(hold_max_loss(self.name, state.limit))
+            return 0.0 if state.loss or state.is_released else remaining
 
     def check(self) -> None:
         """Raises `LockLost` unless you hold the lock. It reads the clock, so it is correct right after a freeze."""
@@ -64,24 +89,42 @@ class Held:
 
     def on_lost(self, listener: Callable[[], object]) -> None:
         """Calls `listener` once, in a thread of its own, if the lock is lost. Use it to stop work that can't call `check`."""
+        self._when_lost(functools.partial(greenlet_starter() or run_in_thread, listener))
+
+    @property
+    def _loss(self) -> LockLost | None:
+        return self._state.loss
+
+    def _with_anchor(self, anchor: object) -> Self:
+        """Returns a copy for the application."""
+        held = object.__new__(type(self))
+        vars(held).update(vars(self), _anchor=anchor)
+        return held
+
+    def _when_lost(self, listener: Work) -> None:
         if not self._engine.is_inherited:
-            with self._mutex:
-                if not self._loss:
-                    self._listeners.append(listener)
+            with self._state.mutex:
+                if not self._state.loss:
+                    self._state.listeners.append(listener)
                     return
-        run_in_thread(listener)
+        listener()
 
     def _lose(self, loss: LockLost) -> None:
-        with self._mutex:
-            if not self._loss and not self._is_released:
-                self._loss = loss
-                while self._listeners:
-                    run_in_thread(self._listeners.pop(0))
+        state = self._state
+        with state.mutex:
+            if not state.is_released:
+                state.loss = state.loss or loss
+                while state.listeners:
+                    state.listeners.pop(0)()
 
     def _release(self) -> None:
         """Records that the `with` block has ended. If the local lease ended first, the lock counts as lost, not as released."""
-        with self._mutex:
-            self._is_released = self._is_released or self.remaining > 0
+        state = self._state
+        with state.mutex:
+            state.is_released = state.is_released or self.remaining > 0
+            # A listener can refer to its client, which would then outlive its last use.
+            if state.is_released:
+                state.listeners.clear()
 
 
 class Shard(Held):

@@ -4,27 +4,22 @@ import asyncio
 import contextlib
 import json
 import socket
-import ssl
-import threading
 import time
 import weakref
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
 from ._context import Context
+from ._framing import read_message
+from ._threads import run_in_thread, unpatched
 
 Document = dict[str, Any]
 
-# The limit is this high because `get_lock` can return a few MiB for a lock with many holders.
-RESPONSE_BYTES_MAX = 16 << 20
 IDLE_CONNECTIONS_MAX = 32
 # Maximum number of concurrent handshakes or reads of a process, per node and purpose. Hundreds would delay all renewals.
 PERMITS_MAX = 2
 # A connection that was idle for longer isn't reused, because firewalls silently drop idle connections.
 IDLE_SECONDS_MAX = 30
-# The first byte of a TLS alert, with which a node that uses TLS answers a request in plain text.
-TLS_ALERT = b"\x15"
 
 
 @dataclass(eq=False)
@@ -64,34 +59,12 @@ class Connection:
         return f"Authorization: Bearer {self.context.token}\r\n" if self.context.token else ""
 
     async def _read_response(self, operation: str) -> tuple[int, Document]:
-        if await self.reader.readexactly(1) == TLS_ALERT:
-            raise ssl.SSLError(0, "the node uses TLS, but this client has no context with an authority")
-        first, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode("latin-1").lower().split("\r\n")
-        status = int(first.partition(" ")[2][:3])
-        headers = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
-        if headers.get("transfer-encoding") == "chunked":
-            body = await self._read_chunks()
-        else:
-            body = await self._read_bytes(int(headers.get("content-length", 0)), RESPONSE_BYTES_MAX)
-        if headers.get("connection") == "close":
+        message = await read_message(self.reader)
+        # After status 413, the server may not have read the whole request.
+        if not message.is_reusable or message.status == 413:
             self.close()
         self.last_used = time.monotonic()
-        return status, parse_body(operation, status, body)
-
-    async def _read_chunks(self) -> bytes:
-        body = bytearray()
-        # Unlike `readline`, `readuntil` fails if the connection ends before the line does.
-        while size := int((await self.reader.readuntil()).partition(b";")[0], 16):
-            body += await self._read_bytes(size, RESPONSE_BYTES_MAX - len(body))
-            await self.reader.readuntil()
-        while (await self.reader.readuntil()).strip():
-            pass
-        return bytes(body)
-
-    async def _read_bytes(self, size: int, limit: int) -> bytes:
-        if size > limit:
-            raise ValueError(f"the response has more than {RESPONSE_BYTES_MAX} bytes")
-        return await self.reader.readexactly(size)
+        return message.status, parse_body(operation, message.status, message.body)
 
 
 class Pool:
@@ -125,6 +98,12 @@ class Pool:
         if len(self._idle) > IDLE_CONNECTIONS_MAX:
             self._idle.pop(0).close()
 
+    def keep_only(self, contexts: set[Context]) -> None:
+        """Closes the idle connections with other contexts, and those that are too old for another request."""
+        for connection in [each for each in self._idle if each.context not in contexts or not each.is_usable()]:
+            self._idle.remove(connection)
+            connection.close()
+
     def avoid(self, endpoint: str, *, is_poll: bool) -> None:
         """Makes the next request take another path. An endpoint can be a load balancer, or a name with several addresses."""
         self._first_addresses[endpoint] = self._first_addresses.get(endpoint, 0) + 1
@@ -152,7 +131,7 @@ class Pool:
             family, kind, protocol, _, address = addresses[(first + tried) % len(addresses)]
             try:
                 with contextlib.ExitStack() as cleanup:
-                    new = cleanup.enter_context(socket.socket(family, kind, protocol))
+                    new: socket.socket = cleanup.enter_context(unpatched("socket", "socket")(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
                     # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
@@ -171,17 +150,20 @@ class Pool:
 
         `loop.getaddrinfo` would use a thread pool that stops when the main thread ends, while other threads may still hold locks.
         """
+        getaddrinfo = unpatched("socket", "getaddrinfo")
         with contextlib.suppress(socket.gaierror):
-            return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+            return getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         loop = asyncio.get_running_loop()
 
         def look_up() -> None:
             result: object
             try:
-                result = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                result = getaddrinfo(host, port, type=socket.SOCK_STREAM)
             except OSError as error:
                 result = error
-            loop.call_soon_threadsafe(lambda: self._lookups.pop((host, port)).set_result(result))
+            # The engine may have ended.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(lambda: self._lookups.pop((host, port)).set_result(result))
 
         if (host, port) not in self._lookups:
             self._lookups[host, port] = loop.create_future()
@@ -199,17 +181,11 @@ def parse_body(operation: str, status: int, body: bytes) -> Document:
             return document
         if isinstance(document, dict) and status == 200 and ("granted" in document or operation not in ("batch", "poll")):
             return document
+    if status == 413:
+        return {"title": "TOO_LARGE", "detail": "a proxy has refused the request as too large", "advice": "Raise its limit."}
     raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
 
 
 def is_problem(document: Document) -> bool:
     """Returns whether a document has the fields of an error. Another server, such as a proxy, may give them other types."""
     return "title" in document and all(isinstance(document.get(name), str | None) for name in ("title", "detail", "advice"))
-
-
-def run_in_thread(work: Callable[[], object]) -> None:
-    try:
-        threading.Thread(target=work, name="palisade-worker", daemon=True).start()
-    except RuntimeError:
-        # Python can't start threads while it exits.
-        work()

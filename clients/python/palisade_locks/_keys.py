@@ -11,7 +11,7 @@ from typing import Any, Self
 
 from ._errors import PalisadeError
 from ._log import log
-from ._nodes import Nodes
+from ._nodes import Link
 from .fence import FenceError, Sequencer
 from .fence._sequencer import claims_of, decode
 
@@ -73,7 +73,7 @@ class Unverified:
 class Keys:
     """The keys of a cluster. They are fetched when a request needs them, so a forked worker needs no setup."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Link) -> None:
         self.by_id: dict[str, Ed25519PublicKey] = {}
         self._nodes = nodes
         self._fetched_at = self._tried_at = -math.inf

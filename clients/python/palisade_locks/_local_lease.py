@@ -1,9 +1,8 @@
 """Defines `LocalLease`, which a session shares with the `Held` of each of its locks. Any thread can read it."""
 
-import threading
-
 from ._errors import PalisadeError
 from ._rules import Lease, Moment, describe_pause
+from ._threads import new_mutex
 
 # The time between two checks of the lease. A later check shows that the process was paused.
 TICK_SECONDS = 0.1
@@ -11,7 +10,7 @@ TICK_SECONDS = 0.1
 
 class LocalLease:
     def __init__(self, ttl: float) -> None:
-        self._ttl, self._mutex = ttl, threading.RLock()
+        self._ttl, self._mutex = ttl, new_mutex()
         self._checked = Moment.now()
         self.lease = Lease(self._checked, 0)
         # Once the lease has ended, a late renewal must not bring its locks back.

@@ -1,7 +1,7 @@
 """Defines `Lock` and `AsyncLock`, the context managers that `client.lock` returns.
 
-Entering a block starts an `Acquisition` and waits for its grant, and leaving the block ends it. Several threads or tasks can use
-one lock object at once, for example as a decorator. So the object keeps a `Block` for each use, and `_leave` finds the right one.
+Entering a block starts an `Acquisition` and waits for its grant, and leaving the block ends it. _blocks.py finds the block that has
+ended, and _guard.py covers the moments at which an exception from a signal handler skips the code here.
 """
 
 import asyncio
@@ -10,21 +10,26 @@ import functools
 import inspect
 import sys
 import threading
-import traceback
+import time
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
-from dataclasses import dataclass
 from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
 from ._acquisition import Acquisition, Sessions
-from ._errors import LockLost, LockTimeout, PalisadeError
+from ._blocks import Acquired, Block, Entered, scope_of
+from ._engine import prepare_for_fork
+from ._errors import LockLost, LockTimeout
+from ._guard import guarded, take_guard
 from ._held import Held
 from ._http import Document
+from ._nodes import CALLER_SECONDS
 from ._rules import Seconds, seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Guard = weakref.ref[object] | None
 
 # If acquiring fails or is interrupted, the caller waits this long for the request that takes it out of the queue. It can't leave
 # that to the `atexit` handler, because the workers of a process pool don't run such handlers.
@@ -34,139 +39,123 @@ CLEANUP_SECONDS = 0.5
 ROLLBACK_SECONDS = 1
 
 
-@dataclass(eq=False)
-class Block:
-    """One run of a `with` block. Its owner is a thread or a task."""
-
-    owner: object
-    sessions: Sessions
-    acquisition: Acquisition
-    held: Held
-    # See `_scope_of`. It is `None` for `acquire`, and after the block, so that the variables of the frame are freed.
-    scope: object
-    is_running: bool = True
-    is_canceled_by_loss: bool = False
-    # `task.cancelling()` when the block began. It is above 0 if a canceled task acquires the lock while it cleans up.
-    earlier_cancellations: int = 0
-
-
-# The blocks that the current thread or task has entered. `_prepare` uses them to detect a caller that would wait for itself.
-_enclosing: ContextVar[tuple[Block, ...]] = ContextVar("palisade_locks.enclosing", default=())
+# What the current thread or task has acquired, with the owners. `_prepare` uses it to detect a caller that would wait for itself.
+_enclosing: ContextVar[tuple[tuple[object, weakref.ref[Acquisition]], ...]] = ContextVar("palisade_locks.enclosing", default=())
 
 
 class BaseLock:
     def __init__(self, nodes: Sessions, request: Document, timeout: Seconds | None) -> None:
         self._sessions, self._request = nodes, request
         self._timeout = None if timeout is None else _checked_timeout(timeout)
-        self._blocks: list[Block] = []
-        # For each owner, the number of its blocks that have ended although `_leave` couldn't tell which.
-        self._unmatched: dict[object, int] = {}
-        # The blocks that `acquire` has begun, by owner.
-        self._acquired: dict[object, Block] = {}
+        self._entered = Entered()
 
-    def _prepare(self, owner: object) -> Acquisition:
-        return self._prepare_wait(owner, self._timeout)
+    @property
+    def _acquired(self) -> Acquired:
+        # Most lock objects never need this. `setdefault` makes sure that all threads get the same object.
+        known: dict[str, Acquired] = vars(self)
+        return known.get("_by_acquire") or known.setdefault("_by_acquire", Acquired(self._request["lock"]))
 
-    def _prepare_wait(self, owner: object, timeout: float | None) -> Acquisition:
+    def _prepare(self, owner: object, timeout: float | None) -> Acquisition:
         name = self._request["lock"]
         if timeout is None and self._request["capacity"] == 1:
-            for block in _enclosing.get():
-                is_mine = block.owner is owner and block.sessions is self._sessions and block.held.name == name
-                if is_mine and block.held.remaining and not (block.held.shared and self._request["mode"] == "shared"):
-                    raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
+            for holder, reference in _enclosing.get():
+                other = reference()
+                if other and holder is owner and other.sessions is self._sessions and other.options["lock"] == name:
+                    held = other.granted.get()
+                    if not other.is_over and held.remaining and not (held.shared and self._request["mode"] == "shared"):
+                        raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
         return Acquisition(self._sessions, self._request, timeout)
 
-    def _prepare_acquire(self, owner: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
-        if owner in self._acquired:
-            raise RuntimeError(f"this thread or task has already acquired {self._request['lock']}; call `release` first")
+    def _prepare_acquire(self, owner: object, caller: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
         timeout = self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)
-        return self._prepare_wait(owner, timeout if blocking else 0)
+        self._acquired.begin(owner, caller)
+        return self._prepare(owner, timeout if blocking else 0)
 
-    def _begin(self, owner: object, acquisition: Acquisition, held: Held, frame: FrameType | None) -> Block:
-        """`frame` is `None` for `acquire`."""
-        block = Block(owner, self._sessions, acquisition, held, frame and _scope_of(frame))
-        _enclosing.set((*(other for other in _enclosing.get() if other.is_running), block))
-        if frame:
-            self._blocks.append(block)
-        else:
-            self._acquired[owner] = block
-        return block
-
-    def _acquired_by(self, owner: object) -> Block:
-        if block := self._acquired.get(owner):
-            return block
-        advice = "Call `acquire` first, in the same thread or task."
-        raise PalisadeError("NOT_ACQUIRED", f"this thread or task hasn't acquired {self._request['lock']}", advice)
-
-    def _leave(self, owner: object, frame: FrameType) -> list[Block]:
-        """Finds and removes the blocks that have ended. Python doesn't tell `__exit__` to which `__enter__` it belongs."""
-        blocks, scope = self._blocks.copy(), _scope_of(frame)
-        # Match by scope first. Blocks in generators, such as dependencies of FastAPI, can end in any order and in any thread.
-        ended = [block for block in blocks if block.scope is scope][-1:]
-        # Otherwise the block began in another frame, as with `setUp` and `tearDown`, or with `ExitStack.pop_all`.
-        count = self._unmatched.pop(owner, 0) + (not ended)
-        if count:
-            own = [block for block in blocks if block.owner is owner and block not in ended]
-            if not ended and not own and len(blocks) != 1:
-                raise RuntimeError("cannot tell which block has ended; call `client.lock` for each `with` statement")
-            fitting = [block for block in own if not _may_continue(block.scope, frame)] or own or ([] if ended else blocks)
-            # If several blocks fit, all keep their slots until the last has ended. A guess could release one whose work runs.
-            if count < len(fitting):
-                self._unmatched[owner] = count
-            else:
-                ended += fitting
-        for block in ended:
-            self._blocks.remove(block)
-        return ended
+    def _begin(self, owner: object, acquisition: Acquisition, anchor: object) -> Block:
+        held = acquisition.granted.get()._with_anchor(anchor)
+        held.check()
+        running = [entry for entry in _enclosing.get() if (other := entry[1]()) and not other.has_ended]
+        _enclosing.set((*running, (owner, weakref.ref(acquisition))))
+        acquisition.is_delivered = True
+        return Block(owner, acquisition, held)
 
 
 class Lock(BaseLock):
     """A context manager and decorator. Each use acquires the lock again, with a new token."""
 
     def __enter__(self) -> Held:
-        return self._enter(self._prepare(threading.current_thread()), sys._getframe(1))
+        frame = sys._getframe(1)
+        return self._enter(frame, take_guard(self, frame)).held
 
+    @guarded
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         """Releases the lock. Raises `LockLost` if it was lost, unless the block has raised an error of its own."""
-        loss = self._exit(self._leave(threading.current_thread(), sys._getframe(1)))
+        loss = self._exit(self._entered.leave(threading.current_thread(), sys._getframe(1)))
         if loss and kind is None:
             raise loss
 
     def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
-        """Acquires the lock for this thread, until `release`. Returns `False` if it wasn't free in time."""
+        """Acquires the lock until `release`. Returns `False` if it wasn't free in time. Keep the lock object meanwhile."""
+        owner = threading.current_thread()
+        acquisition = self._prepare_acquire(owner, None, blocking, blocking_timeout)
         try:
-            self._enter(self._prepare_acquire(threading.current_thread(), blocking, blocking_timeout), None)
-        except LockTimeout:
-            return False
+            self._acquired.add(self._wait(owner, acquisition, None))
+        except BaseException as error:
+            self._withdraw(acquisition)
+            if isinstance(error, LockTimeout):
+                return False
+            raise
         return True
 
     @property
     def held(self) -> Held:
-        """What `acquire` has got for this thread, with its token."""
-        return self._acquired_by(threading.current_thread()).held
+        """What `acquire` has got, with its token."""
+        return self._acquired.held(threading.current_thread())
 
     def release(self) -> None:
-        """Releases what `acquire` has got for this thread. Raises `LockLost` if it was lost."""
-        block = self._acquired_by(threading.current_thread())
-        del self._acquired[block.owner]
-        if loss := self._exit([block]):
+        """Releases what `acquire` has got, also in another thread. Raises `LockLost` if it was lost."""
+        blocks: list[Block] = []
+        try:
+            self._acquired.take(threading.current_thread(), None, blocks)
+            loss = self._exit(blocks)
+        except BaseException:
+            self._acquired.abort(threading.current_thread(), blocks)
+            _end(blocks)
+            raise
+        if loss:
             raise loss
 
-    def _enter(self, acquisition: Acquisition, frame: FrameType | None) -> Held:
+    def _enter(self, frame: FrameType, guard: Guard) -> Block:
+        owner = threading.current_thread()
+        acquisition = self._prepare(owner, self._timeout)
         try:
-            acquisition.start()
-            held = acquisition.granted.result()
-            held.check()
-            return self._begin(threading.current_thread(), acquisition, held, frame).held
+            block = self._wait(owner, acquisition, guard)
+            block.scope = scope_of(frame)
+            self._entered.add(block)
         except BaseException:
-            acquisition.end()
-            with contextlib.suppress(TimeoutError):
-                acquisition.ended.result(CLEANUP_SECONDS)
+            self._withdraw(acquisition)
             raise
+        return block
+
+    def _wait(self, owner: object, acquisition: Acquisition, guard: Guard) -> Block:
+        anchor = acquisition.watch(guard)
+        acquisition.start()
+        acquisition.granted.wait(acquisition.deadline)
+        return self._begin(owner, acquisition, anchor)
+
+    def _withdraw(self, acquisition: Acquisition) -> None:
+        acquisition.end()
+        acquisition.ended.wait(_cleanup_deadline(acquisition))
+        prepare_for_fork()
 
     def _exit(self, blocks: list[Block]) -> LockLost | None:
-        losses = [block.held._loss or block.acquisition.ended.result() for block in _end(blocks)]
-        return next(filter(None, losses), None)
+        own = _end(blocks)
+        deadline = time.monotonic() + CALLER_SECONDS
+        for block in own:
+            if not block.held._loss:
+                block.acquisition.ended.wait(deadline)
+        prepare_for_fork()
+        return _first_loss(own)
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Runs each call of `function` under the lock."""
@@ -183,71 +172,127 @@ class Lock(BaseLock):
         return locked
 
 
+def _as_coroutine_function(function: T) -> T:
+    """Marks a function that returns a coroutine, so that mocks and frameworks treat it like an `async def`."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function
+
+
 class AsyncLock(BaseLock):
     """Like `Lock`, for asyncio. If the lock is lost, the block is canceled, and the statement raises `LockLost`."""
 
     async def __aenter__(self) -> Held:
-        task = _current_task()
-        block = await self._enter(self._prepare(task), sys._getframe(1))
-        held = block.held
+        frame = sys._getframe(1)
+        block = await self._enter(frame, take_guard(self, frame))
+        self._cancel_on_loss(block)
+        return block.held
+
+    @guarded
+    async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
+        frame = sys._getframe(1)
+        if loss := await self._exit(self._entered.leave(running_task(), frame), kind, frame):
+            raise loss from None
+
+    # These two note their caller at once, because `asyncio.wait_for` and `asyncio.shield` run the coroutine in another task.
+    @_as_coroutine_function
+    def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> Coroutine[Any, Any, bool]:
+        """Works like `Lock.acquire`. A loss doesn't cancel the task, so call `held.check()`."""
+        return self._acquire(running_task(), blocking, blocking_timeout)
+
+    @_as_coroutine_function
+    def release(self) -> Coroutine[Any, Any, None]:
+        """Works like `Lock.release`."""
+        return self._release(running_task())
+
+    @property
+    def held(self) -> Held:
+        """What `acquire` has got, with its token."""
+        return self._acquired.held(running_task())
+
+    async def _acquire(self, caller: object, blocking: bool, blocking_timeout: Seconds | None) -> bool:
+        owner = _current_task()
+        acquisition = self._prepare_acquire(owner, caller or owner, blocking, blocking_timeout)
+        try:
+            block = await self._wait(owner, acquisition, None)
+            block.caller = caller or owner
+            self._acquired.add(block)
+        except BaseException as error:
+            await self._withdraw(acquisition, error)
+            if isinstance(error, LockTimeout):
+                return False
+            raise
+        return True
+
+    async def _release(self, caller: object) -> None:
+        blocks: list[Block] = []
+        try:
+            self._acquired.take(_current_task(), caller or _current_task(), blocks)
+        except BaseException:
+            self._acquired.abort(running_task(), blocks)
+            raise
+        finally:
+            own = _end(blocks)
+        if loss := await _released(own):
+            raise loss
+
+    async def _enter(self, frame: FrameType, guard: Guard) -> Block:
+        owner = _current_task()
+        acquisition = self._prepare(owner, self._timeout)
+        try:
+            block = await self._wait(owner, acquisition, guard)
+            block.scope = scope_of(frame)
+            self._entered.add(block)
+        except BaseException as error:
+            await self._withdraw(acquisition, error)
+            raise
+        return block
+
+    async def _wait(self, owner: asyncio.Task[Any], acquisition: Acquisition, guard: Guard) -> Block:
+        anchor = acquisition.watch(guard)
+        acquisition.loop = owner.get_loop()
+        acquisition.start()
+        await acquisition.granted.wait_async(acquisition.deadline)
+        if not guard:
+            # Another event loop can release this lock.
+            acquisition.loop = None
+        return self._begin(owner, acquisition, anchor)
+
+    async def _withdraw(self, acquisition: Acquisition, error: BaseException) -> None:
+        acquisition.end()
+        # A coroutine that is being closed can't wait.
+        if not isinstance(error, GeneratorExit):
+            await acquisition.ended.wait_async(_cleanup_deadline(acquisition))
+            prepare_for_fork()
+
+    def _cancel_on_loss(self, block: Block) -> None:
+        task, reference, state = _current_task(), weakref.ref(block), block.held._state
         block.earlier_cancellations = task.cancelling()
 
         def cancel() -> None:
-            if block.is_running:
-                block.is_canceled_by_loss = task.cancel()
+            if (running := reference()) and not running.acquisition.has_ended:
+                running.is_canceled_by_loss = task.cancel()
 
         def notify() -> None:
-            delay = ROLLBACK_SECONDS if held._loss and held._loss.name == "STALE" else 0
+            delay = ROLLBACK_SECONDS if state.loss and state.loss.name == "STALE" else 0
             # The loop may be closed.
             with contextlib.suppress(RuntimeError):
                 task.get_loop().call_soon_threadsafe(task.get_loop().call_later, delay, cancel)
 
-        held.on_lost(notify)
-        return held
+        block.held._when_lost(notify)
 
-    async def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
-        task = _current_task()
-        blocks = _end(self._leave(task, sys._getframe(1)))
+    async def _exit(self, blocks: list[Block], kind: type[BaseException] | None, frame: FrameType) -> LockLost | None:
+        """Releases the locks, and returns the loss that the statement must raise."""
+        own = _end(blocks)
+        task = running_task()
+        # A coroutine that is being closed can't wait, but an asynchronous generator can.
+        if not task or (kind is GeneratorExit and not frame.f_code.co_flags & inspect.CO_ASYNC_GENERATOR):
+            return None
         # Turn the `CancelledError` into `LockLost` only if nobody else has canceled the task as well.
-        is_only_loss = any([task.uncancel() <= block.earlier_cancellations for block in blocks if block.is_canceled_by_loss])
-        loss = await self._first_loss(blocks)
-        if loss and (kind is None or (kind is asyncio.CancelledError and is_only_loss)):
-            raise loss from None
-
-    async def acquire(self, *, blocking: bool = True, blocking_timeout: Seconds | None = None) -> bool:
-        """Works like `Lock.acquire`, for this task. A loss doesn't cancel the task, so call `held.check()`."""
-        try:
-            await self._enter(self._prepare_acquire(_current_task(), blocking, blocking_timeout), None)
-        except LockTimeout:
-            return False
-        return True
-
-    @property
-    def held(self) -> Held:
-        """What `acquire` has got for this task, with its token."""
-        return self._acquired_by(_current_task()).held
-
-    async def release(self) -> None:
-        """Works like `Lock.release`, for this task."""
-        block = self._acquired_by(_current_task())
-        del self._acquired[block.owner]
-        if loss := await self._first_loss(_end([block])):
-            raise loss
-
-    async def _enter(self, acquisition: Acquisition, frame: FrameType | None) -> Block:
-        try:
-            acquisition.start()
-            held = await asyncio.wrap_future(acquisition.granted)
-            held.check()
-        except BaseException:
-            acquisition.end()
-            await asyncio.wait([asyncio.wrap_future(acquisition.ended)], timeout=CLEANUP_SECONDS)
-            raise
-        return self._begin(_current_task(), acquisition, held, frame)
-
-    async def _first_loss(self, blocks: list[Block]) -> LockLost | None:
-        losses = [block.held._loss or await asyncio.wrap_future(block.acquisition.ended) for block in blocks]
-        return next(filter(None, losses), None)
+        is_only_loss = any([task.uncancel() <= block.earlier_cancellations for block in own if block.is_canceled_by_loss])
+        loss = await _released(own)
+        return loss if kind is None or (kind is asyncio.CancelledError and is_only_loss) else None
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Runs each call of `function` under the lock."""
@@ -263,8 +308,7 @@ class AsyncLock(BaseLock):
 def _end(blocks: list[Block]) -> list[Block]:
     """Starts the release of these blocks, and returns those that belong to this process."""
     for block in blocks:
-        block.is_running, block.scope = False, None
-    # A child process that was forked inside the block must not release the lock of its parent.
+        block.scope = None
     own = [block for block in blocks if not block.acquisition.engine.is_inherited]
     for block in own:
         block.held._release()
@@ -272,21 +316,36 @@ def _end(blocks: list[Block]) -> list[Block]:
     return own
 
 
-def _scope_of(frame: FrameType) -> object:
-    """Returns what enters and leaves a block: the frame with its `with` statement, or its `ExitStack`."""
-    return frame.f_locals.get("self", frame) if frame.f_globals is vars(contextlib) else frame
+async def _released(blocks: list[Block]) -> LockLost | None:
+    deadline = time.monotonic() + CALLER_SECONDS
+    for block in blocks:
+        if not block.held._loss:
+            await block.acquisition.ended.wait_async(deadline)
+    prepare_for_fork()
+    return _first_loss(blocks)
 
 
-def _may_continue(scope: object, current: FrameType) -> bool:
-    """Returns whether a scope is a generator or a caller of `current`. A `with` statement in it will end its own block."""
-    is_generator = isinstance(scope, FrameType) and scope.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
-    return bool(is_generator) or any(caller is scope for caller, _ in traceback.walk_stack(current))
+def _first_loss(blocks: list[Block]) -> LockLost | None:
+    for block in blocks:
+        ended = block.acquisition.ended
+        if loss := block.held._loss or (ended.get() if ended.is_done else None):
+            return loss
+    return None
+
+
+def _cleanup_deadline(acquisition: Acquisition) -> float:
+    return min(acquisition.deadline, time.monotonic() + CLEANUP_SECONDS)
 
 
 def _checked_timeout(timeout: Seconds) -> float:
     if not seconds(timeout) >= 0:
         raise ValueError(f"the timeout must be at least 0 s, or None to wait forever, but is {timeout}")
     return seconds(timeout)
+
+
+def running_task() -> asyncio.Task[Any] | None:
+    loop = asyncio._get_running_loop()
+    return asyncio.current_task(loop) if loop else None
 
 
 def _current_task() -> asyncio.Task[Any]:

@@ -1,4 +1,4 @@
-"""Passes the client's log records to their handlers on a thread of its own.
+"""Passes the client's log records to their handlers on a thread of its own, which ends when it has nothing to do.
 
 A handler can block, for example on a full pipe. The engine must not wait for that, because it renews all leases of the process.
 """
@@ -6,8 +6,13 @@ A handler can block, for example on a full pipe. The engine must not wait for th
 import contextlib
 import logging
 import os
-import queue
-import threading
+import sys
+import time
+import warnings
+from collections import deque
+
+from ._outcome import Outcome
+from ._threads import Work, new_mutex, run_in_thread
 
 # If this many records are waiting, further ones are dropped.
 RECORDS_MAX = 1000
@@ -15,16 +20,44 @@ RECORDS_MAX = 1000
 EXIT_SECONDS = 1
 
 
+class Worker:
+    """Runs functions in order. It belongs to one process, because its thread doesn't survive a fork."""
+
+    def __init__(self) -> None:
+        self.pid = os.getpid()
+        self.is_running = False
+        self._mutex = new_mutex()
+        self._waiting: deque[Work] = deque()
+
+    def add(self, work: Work) -> None:
+        with self._mutex:
+            if len(self._waiting) < RECORDS_MAX:
+                self._waiting.append(work)
+            if self.is_running:
+                return
+            try:
+                self.is_running = True
+                run_in_thread(self._run)
+            except BaseException:
+                self.is_running = False
+                raise
+
+    def _run(self) -> None:
+        while work := self._take():
+            # A handler that fails must not end the thread.
+            with contextlib.suppress(Exception):
+                work()
+
+    def _take(self) -> Work | None:
+        with self._mutex:
+            self.is_running = bool(self._waiting)
+            return self._waiting.popleft() if self._waiting else None
+
+
 class BackgroundLog:
     def __init__(self) -> None:
         self._logger = logging.getLogger("palisade_locks")
-        self.reset()
-
-    def reset(self) -> None:
-        """Forgets the thread and its records. A forked child has no such thread."""
-        self._mutex = threading.Lock()
-        self._waiting: queue.Queue[logging.LogRecord | threading.Event] = queue.Queue(RECORDS_MAX)
-        self._is_started = False
+        self._worker = Worker()
 
     def warning(self, message: str, *values: object) -> None:
         self._add(logging.WARNING, message, values)
@@ -32,47 +65,35 @@ class BackgroundLog:
     def error(self, message: str, *values: object) -> None:
         self._add(logging.ERROR, message, values)
 
+    def leak(self, message: str) -> None:
+        """Warns as Python does about a forgotten file. It also logs, because such warnings are hidden by default."""
+        self._add(logging.WARNING, "%s", (message,))
+        self._own_worker().add(lambda: warnings.warn(message, ResourceWarning, stacklevel=1))
+
     def flush(self) -> None:
         """Waits until the handlers have all earlier records, but at most for EXIT_SECONDS."""
-        if self._is_started:
-            done = threading.Event()
-            with contextlib.suppress(queue.Full):
-                self._waiting.put_nowait(done)
-                done.wait(EXIT_SECONDS)
+        worker = self._own_worker()
+        if worker.is_running:
+            done: Outcome[None] = Outcome()
+            worker.add(lambda: done.succeed(None))
+            done.wait(time.monotonic() + EXIT_SECONDS)
+
+    def _own_worker(self) -> Worker:
+        if self._worker.pid != os.getpid():
+            self._worker = Worker()
+        return self._worker
 
     def _add(self, level: int, message: str, values: tuple[object, ...]) -> None:
-        if not self._logger.isEnabledFor(level):
-            return
-        path, line, function, _ = self._logger.findCaller(stacklevel=3)
-        record = self._logger.makeRecord(self._logger.name, level, path, line, message, values, None, function)
-        with contextlib.suppress(queue.Full):
-            self._waiting.put_nowait(record)
-        with self._mutex:
-            if self._is_started:
-                return
-            try:
-                threading.Thread(target=self._handle_all, name="palisade-log", daemon=True).start()
-                self._is_started = True
-                return
-            except RuntimeError:
-                # An exiting interpreter starts no threads.
-                pass
-        self._handle(self._waiting.get())
+        caller = sys._getframe(2)
+        code = caller.f_code
+        line = caller.f_lineno
 
-    def _handle_all(self) -> None:
-        while True:
-            self._handle(self._waiting.get())
+        def handle() -> None:
+            logger = self._logger
+            if logger.isEnabledFor(level):
+                logger.handle(logger.makeRecord(logger.name, level, code.co_filename, line, message, values, None, code.co_name))
 
-    def _handle(self, item: logging.LogRecord | threading.Event) -> None:
-        if isinstance(item, threading.Event):
-            item.set()
-            return
-        # A handler that fails must not end the thread.
-        with contextlib.suppress(Exception):
-            self._logger.handle(item)
+        self._own_worker().add(handle)
 
 
 log = BackgroundLog()
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=log.reset)

@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import cast
 
@@ -18,7 +17,8 @@ from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held, Shard
 from ._http import Document
 from ._log import log
-from ._nodes import Nodes
+from ._nodes import RESPONSE_SECONDS, Link
+from ._outcome import Outcome
 from ._rules import share
 
 # The capacity of `GROUP/members`. It is the same in all clients.
@@ -37,8 +37,8 @@ REFUSALS = (
     "UNKNOWN_CALL",
 )
 
-# Starts the work for a shard in another thread or event loop. The future completes when the work has ended.
-Starter = Callable[[Shard], Future[None]]
+# Starts the work for a shard in another thread or event loop. The outcome completes when the work has ended.
+Starter = Callable[[Shard], Outcome[None]]
 
 
 @dataclass(frozen=True)
@@ -77,12 +77,12 @@ class Group:
 class Owned:
     acquisition: Acquisition
     shard: Shard
-    work: Future[None]
+    work: Outcome[None]
     leaving_since: float | None = None
 
 
 class Member:
-    def __init__(self, nodes: Nodes, client_name: str | None, group: Group, start_work: Starter) -> None:
+    def __init__(self, nodes: Link, client_name: str | None, group: Group, start_work: Starter) -> None:
         self._nodes, self._group, self._start_work = nodes, group, start_work
         # A member has its own session, so that giving it up costs no other lock of its client.
         self._sessions = Sessions(nodes, client_name, Shard)
@@ -90,7 +90,7 @@ class Member:
         self._waiting: list[Acquisition] = []
         # The oldest comes first.
         self._owned: list[Owned] = []
-        self._releases: set[Future[LockLost | None]] = set()
+        self._releases: set[Outcome[LockLost | None]] = set()
         self._changed = asyncio.Event()
         self._must_leave = self._has_joined = False
         self._refusal: PalisadeError | None = None
@@ -100,6 +100,12 @@ class Member:
     def leave(self) -> None:
         """Makes `run` hand all shards over and return. Any thread can call this."""
         self._must_leave = True
+        self._wake()
+
+    def abandon(self, reason: LockLost) -> None:
+        """Makes `run` end without waiting for the work. The shards expire with their lock-delay."""
+        self._hang, self._must_leave = reason, True
+        self._sessions.abandon(reason)
         self._wake()
 
     async def run(self) -> None:
@@ -116,10 +122,12 @@ class Member:
 
     async def _take_part(self) -> None:
         """Joins the group, and returns when this process has left it or lost its seat."""
-        joining = Acquisition(self._sessions, self._group.request("members", MEMBERS_MAX, str(self._group.count)), 0)
+        request = self._group.request("members", MEMBERS_MAX, str(self._group.count))
+        joining = Acquisition(self._sessions, request, 0, RESPONSE_SECONDS)
         joining.start()
         try:
-            seat = await asyncio.wrap_future(joining.granted)
+            await joining.granted.wait_async()
+            seat = joining.granted.get()
             self._has_joined, self._hang = True, None
             await self._keep_share(seat)
         except LockTimeout:
@@ -157,23 +165,23 @@ class Member:
 
     def _accept_grants(self) -> None:
         kept = sum(owned.leaving_since is None for owned in self._owned)
-        for acquisition in [each for each in self._waiting if each.granted.done()]:
+        for acquisition in [each for each in self._waiting if each.granted.is_done]:
             self._waiting.remove(acquisition)
-            if isinstance(error := acquisition.granted.exception(), PalisadeError):
+            if isinstance(error := acquisition.granted.error, PalisadeError):
                 self._note(error)
             if error or kept >= self._share:
                 self._end(acquisition)
                 continue
-            shard, kept = cast(Shard, acquisition.granted.result()), kept + 1
+            shard, kept = cast(Shard, acquisition.granted.get()), kept + 1
             work = self._start_work(shard)
-            work.add_done_callback(self._wake)
+            work.when_done(self._wake)
             self._owned.append(Owned(acquisition, shard, work))
 
     def _balance(self) -> None:
         """Releases the shards whose work has ended, asks for the surplus ones back, and requests the missing ones."""
         now, missing = time.monotonic(), self._share
         for owned in self._owned.copy():
-            if owned.work.done():
+            if owned.work.is_done:
                 self._owned.remove(owned)
                 owned.shard._release()
                 self._end(owned.acquisition)
@@ -192,7 +200,7 @@ class Member:
             self._end(self._waiting.pop())
         while len(self._waiting) < missing and now >= self._paused_until:
             acquisition = Acquisition(self._sessions, self._group.request("shards", self._group.count), None)
-            acquisition.granted.add_done_callback(self._wake)
+            acquisition.granted.when_done(self._wake)
             acquisition.start()
             self._waiting.append(acquisition)
 
@@ -206,8 +214,8 @@ class Member:
 
     def _end(self, acquisition: Acquisition) -> None:
         self._releases.add(acquisition.ended)
-        acquisition.ended.add_done_callback(self._releases.discard)
-        acquisition.ended.add_done_callback(self._wake)
+        acquisition.ended.when_done(lambda: self._releases.discard(acquisition.ended))
+        acquisition.ended.when_done(self._wake)
         acquisition.end()
 
     def _note(self, error: PalisadeError) -> None:
@@ -215,7 +223,7 @@ class Member:
         if error.name in REFUSALS:
             self._refusal = error
 
-    def _wake(self, _future: object = None) -> None:
+    def _wake(self) -> None:
         engine().call(self._changed.set)
 
     async def _wait_for_change(self) -> None:

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ._context import Context
-from ._engine import engine
+from ._engine import add_user, engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._http import Connection, Document
 from ._log import log
@@ -28,6 +28,8 @@ from ._rules import Action, Moment, classify, hedge_delay, poll_hedge_delay
 # A copy fails if it has no response this long after its hedge delay. This is also the timeout of a handshake, and of a whole call
 # that doesn't wait in a queue.
 RESPONSE_SECONDS = 10
+# A caller waits this long for a call that the engine limits to RESPONSE_SECONDS, in case the engine doesn't run.
+CALLER_SECONDS = RESPONSE_SECONDS + 2
 # A call gives up only after all nodes have been refusing it or unreachable for this long. One refusal isn't enough, because the
 # nodes don't all learn a new access token at the same moment.
 REFUSED_SECONDS = 3
@@ -77,6 +79,24 @@ class Nodes:
         if response.action != "done":
             raise response.error()
         return response.document
+
+
+class Link:
+    """The application's reference to `Nodes`. The engine keeps its thread and connections while a link exists.
+
+    `Nodes` can't serve for this, because ended sessions refer to it until the next garbage collection.
+    """
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
+        add_user(self)
+
+    @property
+    def context(self) -> Context:
+        return self.nodes.context
+
+    async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True) -> Document:
+        return await self.nodes.ask(operation, fields, is_idempotent=is_idempotent)
 
 
 @dataclass

@@ -1,15 +1,18 @@
 """Defines the state of one acquire request in a session, and what the parts of a session need from it."""
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from ._decisions import Kind
 from ._engine import Engine
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held
 from ._http import Document
 from ._local_lease import LocalLease
 from ._nodes import Nodes, Response
+from ._rules import Lease, Moment
 
 
 @dataclass(eq=False, slots=True)
@@ -30,13 +33,30 @@ class Request:
     index: int = 0
     grant: Document | None = None
     held: Held | None = None
+    # With `hold_max`: the time for which the lock may be held, and the timer that ends it.
+    limit: Lease | None = None
+    limit_timer: asyncio.TimerHandle | None = None
     is_released: bool = False
+    # When the release first failed, in `time.monotonic`. It is 0 before.
+    failing_since: float = 0
     is_finished: bool = False
     _on_finished: Callable[[LockLost | None], None] | None = None
 
     @property
     def name(self) -> str:
         return str(self.options["lock"])
+
+    @property
+    def kind(self) -> Kind:
+        if not self.waits:
+            return "try"
+        return "patient" if self.is_patient else "wait"
+
+    def start(self) -> Document:
+        """Returns the item that starts the nodes' timer for `hold_max`. The client's limit counts from the first such item."""
+        assert self.grant
+        self.limit = self.limit or Lease(Moment.now(), self.options["hold_max_ms"] / 1000)
+        return {"number": self.number, "token": self.grant["token"]}
 
     def finish(self, loss: LockLost | None = None) -> None:
         """Reports the result of the release, unless there is one already."""
@@ -66,6 +86,9 @@ class Owner(Protocol):
     waiters: set[Request]
     is_open: bool
     is_over: bool
+    must_expire: bool
+    last_number: int
+    renewal: Lease
 
     def should_close(self) -> bool: ...
     def stop(self) -> None: ...
@@ -73,3 +96,4 @@ class Owner(Protocol):
     def abandon(self, reason: LockLost) -> None: ...
     def fail(self, request: Request, error: PalisadeError) -> None: ...
     def apply(self, response: Response) -> None: ...
+    def confirm_starts(self, requests: list[Request]) -> None: ...

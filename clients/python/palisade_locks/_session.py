@@ -8,7 +8,7 @@ import time
 
 from ._engine import engine
 from ._errors import LockLost, LockTimeout, PalisadeError
-from ._held import STOP_ADVICE, Held
+from ._held import STOP_ADVICE, Held, hold_max_loss
 from ._http import Document
 from ._local_lease import TICK_SECONDS, LocalLease
 from ._nodes import Nodes, Response
@@ -16,12 +16,13 @@ from ._outbox import Outbox
 from ._poller import Poller
 from ._request import Request
 from ._rules import Lease, Moment, renewal_due
+from ._threads import will_fork_in_c
 
 # How long a busy client keeps an unused session. Other clients close it with their last release.
 LINGER_SECONDS = 0.25
 # The longest TTL of a session that lingers. If the program is killed meanwhile, it stays for its TTL.
 LINGER_TTL_MAX = 60
-# A break is the only way in which a session can lose one of its locks.
+# Apart from `hold_max`, a break is the only way in which a session can lose one of its locks.
 BROKEN = ("LOCK_BROKEN", "an admin has broken the lock", "Stop the work. Ask the admin before you acquire the lock again.")
 
 
@@ -34,15 +35,18 @@ class Session:
         self.waiters: set[Request] = set()
         # A session that is over takes no more requests, and is no longer renewed. Releases may still be under way.
         self.is_open = self.is_over = False
-        self._lingers = was_busy and nodes.ttl <= LINGER_TTL_MAX
-        self._last_number = self._holds = 0
+        # A lock has passed its `hold_max`. Closing the session would release it, and skip its lock-delay.
+        self.must_expire = False
+        self._lingers = was_busy and nodes.ttl <= LINGER_TTL_MAX and not will_fork_in_c()
+        self.last_number = self._holds = 0
         self._used_at = time.monotonic()
         # The grants that wait for a renewal, because too little of the lease is left.
-        self._delayed: list[tuple[Request, Document]] = []
+        self._delayed: list[Request] = []
         # The numbers that waited or held at the log entry `_active_at`.
         self._active: set[int] = set()
         self._active_at = 0
-        self._renewal = Lease(Moment.now(), 0)
+        # The time until the next renewal. It counts from the last one that has succeeded.
+        self.renewal = Lease(Moment.now(), 0)
         self._outbox, self._poller = Outbox(self), Poller(self)
         self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)
         self.engine.wait_cancelers.add(self._leave_queues)
@@ -54,7 +58,7 @@ class Session:
         return not self.requests and not self.is_over and not (self._lingers and self.was_just_used())
 
     def add(self, request: Request) -> None:
-        self._last_number = request.number = self._last_number + 1
+        self.last_number = request.number = self.last_number + 1
         self.requests[request.number] = request
         self._outbox.acquire(request)
 
@@ -121,7 +125,12 @@ class Session:
                 self._outbox.acquire(request)
         if document.get("safe_ms"):
             self.lease.extend(Lease(response.sent, document["safe_ms"] / 1000), has_locks=self._holds > 0)
-            self.is_open, self._renewal = True, Lease(response.sent, renewal_due(document))
+            self.is_open, self.renewal = True, Lease(response.sent, renewal_due(document))
+        self._deliver()
+
+    def confirm_starts(self, requests: list[Request]) -> None:
+        """Delivers the locks with `hold_max` whose timers the nodes have started."""
+        self._delayed += requests
         self._deliver()
 
     def _update(self, request: Request, state: Document) -> None:
@@ -131,7 +140,10 @@ class Session:
         elif "token" in state:
             request.grant = state
             self.waiters.discard(request)
-            self._delayed.append((request, state))
+            if "hold_max_ms" in request.options:
+                self._outbox.start(request)
+            else:
+                self._delayed.append(request)
         elif request.timeout:
             self.fail(request, request.timeout)
         else:
@@ -145,11 +157,33 @@ class Session:
         """
         if self._delayed and self.check() > self.lease.lease.safe / 4:
             delayed, self._delayed = self._delayed, []
-            for request, grant in delayed:
+            for request in delayed:
                 if self.is_active(request):
-                    request.held = self._held_type({**request.options, "client": self.client_name}, grant, self.lease)
-                    self._holds += 1
-                    request.decide(request, request.held)
+                    self._hand_out(request)
+
+    def _hand_out(self, request: Request) -> None:
+        assert request.grant
+        held = self._held_type({**request.options, "client": self.client_name}, request.grant, self.lease)
+        if request.limit:
+            left = request.limit.remaining(Moment.now())
+            if not left:
+                # No work has begun, so the cancel needs no lock-delay.
+                self.fail(request, hold_max_loss(request.name, request.limit))
+                return
+            held._state.limit = request.limit
+            request.limit_timer = self.engine.loop.call_later(left, self._end_overdue, request, request.limit)
+        request.held = held
+        self._holds += 1
+        request.decide(request, held)
+
+    def _end_overdue(self, request: Request, limit: Lease) -> None:
+        """Leaves a lock that has passed its `hold_max` to the nodes, which end it with its lock-delay."""
+        assert request.held
+        self.must_expire = True
+        request.is_released = True
+        self._remove(request)
+        request.held._lose(hold_max_loss(request.name, limit))
+        request.finish()
 
     def _is_gone(self, request: Request) -> bool:
         """Returns whether a request has ended without a release of this client."""
@@ -166,14 +200,17 @@ class Session:
 
     def _remove(self, request: Request) -> None:
         if self.requests.pop(request.number, None):
+            if request.limit_timer:
+                request.limit_timer.cancel()
             self.waiters.discard(request)
             self._holds -= request.held is not None
             self._used_at = time.monotonic()
 
     def _tick(self) -> None:
         self._timer = self.engine.loop.call_later(TICK_SECONDS, self._tick)
+        self.engine.run_inbox()
         self.check()
-        if self.is_open and not self.is_over and not self._renewal.remaining(Moment.now()):
+        if self.is_open and not self.is_over and not self.renewal.remaining(Moment.now()):
             self._poller.renew()
         self._outbox.flush()
 

@@ -3,9 +3,9 @@
 import asyncio
 import contextlib
 import threading
+import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
-from concurrent.futures import Future, wait
 
 from ._engine import engine
 from ._errors import LockLost
@@ -13,6 +13,8 @@ from ._held import Shard
 from ._lock import ROLLBACK_SECONDS
 from ._log import log
 from ._member import Member, Starter
+from ._outcome import Outcome
+from ._threads import greenlet_starter, start_thread
 
 # How often a waiting caller looks at its `stop` event.
 STOP_CHECK_SECONDS = 0.1
@@ -30,32 +32,39 @@ def _reporting(shard: Shard) -> Iterator[None]:
 
 
 def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], object], stop: threading.Event | None) -> None:
-    def start(shard: Shard) -> Future[None]:
-        ended: Future[None] = Future()
+    start_greenlet = greenlet_starter()
+
+    def start(shard: Shard) -> Outcome[None]:
+        ended: Outcome[None] = Outcome()
 
         def run() -> None:
             try:
                 with _reporting(shard):
                     work(shard)
             finally:
-                ended.set_result(None)
+                shard._engine.call(lambda: ended.succeed(None))
 
         try:
-            threading.Thread(target=run, name=f"{shard.name}[{shard.slot}]", daemon=True).start()
+            if start_greenlet:
+                start_greenlet(run)
+            else:
+                start_thread(run, f"{shard.name}[{shard.slot}]")
         except RuntimeError as error:
             log.error("could not start the work of shard %d: %s", shard.slot, error)
-            ended.set_result(None)
+            ended.succeed(None)
         return ended
 
     member = create(start)
-    running = engine().submit(member.run())
+    running = None
     try:
-        while not running.done() and not (stop and stop.is_set()):
-            wait([running], STOP_CHECK_SECONDS)
+        running = engine().submit(member.run())
+        while not running.is_done and not (stop and stop.is_set()):
+            running.wait(time.monotonic() + STOP_CHECK_SECONDS)
     finally:
         member.leave()
-        wait([running])
-    running.result()
+        if running:
+            running.wait()
+    running.get()
 
 
 async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shard], Awaitable[object]]) -> None:
@@ -71,18 +80,42 @@ async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shar
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(lambda: loop.call_later(delay, task.cancel))
 
-        shard.on_lost(cancel)
+        shard._when_lost(cancel)
         with _reporting(shard):
             await work(shard)
 
-    member = create(lambda shard: asyncio.run_coroutine_threadsafe(run(shard), loop))
-    running = asyncio.wrap_future(engine().submit(member.run()))
+    def start(shard: Shard) -> Outcome[None]:
+        ended: Outcome[None] = Outcome()
+
+        def create_task() -> None:
+            task = loop.create_task(run(shard))
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
+            task.add_done_callback(lambda _: shard._engine.call(lambda: ended.succeed(None)))
+
+        # `check_loop` deals with a closed loop.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(create_task)
+        return ended
+
+    def check_loop() -> None:
+        if loop.is_closed():
+            member.abandon(LockLost("LOCK_LOST", "the event loop of `own_shards` was closed"))
+
+    async def take_part() -> None:
+        engine().checks.add(check_loop)
+        try:
+            await member.run()
+        finally:
+            engine().checks.discard(check_loop)
+
+    tasks: set[asyncio.Task[None]] = set()
+    member = create(start)
+    running = engine().submit(take_part())
     try:
-        # Unlike `await running`, this doesn't cancel the member with the caller.
-        await asyncio.wait([running])
+        await running.wait_async()
     finally:
         member.leave()
-        await asyncio.wait([running])
-        error = running.exception()
-    if error:
-        raise error
+        if not loop.is_closed():
+            await running.wait_async()
+    running.get()

@@ -5,11 +5,11 @@ at some time. So the view must pass `held` to the fence when it writes. If the v
 error response (a problem document of RFC 9457).
 """
 
-import asyncio
 import contextlib
 import functools
 import inspect
 import json
+import time
 from collections.abc import Callable, Iterator
 from typing import Any, cast
 
@@ -17,6 +17,7 @@ from ._client import AsyncClient, Client
 from ._engine import engine
 from ._keys import Keys, Unverified
 from ._log import log
+from ._nodes import CALLER_SECONDS
 from .fence import Fence, FenceError, Sequencer
 
 __all__ = ["HEADER", "Verifier"]
@@ -39,7 +40,7 @@ class Verifier:
         with self._counting_errors():
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
-                engine().submit(self._keys.refresh(unverified)).result()
+                engine().submit(self._keys.refresh(unverified)).wait(time.monotonic() + CALLER_SECONDS)
             return self._accept(unverified)
 
     async def verify_async(self, text: str | None) -> Sequencer:
@@ -47,7 +48,7 @@ class Verifier:
         with self._counting_errors():
             unverified = Unverified.parse(text)
             if self._keys.is_refresh_due(unverified):
-                await asyncio.wrap_future(engine().submit(self._keys.refresh(unverified)))
+                await engine().submit(self._keys.refresh(unverified)).wait_async(time.monotonic() + CALLER_SECONDS)
             return self._accept(unverified)
 
     def flask(self, view: View) -> View:

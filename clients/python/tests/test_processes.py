@@ -52,7 +52,9 @@ def test_forked_child_leaves_pooled_tls_connections_intact(program):
             client.holder(name)
             sys.exit()
         os.wait()
-        print(engine.submit(engine.pool._idle[-1].post("get_status", b'{"local": true}')).result(60)[0])
+        response = engine.submit(engine.pool._idle[-1].post("get_status", b'{"local": true}'))
+        response.wait()
+        print(response.get()[0])
     """) as process:
         assert output_of(process) == "{-1}\n200\n"
 

@@ -1,0 +1,177 @@
+"""Runs a job once for each key. The lock's checkpoint lists the keys that have succeeded, as with `palisade lock --once`."""
+
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Coroutine
+from dataclasses import dataclass
+from types import FrameType
+from typing import Any
+
+from . import _record
+from ._acquisition import Acquisition
+from ._blocks import Block
+from ._errors import LockLost, PalisadeError
+from ._guard import guarded, take_guard
+from ._held import Held
+from ._lock import AsyncLock, Lock, running_task
+from ._nodes import CALLER_SECONDS
+from ._outcome import Outcome
+
+# The revisions of one hold. With them, a delayed copy of the first request can't overwrite the record.
+RESERVING_REVISION = 1
+RECORDING_REVISION = 2
+
+
+@dataclass(frozen=True)
+class Run:
+    """The value of a `once` block. It is false if the job has already succeeded with this key."""
+
+    idempotency_key: str
+    """`NAME:KEY`. It is the same in each attempt, so send it to services that can't check tokens."""
+    _held: Held | None
+
+    def __bool__(self) -> bool:
+        return self._held is not None
+
+    @property
+    def held(self) -> Held:
+        """The lock of the job, for a fence or for `on_lost`."""
+        if self._held is None:
+            raise RuntimeError(f"the job {self.idempotency_key} has already run; put its work below `if run:`")
+        return self._held
+
+    @property
+    def token(self) -> int:
+        """The fencing token."""
+        return self.held.token
+
+    def check(self) -> None:
+        """Raises `LockLost` unless the job holds its lock."""
+        self.held.check()
+
+
+class BaseOnce:
+    def __init__(self, key: str) -> None:
+        self._key = _record.checked_key(key)
+
+    def _read(self, block: Block) -> tuple[Outcome[list[str]], float]:
+        """Starts to read the record. It also returns a deadline, because the caller's timeout includes this."""
+        acquisition = block.acquisition
+        deadline = min(acquisition.deadline, time.monotonic() + 2 * CALLER_SECONDS)
+        return acquisition.engine.submit(_read_keys(acquisition, block.held.name, block.held.token)), deadline
+
+    def _run_of(self, block: Block, keys: Outcome[list[str]]) -> Run:
+        if not keys.is_done:
+            raise PalisadeError("UNAVAILABLE", f"could not read in time whether {block.held.name} has run", "Try again.")
+        done_keys = keys.get()
+        block.held.check()
+        block.done_keys = None if self._key in done_keys else done_keys
+        return Run(f"{block.held.name}:{self._key}", None if block.done_keys is None else block.held)
+
+    def _record(self, blocks: list[Block], kind: type[BaseException] | None) -> Outcome[None] | None:
+        """Starts to record the key if the job has succeeded under its lock."""
+        for block in blocks:
+            if kind is None and block.done_keys is not None and block.held.remaining:
+                checkpoint = _record.with_key(block.done_keys, self._key)
+                return block.acquisition.engine.submit(block.acquisition.save_checkpoint(checkpoint, RECORDING_REVISION))
+        return None
+
+    def _confirm(self, block: Block, saved: Outcome[None]) -> None:
+        try:
+            saved.get()
+        except PalisadeError as error:
+            detail = f"could not record that {block.held.name} has run for {self._key!r}, so it may run again: {error.detail}"
+            raise type(error)(error.name, detail, error.advice) from None
+
+
+class Once(BaseOnce):
+    """The context manager that `Client.once` returns."""
+
+    def __init__(self, lock: Lock, key: str) -> None:
+        super().__init__(key)
+        self._lock = lock
+
+    def __enter__(self) -> Run:
+        frame = sys._getframe(1)
+        block = self._lock._enter(frame, take_guard(self, frame))
+        try:
+            keys, deadline = self._read(block)
+            keys.wait(deadline)
+            return self._run_of(block, keys)
+        except BaseException:
+            self._lock._entered.leave(block.owner, frame)
+            self._lock._withdraw(block.acquisition)
+            raise
+
+    @guarded
+    def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
+        """Records a success, and releases the lock. Raises `LockLost` if the lock was lost before the record."""
+        blocks = self._lock._entered.leave(threading.current_thread(), sys._getframe(1))
+        try:
+            if saved := self._record(blocks, kind):
+                saved.wait(time.monotonic() + CALLER_SECONDS)
+                self._confirm(blocks[0], saved)
+        finally:
+            loss = self._lock._exit(blocks)
+        if loss and kind is None and not saved and blocks[0].done_keys is not None:
+            raise loss
+
+
+class AsyncOnce(BaseOnce):
+    """The context manager that `AsyncClient.once` returns. If the lock is lost, the job is canceled."""
+
+    def __init__(self, lock: AsyncLock, key: str) -> None:
+        super().__init__(key)
+        self._lock = lock
+
+    async def __aenter__(self) -> Run:
+        frame = sys._getframe(1)
+        block = await self._lock._enter(frame, take_guard(self, frame))
+        try:
+            keys, deadline = self._read(block)
+            await keys.wait_async(deadline)
+            run = self._run_of(block, keys)
+        except BaseException as error:
+            self._lock._entered.leave(block.owner, frame)
+            await self._lock._withdraw(block.acquisition, error)
+            raise
+        if run:
+            self._lock._cancel_on_loss(block)
+        return run
+
+    @guarded
+    def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> Coroutine[Any, Any, None]:
+        frame = sys._getframe(1)
+        blocks = self._lock._entered.leave(running_task(), frame)
+        leaving = self._leave(blocks, kind, frame)
+        # Python drops the guard when this function returns, but the lock must stay until the record is saved.
+        for block in blocks:
+            block.acquisition.watch(weakref.ref(leaving))
+        return leaving
+
+    async def _leave(self, blocks: list[Block], kind: type[BaseException] | None, frame: FrameType) -> None:
+        try:
+            if saved := self._record(blocks, kind):
+                await saved.wait_async(time.monotonic() + CALLER_SECONDS)
+                self._confirm(blocks[0], saved)
+        except BaseException as failure:
+            kind = type(failure)
+            if loss := await self._lock._exit(blocks, kind, frame):
+                raise loss from None
+            raise
+        loss = await self._lock._exit(blocks, kind, frame)
+        if loss and not saved and blocks[0].done_keys is not None:
+            raise loss from None
+
+
+async def _read_keys(acquisition: Acquisition, name: str, token: int) -> list[str]:
+    lock = (await acquisition.sessions.link.ask("get_lock", {"lock": name}))["lock"]
+    if not lock["held"] or lock["token"] != token:
+        raise LockLost("NOT_HELD", f"lost {name} before its job began", "Try again.")
+    checkpoint = next((slot["checkpoint"] for slot in lock["slots"] if slot["slot"] == 0), "")
+    if not checkpoint:
+        # If the cluster has no room for another checkpoint, fail before the job runs. Afterwards, each machine would repeat it.
+        await acquisition.save_checkpoint("[]", RESERVING_REVISION)
+    return _record.parse_keys(name, checkpoint)

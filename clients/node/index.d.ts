@@ -30,9 +30,19 @@ export interface LockOptions {
   metadata?: string | undefined;
   /** How long nobody can acquire the lock if its holder disappears, in milliseconds. The default is the cluster's setting. */
   lockDelay?: number | undefined;
+  /**
+   * The longest hold in milliseconds, between 1 s and 30 days. After this time the lock is lost, and the next holder waits for the
+   * lock-delay. The client's other locks stay. The default is no limit.
+   */
+  holdMax?: number | undefined;
 }
 
-/** Acquires locks in one cluster. It needs no closing, because idle connections don't keep the process alive. */
+export interface OnceOptions extends Omit<LockOptions, "capacity" | "shared"> {
+  /** Ends the wait. If it aborts later, it also aborts {@link Run.signal}, and the run isn't recorded. */
+  signal?: AbortSignal | undefined;
+}
+
+/** Acquires locks in one cluster. It needs no closing: its idle connections don't keep the process alive, and end with it. */
 export interface Client {
   /**
    * Waits for a lock, and renews it until you unlock it. Locks aren't reentrant.
@@ -43,13 +53,23 @@ export interface Client {
   withLock<T>(name: string, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   withLock<T>(name: string, options: LockOptions, work: (lock: Lock) => T | PromiseLike<T>): Promise<T>;
   /**
+   * Waits for the lock, and runs `work` unless it has already succeeded with this key. Returns whether it has run here.
+   * A run that fails, is aborted or loses its lock isn't recorded, so the next call repeats it.
+   * The lock remembers its last 32 keys. A key has at most 100 bytes.
+   */
+  once(name: string, key: string, work: (run: Run) => unknown): Promise<boolean>;
+  once(name: string, key: string, options: OnceOptions, work: (run: Run) => unknown): Promise<boolean>;
+  /**
    * Returns the holder of a lock (the first one if there are several), or `null` if there is none.
    * The holder can change at any moment, so use the result to find a leader, and never to permit a write.
    */
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
 }
 
-/** A lock that you have acquired. It keeps the process alive until it is lost or unlocked. */
+/**
+ * A lock that you have acquired. It keeps the process alive until it is lost or unlocked.
+ * If it becomes garbage before you have read its token, slot, sequencer or signal, the client warns and gives it up.
+ */
 export interface Lock extends AsyncDisposable {
   readonly name: string;
   /** The fencing token, which is higher than that of every earlier holder. It is a safe integer. */
@@ -60,7 +80,7 @@ export interface Lock extends AsyncDisposable {
   readonly sequencer: string;
   /** Aborts with a {@link LockLost} when the lock is lost or unlocked. In the second case, its code is `UNLOCKED`. */
   readonly signal: AbortSignal;
-  /** How many milliseconds the local lease lasts without another renewal, or 0 if the lock isn't held. */
+  /** How many milliseconds you can rely on the lock without another renewal, or 0 if the lock isn't held. */
   readonly remaining: number;
   /** Throws {@link LockLost} unless the lock is held. It reads the clocks, so it is correct immediately after a freeze. */
   check(): void;
@@ -71,6 +91,16 @@ export interface Lock extends AsyncDisposable {
    * Further calls do nothing.
    */
   unlock(): Promise<void>;
+}
+
+/** A job of {@link Client.once} that holds its lock. */
+export interface Run extends Pick<Lock, "name" | "token" | "slot" | "sequencer" | "remaining"> {
+  /** `NAME:KEY`, which is the same in each attempt. Send it with effects that can't be fenced. */
+  readonly idempotencyKey: string;
+  /** Aborts when the lock is lost, when the call's own signal aborts, and when the call ends. */
+  readonly signal: AbortSignal;
+  /** Throws if the job must stop: {@link LockLost}, or the reason of the call's signal. */
+  check(): void;
 }
 
 export interface Holder {

@@ -52,6 +52,9 @@ function nextPause(pause, hedgeDelay) {
   return Math.min(pause + longest / 5, longest);
 }
 
+/** A client has no `close`. Its sessions and calls refer to its `Cluster`, so garbage has only idle connections left. */
+const garbage = new FinalizationRegistry((transport) => transport.closeIdle());
+
 export class Cluster {
   #members;
   #transport;
@@ -59,6 +62,7 @@ export class Cluster {
   constructor(settings) {
     this.#members = new Members(settings.endpoints);
     this.#transport = new Transport(settings);
+    garbage.register(this, this.#transport);
   }
 
   /**

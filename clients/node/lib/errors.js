@@ -25,11 +25,25 @@ export const UNAVAILABLE = "UNAVAILABLE";
 const NOT_FREE = ["LOCK_HELD", "LOCK_HAS_WAITERS", "IN_LOCK_DELAY", "WAIT_TIMED_OUT"];
 const ENDED = ["NOT_HELD", "ALREADY_ENDED", "REQUEST_TOO_OLD"];
 
+export function isLoss(status, title) {
+  return status === 410 || ENDED.includes(title);
+}
+
 /** Returns the error for a problem document. */
 export function errorOf({ status, title, detail, advice }) {
   if (title === "UNKNOWN_CALL") advice = "This client needs newer nodes, so upgrade the nodes first.";
-  const Kind = status === 410 || ENDED.includes(title) ? LockLost : NOT_FREE.includes(title) ? LockTimeout : PalisadeError;
+  if (/unknown field `(hold_max_ms|start)`/.test(detail)) advice = "holdMax needs newer nodes, so upgrade the nodes first.";
+  const Kind = isLoss(status, title) ? LockLost : NOT_FREE.includes(title) ? LockTimeout : PalisadeError;
   return new Kind(title, detail, advice);
+}
+
+export function lostLock(detail) {
+  return new LockLost("LOCK_LOST", detail, "Stop the work, and acquire the lock again.");
+}
+
+/** If the work has passed `lock.signal` to a function of Node.js, a loss arrives wrapped in an AbortError. */
+export function unwrapLoss(error) {
+  return error?.name === "AbortError" && error.cause instanceof LockLost ? error.cause : error;
 }
 
 export function badArgument(detail) {

@@ -20,23 +20,26 @@ export function now() {
   // Reading the boot clock opens a file. Between two jumps, the wall clock keeps pace with it.
   if (process.platform === "linux" && Math.abs(wall - steady - wallAhead) > JUMP_MS) {
     wallAhead = wall - steady;
-    bootAhead = measureBootAhead() ?? bootAhead;
+    bootAhead = measureBootAhead(() => [Date.now(), uptime() * 1_000, Date.now()], bootAhead);
   }
   return { steady, overall: wall + bootAhead };
 }
 
-/** Returns undefined if it can't. The jump then counts as a suspension, which is the safe side. */
-function measureBootAhead() {
+/**
+ * Returns the boot clock minus the wall clock. `read` returns the times of the wall clock, the boot clock and the wall clock again.
+ * Without a good reading, it returns `previous`. The jump then counts as a suspension, which is the safe side.
+ */
+export function measureBootAhead(read, previous) {
   try {
     for (let tries = 0; tries < 3; tries++) {
-      const [before, boot, after] = [Date.now(), uptime() * 1_000, Date.now()];
+      const [before, boot, after] = read();
       // A pause between the readings would make the overall clock run ahead.
       if (Math.abs(after - before) <= JUMP_MS) return boot - before;
     }
   } catch {
     // The process may have run out of files.
   }
-  return undefined;
+  return previous;
 }
 
 export function between(before, after) {

@@ -1,46 +1,70 @@
 // Implements a held lock. Its session renews it. index.d.ts describes the public members.
+//
+// Only the caller refers to a `Lock`, and its state is in its acquisition. So the client notices a lock that nobody can unlock.
 
+import process from "node:process";
+import { inspect } from "node:util";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { LockLost, unreachable } from "./errors.js";
 
 /** A release can wait behind another batch, so it has its own limit. */
 const RELEASE_MS_MAX = CALL_TIMEOUT_MS + 2_000;
 
+const garbage = new FinalizationRegistry((acquisition) => {
+  const { session, name, isKept } = acquisition;
+  if (!session.isActive(acquisition)) return;
+  const result = isKept ? "it stays held until this process ends, because the program has used it" : "the client gives it up";
+  const text = `the lock ${name} became garbage without unlock(); ${result}. Use withLock, or keep the lock in a variable`;
+  process.emitWarning(text, { type: "PalisadeWarning", code: "LOCK_FORGOTTEN" });
+  if (!isKept) session.forget(acquisition);
+});
+
 export class Lock {
-  #session;
+  /** These are own properties, so that copies and JSON have them. They are getters, because reading one keeps the lock. */
+  static #token = Lock.#describeField("token");
+  static #slot = Lock.#describeField("slot");
+
   #acquisition;
-  /** Aborts when the lock is lost or unlocked. It exists only once somebody needs it. */
-  #held;
-  #loss;
   /** The promise of the first call of `unlock`. */
   #unlocking;
 
-  constructor(session, acquisition) {
-    this.name = acquisition.name;
-    this.token = acquisition.grant.token;
-    this.slot = acquisition.grant.slot;
-    this.#session = session;
+  constructor(acquisition) {
     this.#acquisition = acquisition;
-    acquisition.onLost = (loss) => {
-      this.#loss = loss;
-      this.#held?.abort(loss);
+    this.name = acquisition.name;
+    Object.defineProperty(this, "token", Lock.#token);
+    Object.defineProperty(this, "slot", Lock.#slot);
+  }
+
+  /** Returns a lock that the client gives up if its caller drops it unused, as after a lost `Promise.race`. */
+  static watched(acquisition) {
+    const lock = new Lock(acquisition);
+    garbage.register(lock, acquisition);
+    return lock;
+  }
+
+  static #describeField(field) {
+    return {
+      enumerable: true,
+      configurable: true,
+      get() {
+        return this.#keep().grant[field];
+      },
     };
   }
 
-  /** This is a getter, so that logging the lock doesn't print the sequencer. */
+  /** This isn't an own property, so that logging the lock doesn't print the sequencer. */
   get sequencer() {
-    return this.#acquisition.grant.sequencer;
+    return this.#keep().grant.sequencer;
   }
 
   get signal() {
-    this.#held ??= new AbortController();
-    if (this.remaining === 0) this.#held.abort(this.#reason());
-    return this.#held.signal;
+    const controller = this.#keep().controller ??= new AbortController();
+    if (this.remaining === 0) controller.abort(this.#reason());
+    return controller.signal;
   }
 
   get remaining() {
-    const remaining = this.#session.poller.check();
-    return this.#loss || this.#unlocking ? 0 : remaining;
+    return this.#acquisition.session.remaining(this.#acquisition);
   }
 
   check() {
@@ -48,11 +72,13 @@ export class Lock {
   }
 
   async unlock() {
+    // This can run the signal's listeners, and they can unlock too.
+    const isHeld = this.remaining > 0;
     if (this.#unlocking) return void (await this.#unlocking);
     // A lost lock isn't released: its last writes may still be on their way, and a release would skip the lock-delay.
-    this.#unlocking = this.remaining === 0 ? Promise.resolve(this.#reason()) : this.#release();
+    this.#unlocking = isHeld ? this.#release() : Promise.resolve(this.#reason());
     // The request is sent after this has run the signal's listeners, which tell the work to stop.
-    this.#held?.abort(this.#reason());
+    this.#acquisition.controller?.abort(this.#reason());
     const error = await this.#unlocking;
     if (error) throw error;
   }
@@ -68,16 +94,27 @@ export class Lock {
     }
   }
 
+  [inspect.custom](_depth, options) {
+    const { name, grant } = this.#acquisition;
+    return `Lock ${inspect({ name, token: grant.token, slot: grant.slot }, options)}`;
+  }
+
+  /** A program may keep only the token or the signal, and rely on the lock for as long as it runs. */
+  #keep() {
+    this.#acquisition.isKept = true;
+    return this.#acquisition;
+  }
+
   #reason() {
-    return this.#loss ?? new LockLost("UNLOCKED", `${this.name} was already unlocked`);
+    return this.#acquisition.loss ?? new LockLost("UNLOCKED", `${this.name} was already unlocked`);
   }
 
   /** Resolves with an error, or with undefined after a success. */
   async #release() {
-    const { finish, released } = this.#acquisition;
+    const { session, finish, released } = this.#acquisition;
     const giveUp = () => finish(unreachable(`no node confirmed the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
     const timer = setTimeout(giveUp, RELEASE_MS_MAX);
-    this.#session.release(this.#acquisition);
+    session.release(this.#acquisition);
     return await released.finally(() => clearTimeout(timer));
   }
 }

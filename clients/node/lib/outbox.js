@@ -1,146 +1,166 @@
-// Sends the acquire and release requests of a session. One batch is under way at a time, and the next one collects meanwhile.
+// Sends the requests of a session. One batch is under way at a time, and the next one collects meanwhile.
+// backlog.js chooses the requests of each batch, and decide.js says what happens to them afterwards.
 
-import { Buffer } from "node:buffer";
+import { performance } from "node:perf_hooks";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { Backlog, RETRY_MS, sizeOf } from "./backlog.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
-import { errorOf, LockLost, UNAVAILABLE } from "./errors.js";
-import { Lease } from "./lease.js";
+import { decide, isStuck } from "./decide.js";
+import { errorOf, LockLost, lostLock } from "./errors.js";
+import { Lease, now } from "./lease.js";
 
-/** These keep a batch within the limits of a node. */
-const ACQUIRES_MAX = 256;
-const RELEASES_MAX = 512;
-const BATCH_BYTES_MAX = 128 << 10;
-/** The time between a failure and the next batch. */
-const RETRY_MS = 50;
+const SUCCESS = { scope: "request", status: 200, title: "" };
 
 export class Outbox {
   #session;
-  #acquires = [];
-  #releases = [];
+  #backlog = new Backlog();
   #isSending = false;
-  /** The number of acquire requests that are sent one at a time, because one of them made a batch invalid. */
-  #suspects = 0;
+  /** True from the end of the session until a batch has carried its `close`. */
+  #mustClose = false;
 
   constructor(session) {
     this.#session = session;
   }
 
   acquire(acquisition) {
-    this.#acquires.push(acquisition);
+    this.#backlog.acquires.push(acquisition);
+    this.flush();
+  }
+
+  /** Starts the nodes' timer for `holdMax`. */
+  start(acquisition) {
+    this.#backlog.starts.push(acquisition);
     this.flush();
   }
 
   release(acquisition) {
-    if (acquisition.wasSent) this.#releases.push(acquisition);
+    if (acquisition.wasSent) this.#backlog.releases.push(acquisition);
     else acquisition.finish();
     this.flush();
   }
 
   /** Starts to send if there is something to do. */
   flush() {
-    if (!this.#isSending && (this.#acquires.length + this.#releases.length > 0 || this.#session.shouldClose)) this.#send();
+    if (!this.#isSending && (!this.#backlog.isEmpty || this.#session.shouldEnd)) this.#send();
   }
 
   async #send() {
-    const session = this.#session;
-    const onFailure = (error) => (session.failure = error);
-    const limits = { hedgeDelay: renewHedgeDelay(session.ttl), timeout: CALL_TIMEOUT_MS, onFailure };
-    for (this.#isSending = true;;) {
+    this.#isSending = true;
+    do {
       // The callers that the last response has woken may have their next requests ready.
       await nextTurn();
-      const batch = { acquires: this.#takeAcquires(), releases: this.#releases.splice(0, RELEASES_MAX) };
-      const closes = this.#releases.length === 0 && session.shouldClose;
-      if (closes) session.stop();
-      else if (batch.acquires.length + batch.releases.length === 0) break;
-      const outcome = await session.cluster.call("batch", this.#write(batch, closes), limits);
-      const { acquires = [], releases = [] } = outcome.error ? this.#fail(batch, outcome) : this.#apply(batch, outcome);
-      this.#acquires.unshift(...acquires);
-      this.#releases.unshift(...releases);
-      if (acquires.length + releases.length > 0 && this.#suspects === 0) await sleep(RETRY_MS);
-    }
+    } while (await this.#sendBatch());
     this.#isSending = false;
+    // A session that has ended meanwhile has no timer that would do this.
+    if (this.#session.isOver) this.flush();
   }
 
-  #takeAcquires() {
-    const [taken, count] = [[], this.#suspects > 0 ? 1 : ACQUIRES_MAX];
-    let seen = 0;
-    for (let bytes = 0; seen < this.#acquires.length && taken.length < count && bytes < BATCH_BYTES_MAX; seen++) {
-      const acquisition = this.#acquires[seen];
-      if (!this.#session.isActive(acquisition)) continue;
-      acquisition.wasSent = true;
-      bytes += Buffer.byteLength(acquisition.fields);
-      taken.push(acquisition);
+  /** Returns false if there was nothing to send. */
+  async #sendBatch() {
+    const session = this.#session;
+    const batch = this.#backlog.take({ isLast: session.isOver || session.shouldEnd });
+    if (session.shouldEnd && this.#backlog.releases.length === 0) {
+      session.stop();
+      this.#mustClose = session.mayClose;
     }
-    this.#acquires.splice(0, seen);
-    this.#suspects = Math.max(0, this.#suspects - 1);
-    return taken;
+    const close = this.#mustClose && this.#backlog.releases.length === 0;
+    if (sizeOf(batch) === 0 && !close) return false;
+    const onFailure = (error) => (session.failure = error);
+    const limits = { hedgeDelay: renewHedgeDelay(session.ttl), timeout: CALL_TIMEOUT_MS, onFailure };
+    const result = await session.cluster.call("batch", this.#write(batch, close), limits);
+    const outcomeOf = result.error ? this.#readFailure(batch, result) : this.#readResponse(result);
+    if (result.error && sizeOf(batch) > 0 && decide("release", outcomeOf()) === "split") {
+      this.#backlog.split(batch);
+      return true;
+    }
+    if (close) this.#mustClose = false;
+    if (this.#settle(batch, outcomeOf)) await sleep(RETRY_MS);
+    return true;
   }
 
-  #write({ acquires, releases }, close) {
-    const { key, ttl, clientName, isOver, poller } = this.#session;
+  #write({ acquires, starts, releases }, close) {
+    const { key, ttl, clientName, isOver, poller, nextNumber } = this.#session;
+    for (const acquisition of acquires) acquisition.wasSent = true;
+    for (const acquisition of starts) acquisition.startedAt ??= now();
+    const isUnanswered = ({ index }) => index === 0;
+    const firstIncomplete = acquires.find(isUnanswered) ?? this.#backlog.acquires.find(isUnanswered);
     const fields = {
       key,
       close,
       release: releases.map(({ number, isHeld, grant }) => ({ number, token: isHeld ? grant.token : 0 })),
-      first_incomplete: acquires.find(({ index }) => index === 0)?.number,
+      // Older nodes refuse this field even if it is empty.
+      start: starts.length > 0 ? starts.map(({ number, grant }) => ({ number, token: grant.token })) : undefined,
+      first_incomplete: firstIncomplete?.number ?? nextNumber,
       ...(!poller.lease && !isOver && { ttl_ms: ttl, client: clientName }),
     };
     const items = acquires.map(({ number, fields }) => `{"number":${number},${fields}`);
     return `{"acquire":[${items}],${JSON.stringify(fields).slice(1)}`;
   }
 
-  /** Handles a response, and returns the requests that must be sent again. */
-  #apply({ acquires, releases }, response) {
-    const [session, { granted = [], queued = [], failed = [], safe_ms }] = [this.#session, response.body];
+  /** Applies the grants and the lease of a response. Returns a function that gives the outcome for the number of a request. */
+  #readResponse(response) {
+    const session = this.#session;
+    const { granted, queued = [], failed = [], safe_ms } = response.body;
     if (safe_ms) session.poller.extend(new Lease(response));
     for (const state of [...granted, ...queued]) session.update(state);
-    session.deliver();
-    const failures = new Map(failed.map((failure) => [failure.number, failure]));
-    const retry = { acquires: [], releases: [] };
-    for (const acquisition of acquires.filter(({ number }) => failures.has(number))) {
-      const failure = failures.get(acquisition.number);
-      if (failure.status === 429) {
-        session.failure = errorOf(failure);
-        retry.acquires.push(acquisition);
-      } else {
-        session.fail(acquisition, errorOf(failure));
-      }
+    const failures = new Map();
+    for (const failure of failed) {
+      failures.set(failure.number, { scope: "request", status: failure.status, title: failure.title, error: errorOf(failure) });
     }
-    for (const acquisition of releases) {
-      const error = failures.has(acquisition.number) && errorOf(failures.get(acquisition.number));
-      if (error instanceof LockLost) acquisition.finish(error);
-      else if (!error || session.isOver) acquisition.finish();
-      else retry.releases.push(acquisition);
-    }
-    return retry;
+    return (number) => failures.get(number) ?? SUCCESS;
   }
 
-  /** Handles the failure of a whole call, and returns the requests that must be sent again. */
-  #fail({ acquires, releases }, { error, status, hasTimedOut }) {
-    const session = this.#session;
-    if (error instanceof LockLost) {
-      session.abandon(error);
-      // The work has ended within its local lease. So it did no harm if the session has expired or was closed since.
-      const isHarmless = error.code === "SESSION_EXPIRED" || error.code === "SESSION_CLOSED";
-      for (const acquisition of releases) acquisition.finish(isHarmless ? undefined : error);
-      return {};
-    }
-    const isInvalid = status === 400 || status === 413;
-    if (isInvalid && acquires.length > 1) {
-      this.#suspects = acquires.length;
-      return { acquires, releases };
-    }
-    const retried = [];
-    for (const acquisition of acquires) {
-      if (acquisition.waits && (hasTimedOut || (acquisition.isPatient && error.code === UNAVAILABLE))) {
-        acquisition.isPatient = true;
-        retried.push(acquisition);
-      } else {
-        session.fail(acquisition, error);
-      }
-    }
-    if (!isInvalid || acquires.length === 0) releases.forEach((acquisition) => acquisition.finish(error));
-    // A session that is still renewed would keep these locks forever.
-    return { acquires: retried, releases: session.isOver ? [] : releases };
+  /** Does the same for a call that has failed as a whole. */
+  #readFailure(batch, { error, status = 0, hasTimedOut }) {
+    if (error instanceof LockLost) this.#session.abandon(error);
+    const outcome = { scope: "call", status, title: error.code, error, hasTimedOut, isAlone: sizeOf(batch) === 1 };
+    return () => outcome;
+  }
+
+  /** Carries out the decision for each request. Returns whether the next batch must wait. */
+  #settle({ acquires, starts, releases }, outcomeOf) {
+    const repeated = {
+      acquires: acquires.filter((each) => this.#settleAcquire(each, each.kind, outcomeOf(each.number))),
+      starts: starts.filter((each) => this.#settleStart(each, outcomeOf(each.number))),
+      releases: releases.filter((each) => this.#settleRelease(each, outcomeOf(each.number))),
+    };
+    this.#backlog.repeat(repeated);
+    this.#session.deliver();
+    return repeated.acquires.length + repeated.starts.length > 0;
+  }
+
+  /** Returns whether the request must be repeated. So do the next two methods. */
+  #settleAcquire(acquisition, kind, outcome) {
+    const action = decide(kind, outcome);
+    // The error of a restart is a LockLost, after which the caller acquires again.
+    if (action === "fail" || action === "restart") this.#session.fail(acquisition, outcome.error);
+    if (action !== "repeat") return false;
+    if (outcome.scope === "call") acquisition.isPatient = true;
+    this.#session.failure = outcome.error;
+    return true;
+  }
+
+  #settleStart(acquisition, outcome) {
+    if (outcome === SUCCESS) this.#session.offer(acquisition);
+    return this.#settleAcquire(acquisition, "patient", outcome);
+  }
+
+  #settleRelease(acquisition, outcome) {
+    const action = decide("release", outcome === SUCCESS ? outcome : this.#noteFailure(acquisition, outcome));
+    if (action === "give up") this.#giveUp(acquisition, outcome.error);
+    if (action !== "repeat") acquisition.finish(action === "done" ? undefined : outcome.error);
+    return action === "repeat" || action === "report";
+  }
+
+  /** Returns the outcome of a failed release, with the flags that only releases need. */
+  #noteFailure(acquisition, outcome) {
+    const { ttl, isOver, poller } = this.#session;
+    acquisition.firstFailure ??= performance.now();
+    const times = { ttl, firstFailure: acquisition.firstFailure, renewalSent: poller.lease?.sent.steady ?? -Infinity };
+    return { ...outcome, isSessionOver: isOver, isStuck: isStuck(times) };
+  }
+
+  #giveUp({ name }, { code, detail }) {
+    this.#session.abandon(lostLock(`the client gave up its session, because it could not release ${name} (${code}: ${detail})`));
   }
 }

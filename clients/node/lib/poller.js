@@ -1,7 +1,7 @@
 // Renews the lease of a session, notices its end, and waits for later grants. Both use the call `poll`.
 
 import { pollHedgeDelay, pollWait, renewHedgeDelay } from "./cluster.js";
-import { LockLost } from "./errors.js";
+import { LockLost, lostLock } from "./errors.js";
 import { between, describePause, Lease, now } from "./lease.js";
 
 /** The time between two checks of the lease. A later check shows that the process was paused. */
@@ -14,6 +14,7 @@ export class Poller {
   #stopped = new AbortController();
   /** This timer also keeps the process alive. */
   #ticks = setInterval(() => this.#tick(), TICK_MS);
+  #nextDeadline;
   #isPolling = false;
   #isRenewing = false;
   /** The log entry up to which the session has all news. */
@@ -31,6 +32,7 @@ export class Poller {
 
   stop() {
     clearInterval(this.#ticks);
+    clearTimeout(this.#nextDeadline);
     this.#stopped.abort("the session is over");
   }
 
@@ -43,8 +45,8 @@ export class Poller {
    * Returns the rest of the local lease. If that has run out, all locks are lost. A session that only waits continues, because the
    * cluster keeps it through an outage.
    */
-  check() {
-    const [session, at] = [this.#session, now()];
+  check(at = now()) {
+    const session = this.#session;
     const time = between(this.#checked, at) - TICK_MS;
     if (time > this.#pause.time) this.#pause = { time, text: describePause(this.#checked, at, session.ttl) };
     this.#checked = at;
@@ -53,15 +55,16 @@ export class Poller {
       const detail = session.failure && !this.#pause.text
         ? `it wasn't renewed in time (${session.failure.code}: ${session.failure.detail})`
         : `it wasn't renewed in time, because ${this.#pause.text ?? "no node responded"}`;
-      session.abandon(new LockLost("LOCK_LOST", detail, "Stop the work, and acquire the lock again."));
+      session.abandon(lostLock(detail));
     }
     return remaining;
   }
 
-  /** Returns whether the acquisition has ended without a request of this client. Only a break ends a hold in this way. */
+  /** Returns whether the acquisition has ended without a request of this client. Only a break or `holdMax` ends a hold so. */
   loseIfGone(acquisition) {
     const { index, number } = acquisition;
     if (index === 0 || index > this.#active.index || this.#active.numbers.has(number)) return false;
+    if (this.#session.loseIfOverdue(acquisition, now())) return true;
     const advice = "Stop the work. Ask the admin before you acquire the lock again.";
     this.#session.lose(acquisition, new LockLost("LOCK_BROKEN", "an admin has broken the lock", advice));
     return true;
@@ -79,8 +82,20 @@ export class Poller {
 
   #tick() {
     const remaining = this.check();
+    this.#checkDeadlines();
     if (!this.#isRenewing && this.lease?.untilRenewal() <= 0) this.#renew(remaining);
     this.#session.outbox.flush();
+  }
+
+  /** The nodes end a hold soon after its `holdMax`, so the signal can't wait for the next tick. */
+  #checkDeadlines() {
+    const at = now();
+    let nearest = Infinity;
+    for (const acquisition of this.#session.limited) {
+      if (!this.#session.loseIfOverdue(acquisition, at)) nearest = Math.min(nearest, acquisition.untilDeadline(at));
+    }
+    clearTimeout(this.#nextDeadline);
+    if (nearest < TICK_MS) this.#nextDeadline = setTimeout(() => this.#checkDeadlines(), nearest);
   }
 
   async #renew(remaining) {

@@ -3,8 +3,8 @@
 
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { LockLost, unreachable } from "./errors.js";
-import { Lock } from "./lock.js";
+import { LockLost, lostLock, unreachable } from "./errors.js";
+import { now } from "./lease.js";
 import { Outbox } from "./outbox.js";
 import { Poller } from "./poller.js";
 
@@ -19,12 +19,16 @@ export class Session {
   acquisitions = new Map();
   /** The acquisitions that are in a queue. */
   waiters = new Set();
+  /** The held locks that have a `holdMax`. */
+  limited = new Set();
   holds = 0;
+  nextNumber = 1;
+  /** False once a lock has passed its `holdMax`. A `close` could release that lock, and so skip its lock-delay. */
+  mayClose = true;
   /** True once the session takes no more acquisitions, and is no longer renewed. Releases may still be under way. */
   isOver = false;
   /** The last error of a node since the last renewal. */
   failure;
-  #lastNumber = 0;
   #lingers;
   /** When the last acquisition ended. */
   #usedAt = performance.now();
@@ -38,18 +42,27 @@ export class Session {
     this.poller = new Poller(this);
   }
 
-  get shouldClose() {
+  get shouldEnd() {
     return this.acquisitions.size === 0 && !this.isOver && !(this.#lingers && this.#wasJustUsed());
   }
 
   add(acquisition) {
-    acquisition.number = ++this.#lastNumber;
+    acquisition.session = this;
+    acquisition.number = this.nextNumber++;
     this.acquisitions.set(acquisition.number, acquisition);
     this.outbox.acquire(acquisition);
   }
 
   isActive(acquisition) {
     return this.acquisitions.has(acquisition.number);
+  }
+
+  /** Returns how long the caller can rely on its lock without another renewal, or 0 if the lock isn't held. */
+  remaining(acquisition) {
+    const at = now();
+    const lease = this.poller.check(at);
+    this.loseIfOverdue(acquisition, at);
+    return this.isActive(acquisition) ? Math.min(lease, acquisition.untilDeadline(at)) : 0;
   }
 
   /** Ends a wait with the error `timeout`, as soon as the cluster has said that the lock is busy. */
@@ -76,6 +89,15 @@ export class Session {
     this.outbox.release(acquisition);
   }
 
+  /**
+   * Ends a hold whose `Lock` is garbage. Work may still be running, so an expiry with its lock-delay is better than a release. But
+   * only a whole session can expire.
+   */
+  forget(acquisition) {
+    if (this.acquisitions.size === 1) this.abandon(lostLock("the program has dropped it"));
+    else this.release(acquisition);
+  }
+
   stop() {
     this.isOver = true;
     this.poller.stop();
@@ -84,15 +106,25 @@ export class Session {
   /** Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay. */
   abandon(reason) {
     this.stop();
-    for (const acquisition of this.acquisitions.values()) this.lose(acquisition, reason);
+    const all = [...this.acquisitions.values()];
+    // The listener of one lock's signal may check or unlock another lock, so all must be lost before the first signal aborts.
+    for (const acquisition of all) this.#end(acquisition, reason);
+    for (const { controller, loss } of all) controller?.abort(loss);
+    this.outbox.flush();
   }
 
   /** Ends an acquisition that the cluster no longer has, or won't keep. The caller of a wait starts again. */
   lose(acquisition, reason) {
-    if (!acquisition.isHeld) return this.fail(acquisition, reason);
-    this.#remove(acquisition);
-    const { name, grant } = acquisition;
-    acquisition.onLost(new LockLost(reason.code, `lost ${name} (token ${grant.token}): ${reason.detail}`, reason.advice));
+    this.#end(acquisition, reason);
+    acquisition.controller?.abort(acquisition.loss);
+  }
+
+  /** Returns whether the lock has just passed its `holdMax`. It isn't released: the nodes end the hold, with its lock-delay. */
+  loseIfOverdue(acquisition, at) {
+    if (acquisition.untilDeadline(at) > 0 || !this.limited.has(acquisition)) return false;
+    this.mayClose = false;
+    this.lose(acquisition, lostLock(`it has reached its holdMax of ${acquisition.holdMax} ms`));
+    return true;
   }
 
   /** Applies what a response says about one acquisition. Responses can overtake each other. */
@@ -105,7 +137,8 @@ export class Session {
     if (state.token) {
       acquisition.grant = state;
       this.waiters.delete(acquisition);
-      this.#delayed.push(acquisition);
+      if (acquisition.holdMax) this.outbox.start(acquisition);
+      else this.offer(acquisition);
     } else if (acquisition.timeout) {
       this.fail(acquisition, acquisition.timeout);
     } else {
@@ -114,17 +147,37 @@ export class Session {
     }
   }
 
+  /** Lets `deliver` give this grant to its caller. */
+  offer(acquisition) {
+    this.#delayed.push(acquisition);
+  }
+
   /**
    * Gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen. If at most a
    * quarter of the lease is left, the next renewal might not finish in time, so the grant waits for it.
    */
   deliver() {
-    if (this.#delayed.length === 0 || this.poller.check() <= this.poller.lease.safe / 4) return;
+    if (this.#delayed.length === 0) return;
+    const at = now();
+    if (this.poller.check(at) <= (this.poller.lease?.safe ?? 0) / 4) return;
     for (const acquisition of this.#delayed.splice(0).filter((each) => this.isActive(each))) {
-      acquisition.isHeld = true;
-      this.holds++;
-      acquisition.decide({ lock: new Lock(this, acquisition) });
+      if (acquisition.untilDeadline(at) > 0) this.#hold(acquisition);
+      else this.fail(acquisition, lostLock("its holdMax has passed before the caller got it"));
     }
+  }
+
+  #hold(acquisition) {
+    acquisition.isHeld = true;
+    this.holds++;
+    if (acquisition.holdMax) this.limited.add(acquisition);
+    acquisition.decide({});
+  }
+
+  #end(acquisition, reason) {
+    if (!acquisition.isHeld) return this.fail(acquisition, reason);
+    this.#remove(acquisition);
+    const { name, grant } = acquisition;
+    acquisition.loss = new LockLost(reason.code, `lost ${name} (token ${grant.token}): ${reason.detail}`, reason.advice);
   }
 
   #wasJustUsed() {
@@ -134,6 +187,7 @@ export class Session {
   #remove(acquisition) {
     this.acquisitions.delete(acquisition.number);
     this.waiters.delete(acquisition);
+    this.limited.delete(acquisition);
     if (acquisition.isHeld) this.holds--;
     this.#usedAt = performance.now();
   }

@@ -6,8 +6,9 @@ import dns from "node:dns";
 import http from "node:http";
 import net from "node:net";
 import tls from "node:tls";
-import { errorOf, isDenial, PalisadeError, unreachable } from "./errors.js";
+import { isDenial, PalisadeError, unreachable } from "./errors.js";
 import { now } from "./lease.js";
+import { decode } from "./response.js";
 import { readSettings } from "./settings.js";
 
 /** The time limit for opening a connection, including the TLS handshake. */
@@ -43,6 +44,10 @@ export class Transport {
     closeIdle(isPoll ? route.polls : route.calls);
   }
 
+  closeIdle() {
+    this.#routes.forEach(({ calls, polls }) => [calls, polls].forEach(closeIdle));
+  }
+
   /**
    * Returns `{ body, sent }` or `{ error, status, isFinal, mayHaveArrived }`. It never rejects.
    *
@@ -62,12 +67,12 @@ export class Transport {
       request.setHeader("Content-Type", "application/json");
       if (this.#settings.token) request.setHeader("Authorization", `Bearer ${this.#settings.token}`);
       request.on("socket", (assigned) => (socket = assigned));
-      const response = await new Promise((resolve, reject) => request.on("response", resolve).on("error", reject).end(content));
+      const response = await exchange(request, content);
       const text = await readBody(response);
       if (response.statusCode === 401) {
         this.#reload();
         // A new client certificate only takes effect on a new connection.
-        this.#routes.forEach(({ calls, polls }) => [calls, polls].forEach(closeIdle));
+        this.closeIdle();
       }
       return { sent, ...decode(endpoint, response.statusCode, text) };
     } catch (cause) {
@@ -140,6 +145,18 @@ function lookUpFrom(index) {
     });
 }
 
+/** Sends the request, and returns the head of its response. Node.js skips responses with status 1xx, except for 101. */
+function exchange(request, content) {
+  return new Promise((resolve, reject) => {
+    // Without this listener, the request would end with neither a response nor an error.
+    request.on("upgrade", (_, socket) => {
+      socket.destroy();
+      reject(new Error("it has switched to another protocol"));
+    });
+    request.on("response", resolve).on("error", reject).end(content);
+  });
+}
+
 async function readBody(response) {
   const chunks = [];
   let size = 0;
@@ -149,23 +166,6 @@ async function readBody(response) {
     chunks.push(chunk);
   }
   return Buffer.concat(chunks).toString();
-}
-
-export function decode(endpoint, status, text) {
-  let body;
-  try {
-    body = JSON.parse(text);
-  } catch {
-    body = null;
-  }
-  if (status === 200 && (body?.granted || body?.lock)) return { body };
-  if (status < 400 || typeof body?.title !== "string") {
-    const error = unreachable(`${endpoint} sent status ${status}, but not the response of a Palisade node`);
-    // A proxy may have passed the request on before it gave up.
-    return { error, mayHaveArrived: status >= 500 };
-  }
-  const error = errorOf({ ...body, status });
-  return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
 }
 
 /** Turns a connection error into TLS_FAILED or UNAVAILABLE. */

@@ -7,34 +7,56 @@ import { connect, LockLost, LockTimeout } from "palisade-locks";
 
 const locks = new Map();
 const waits = new Map();
+const jobs = new Map();
 let client;
 
 const commands = {
   connect({ context, ttl_ms }) {
     client = connect({ context, ttl: ttl_ms });
   },
-  async lock({ id, name, timeout_ms, capacity, shared, metadata, lock_delay_ms }) {
-    waits.set(id, new AbortController());
-    const { signal } = waits.get(id);
-    const lock = await client.lock(name, {
-      timeout: timeout_ms,
-      signal,
-      capacity,
-      shared,
-      metadata,
-      lockDelay: lock_delay_ms,
-    });
-    locks.set(id, lock);
-    lock.signal.addEventListener("abort", () => {
-      if (lock.signal.reason.code !== "UNLOCKED") printJSON({ event: "lost", lock: id });
-    });
+  async lock(command) {
+    const lock = await client.lock(command.name, { ...optionsOf(command), capacity: command.capacity, shared: command.shared });
+    watch(command.id, lock);
     return { token: lock.token, slot: lock.slot, sequencer: lock.sequencer };
   },
-  cancel: ({ of }) => waits.get(of).abort(),
+  once(command) {
+    return new Promise((answer, fail) => {
+      const job = {};
+      const work = (run) => {
+        watch(command.id, run);
+        jobs.set(command.id, job);
+        answer({ ran: true, token: run.token, idempotency_key: run.idempotencyKey });
+        return new Promise((resolve, reject) => Object.assign(job, { resolve, reject }));
+      };
+      job.result = client.once(command.name, command.key, optionsOf(command), work);
+      job.result.then((ran) => answer({ ran }), fail);
+    });
+  },
+  async finish({ lock, fail }) {
+    const job = jobs.get(lock);
+    if (fail) job.reject(Object.assign(new Error("the job has failed"), { code: "failed" }));
+    else job.resolve();
+    await job.result;
+  },
+  cancel: ({ of }) => waits.get(of)?.abort(),
   check: ({ lock }) => locks.get(lock).check(),
   unlock: ({ lock }) => locks.get(lock).unlock(),
   holder: async ({ name }) => ({ holder: await client.holder(name) }),
 };
+
+function optionsOf({ id, timeout_ms, metadata, lock_delay_ms, hold_max_ms }) {
+  waits.set(id, new AbortController());
+  return { signal: waits.get(id).signal, timeout: timeout_ms, metadata, lockDelay: lock_delay_ms, holdMax: hold_max_ms };
+}
+
+/** Keeps a lock or a run for later commands, and reports its loss. */
+function watch(id, lock) {
+  waits.delete(id);
+  locks.set(id, lock);
+  lock.signal.addEventListener("abort", () => {
+    if (lock.signal.reason.code !== "UNLOCKED") printJSON({ event: "lost", lock: id });
+  });
+}
 
 function printJSON(message) {
   console.log(JSON.stringify(message));

@@ -1,11 +1,14 @@
 // Checks the client against clients/vectors.json, which has test cases for the rules that all clients share.
 
 import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { pollHedgeDelay, renewHedgeDelay } from "../lib/cluster.js";
-import { Lease, now } from "../lib/lease.js";
-import { decode } from "../lib/transport.js";
+import { decide, isStuck } from "../lib/decide.js";
+import { Lease, measureBootAhead, now } from "../lib/lease.js";
+import { checkKey, parseKeys, withKey } from "../lib/once.js";
+import { decode } from "../lib/response.js";
 
 const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url)));
 // A moment on both clocks, in milliseconds: the steady (monotonic) clock and the wall clock.
@@ -51,5 +54,52 @@ test("responses are classified", () => {
   for (const { status, title, page, do: expected } of vectors.answers.cases) {
     const { error, isFinal } = decode("node", status, page ?? JSON.stringify({ title }));
     assert.equal(error ? isFinal ? actions[error.name] : "another node" : "done", expected, title ?? page);
+  }
+});
+
+test("each outcome has its action for each kind of request", () => {
+  for (const row of vectors.decisions.cases) {
+    const flags = { hasTimedOut: row.timed_out, isAlone: row.alone, isSessionOver: row.session_over, isStuck: row.stuck };
+    const outcome = { scope: row.scope, status: row.status, title: row.title, ...flags };
+    for (const kind of Object.keys(vectors.decisions.requests).filter((each) => each in row)) {
+      assert.equal(decide(kind, outcome), row[kind], `${kind} in ${JSON.stringify(row)}`);
+    }
+  }
+});
+
+test("a release is stuck only after a late renewal", () => {
+  for (const { ttl_ms, first_failure, renewal_sent, stuck } of vectors.stuck.cases) {
+    assert.equal(isStuck({ ttl: ttl_ms, firstFailure: first_failure, renewalSent: renewal_sent }), stuck);
+  }
+});
+
+test("the boot clock is read at most three times", () => {
+  for (const { why, previous, readings, boot_ahead, used } of vectors.boot_clock.cases) {
+    let count = 0;
+    const read = () => readings[count++] ?? assert.fail("this reading fails");
+    assert.deepEqual([measureBootAhead(read, previous), count], [boot_ahead, used], why);
+  }
+});
+
+test("the keys of once are checked", () => {
+  for (const { text, times, valid } of vectors.once_keys.cases) {
+    if (valid) checkKey(text.repeat(times));
+    else assert.throws(() => checkKey(text.repeat(times)), { code: "BAD_ARGUMENT" }, JSON.stringify(text));
+  }
+});
+
+test("the record of once is read and extended", () => {
+  for (const { checkpoint, key, do: expected, saved } of vectors.once_records.cases) {
+    if (expected === "refuse") assert.throws(() => parseKeys("job", checkpoint), /checkpoint/, checkpoint);
+    else assert.equal(parseKeys("job", checkpoint).includes(key), expected === "skip", checkpoint);
+    if (saved) assert.equal(withKey(parseKeys("job", checkpoint), key), saved);
+  }
+});
+
+test("the record of once keeps the newest keys that fit", () => {
+  for (const { fill, kept } of vectors.once_limits.cases) {
+    const filled = (start) => start + fill.repeat(Math.floor((100 - start.length) / Buffer.byteLength(fill)));
+    const keys = Array.from({ length: 100 }, (_, run) => filled(String(run)));
+    assert.deepEqual(keys.reduce((record, key) => JSON.parse(withKey(record, key)), []), keys.slice(-kept), fill);
   }
 });

@@ -1,0 +1,51 @@
+// Checks the arguments of the public functions, so that a mistake fails its caller and nothing in the background.
+
+import { badArgument } from "./errors.js";
+
+/** The longest delay that `setTimeout` supports. With a longer one, the timer would fire immediately. */
+const TIMEOUT_MAX_MS = 2 ** 31 - 1;
+/** The nodes have the same limits. */
+const HOLD_MAX_RANGE_MS = { min: 1_000, max: 30 * 86_400_000 };
+
+export const ONCE_OPTIONS = ["timeout", "signal", "metadata", "lockDelay", "holdMax"];
+export const LOCK_OPTIONS = [...ONCE_OPTIONS, "capacity", "shared"];
+
+/** Returns the acquire request for a call of `lock`, without its number. */
+export function requestOf(name, options, known) {
+  checkOptions(options, known);
+  const { timeout = Infinity, capacity, shared, metadata, lockDelay, holdMax } = options;
+  if (timeout !== Infinity) checkTime("timeout", timeout, { min: 0, max: TIMEOUT_MAX_MS });
+  if (holdMax !== undefined) checkTime("holdMax", holdMax, HOLD_MAX_RANGE_MS);
+  return {
+    lock: name,
+    wait: timeout !== 0,
+    mode: shared ? "shared" : "exclusive",
+    capacity,
+    metadata,
+    lock_delay_ms: lockDelay,
+    hold_max_ms: holdMax && Math.round(holdMax),
+  };
+}
+
+/** Rejects unknown options. Otherwise a misspelled timeout would wait forever. */
+export function checkOptions(options, known) {
+  if (typeof options !== "object" || options === null || Array.isArray(options)) {
+    throw badArgument(`the options must be an object with any of these fields: ${known.join(", ")}`);
+  }
+  const unknown = Object.keys(options).find((option) => !known.includes(option));
+  if (unknown) throw badArgument(`the option "${unknown}" is unknown; the options are ${known.join(", ")}`);
+  const signal = options.signal ?? undefined;
+  if (signal !== undefined && !(signal.addEventListener && signal.removeEventListener)) {
+    throw badArgument("signal must be an AbortSignal, such as the `signal` of an AbortController");
+  }
+}
+
+export function checkTime(option, value, { min, max }) {
+  if (typeof value !== "number" || !(value >= min && value <= max)) {
+    throw badArgument(`${option} must be a number between ${min} and ${max} milliseconds, but is ${value}`);
+  }
+}
+
+export function checkWork(method, work) {
+  if (typeof work !== "function") throw badArgument(`the last argument of ${method} must be a function`);
+}

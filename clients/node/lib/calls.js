@@ -1,0 +1,69 @@
+// Makes the calls that aren't part of a batch, such as `get_lock`. They take turns, so that they need only a few connections.
+
+import { performance } from "node:perf_hooks";
+import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
+import { unreachable } from "./errors.js";
+
+const OPEN_MAX = 2;
+
+export class Calls {
+  #cluster;
+  #hedgeDelay;
+  #open = 0;
+  /** For each call that waits for its turn, the function that starts it. The oldest comes first. */
+  #waiting = new Set();
+
+  constructor(cluster, ttl) {
+    this.#cluster = cluster;
+    this.#hedgeDelay = renewHedgeDelay(ttl);
+  }
+
+  /** Returns the body of the response. `deadline` is a time of the steady clock. `Cluster.call` explains the other limits. */
+  async call(operation, fields, { signal, deadline = Infinity, outlastsOutages }) {
+    const content = JSON.stringify(fields);
+    if (signal?.aborted) throw signal.reason;
+    if (this.#open < OPEN_MAX) this.#open++;
+    else await this.#awaitTurn(signal, deadline);
+    try {
+      const timeout = Math.max(1, Math.min(CALL_TIMEOUT_MS, deadline - performance.now()));
+      const limits = { hedgeDelay: this.#hedgeDelay, timeout, signal, outlastsOutages };
+      const { body, error } = await this.#cluster.call(operation, content, limits);
+      if (!body) throw error;
+      return body;
+    } finally {
+      const [startNext] = this.#waiting;
+      if (startNext) startNext();
+      else this.#open--;
+    }
+  }
+
+  #awaitTurn(signal, deadline) {
+    return new Promise((resolve, reject) => {
+      const leave = (settle, value) => {
+        this.#waiting.delete(start);
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", abort);
+        settle(value);
+      };
+      const start = () => leave(resolve);
+      const abort = () => leave(reject, signal.reason);
+      const giveUp = () => leave(reject, unreachable("the nodes didn't answer this client's earlier calls in time"));
+      const timer = timerAt(deadline, giveUp);
+      signal?.addEventListener("abort", abort);
+      this.#waiting.add(start);
+    });
+  }
+}
+
+/** Waits until a promise is fulfilled, or until this time of the steady clock. */
+export async function waitUntil(deadline, promise) {
+  let timer;
+  await Promise.race([promise, new Promise((resolve) => (timer = timerAt(deadline, resolve)))]);
+  clearTimeout(timer);
+}
+
+/** A call ends long before `setTimeout` reaches its limit of 24 days, so a later deadline needs no timer. */
+function timerAt(deadline, action) {
+  const delay = Math.max(0, deadline - performance.now());
+  return delay < 2 ** 31 - 1 ? setTimeout(action, delay) : undefined;
+}

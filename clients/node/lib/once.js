@@ -1,0 +1,137 @@
+// Runs a job unless it has already succeeded with its key. index.d.ts describes `once` and `Run`.
+//
+// The checkpoint of the lock is a JSON list of the keys that have succeeded, the oldest first. `palisade lock --once` and the other
+// clients keep the same record.
+
+import { Buffer } from "node:buffer";
+import { waitUntil } from "./calls.js";
+import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
+import { Lock } from "./lock.js";
+
+const KEY_BYTES_MAX = 100;
+const KEYS_MAX = 32;
+const RECORD_BYTES_MAX = 4_096;
+/** The revisions of the checkpoint within one hold. A delayed copy of the first write can't overwrite the second. */
+const RESERVED = 1;
+const RECORDED = 2;
+
+export function checkKey(key) {
+  if (typeof key !== "string") throw badArgument(`the key must be a string, but has the type ${typeof key}`);
+  // An unset variable would otherwise make the job run once and never again.
+  if (/^\p{White_Space}*$/u.test(key)) throw badArgument("the key is empty");
+  const bytes = Buffer.byteLength(key);
+  if (bytes > KEY_BYTES_MAX) throw badArgument(`the key must have at most ${KEY_BYTES_MAX} bytes, but has ${bytes}`);
+  if (/\p{Cc}/u.test(key)) throw badArgument("the key has a line break or another control character");
+  if (/\p{Cs}/u.test(key)) throw badArgument("the key has half of a surrogate pair");
+}
+
+/** Returns the keys in the checkpoint of the lock with this name. */
+export function parseKeys(name, checkpoint) {
+  try {
+    const keys = JSON.parse(checkpoint || "[]");
+    if (Array.isArray(keys) && keys.every((key) => typeof key === "string")) return keys;
+  } catch {
+    // The error below says more than that of the parser.
+  }
+  throw badArgument(`the checkpoint of ${name} doesn't come from once; use another lock`);
+}
+
+/** Returns the checkpoint with one more key. Keys with many quotes need more room, so then fewer are kept. */
+export function withKey(keys, key) {
+  const kept = [...keys, key].slice(-KEYS_MAX);
+  while (Buffer.byteLength(JSON.stringify(kept)) > RECORD_BYTES_MAX) kept.shift();
+  return JSON.stringify(kept);
+}
+
+/** One attempt at a job, from the grant of its lock until the release. */
+export class Attempt {
+  #acquisition;
+  #calls;
+  #key;
+  #lock;
+  /** Aborts when the lock ends, or when the caller's signal aborts. */
+  #stopped = new AbortController();
+
+  constructor(acquisition, calls, key) {
+    this.#acquisition = acquisition;
+    this.#calls = calls;
+    this.#key = key;
+    this.#lock = new Lock(acquisition);
+  }
+
+  /** Returns whether the job has run. If the job doesn't start, the attempt ends by `deadline`, a time of the steady clock. */
+  async run(work, { signal, deadline }) {
+    const stop = ({ target }) => this.#stopped.abort(target.reason);
+    for (const target of [this.#lock.signal, signal]) {
+      if (target?.aborted) stop({ target });
+      target?.addEventListener("abort", stop);
+    }
+    let releaseDeadline = deadline;
+    try {
+      const keys = await this.#readKeys({ signal: this.#stopped.signal, deadline, outlastsOutages: true });
+      if (keys.includes(this.#key)) return false;
+      this.#check();
+      releaseDeadline = Infinity;
+      await work(this.#describeRun());
+      // A job that was told to stop may return early, and without an error.
+      this.#check();
+      await this.#record(keys);
+      return true;
+    } catch (error) {
+      throw unwrapLoss(error);
+    } finally {
+      signal?.removeEventListener("abort", stop);
+      // The record decides the result, so a failed release doesn't change it.
+      await waitUntil(releaseDeadline, this.#lock.unlock().catch(() => {}));
+    }
+  }
+
+  #check() {
+    this.#lock.check();
+    this.#stopped.signal.throwIfAborted();
+  }
+
+  async #readKeys(limits) {
+    const { name, token } = this.#lock;
+    const { lock } = await this.#calls.call("get_lock", { lock: name }, limits);
+    if (lock.token !== token) throw lostLock(`lost ${name} (token ${token}) before the job could start`);
+    const checkpoint = lock.slots.find(({ slot }) => slot === 0)?.checkpoint;
+    // If the cluster has no room for another checkpoint, fail before the job runs. Afterwards, each process would repeat it.
+    if (!checkpoint) await this.#save("[]", RESERVED, limits);
+    return parseKeys(name, checkpoint);
+  }
+
+  async #record(keys) {
+    try {
+      await this.#save(withKey(keys, this.#key), RECORDED, { signal: this.#lock.signal, outlastsOutages: true });
+    } catch (error) {
+      if (!(error instanceof PalisadeError)) throw error;
+      const what = `could not record that ${this.#lock.name} has run for ${JSON.stringify(this.#key)}`;
+      throw new error.constructor(error.code, `${what}, so it may run again: ${error.detail}`, error.advice);
+    }
+  }
+
+  #save(checkpoint, revision, limits) {
+    const { session, number, name, grant } = this.#acquisition;
+    const fields = { key: session.key, number, token: grant.token, lock: name, slot: 0, checkpoint, revision };
+    return this.#calls.call("set_checkpoint", fields, limits);
+  }
+
+  /** The job gets no `unlock`, because its key is recorded under the lock. */
+  #describeRun() {
+    const lock = this.#lock;
+    const run = {
+      name: lock.name,
+      token: lock.token,
+      slot: lock.slot,
+      idempotencyKey: `${lock.name}:${this.#key}`,
+      signal: this.#stopped.signal,
+      check: () => this.#check(),
+      get remaining() {
+        return lock.remaining;
+      },
+    };
+    // It isn't enumerable, so that logging the run doesn't print it.
+    return Object.defineProperty(run, "sequencer", { value: lock.sequencer });
+  }
+}

@@ -36,6 +36,9 @@ final class JavaTargets {
             return false;
         }
         int length = data.length - input.available();
+        if (!message.keepsConnection() && endsWithItsConnection(message, Arrays.copyOf(data, length))) {
+            return true;
+        }
         require(read(new ByteArrayInputStream(data, 0, length - 1)) == null, "a response without its last byte is accepted");
         byte[] followed = Arrays.copyOf(Arrays.copyOf(data, length), length + 4);
         input = new ByteArrayInputStream(followed);
@@ -45,6 +48,12 @@ final class JavaTargets {
             require(again != null && again.body().equals(message.body()), "the body changes when it is sent again");
         }
         return true;
+    }
+
+    /** Without a length, each further byte belongs to the body. */
+    private static boolean endsWithItsConnection(HttpMessage message, byte[] data) {
+        HttpMessage longer = read(new ByteArrayInputStream(Arrays.copyOf(data, data.length + 1)));
+        return longer != null && longer.body().equals(message.body() + "\0");
     }
 
     static boolean json(byte[] data) {

@@ -94,7 +94,8 @@ final class Attempt {
     private Connection connectToAnyAddress() throws IOException {
         AtomicInteger firstAddress = nodes.firstAddress(endpoint);
         int first = firstAddress.get();
-        InetAddress[] addresses = InetAddress.getAllByName(endpoint.host());
+        // The index stays 0 until the endpoint has failed.
+        InetAddress[] addresses = first == 0 ? InetAddress.getAllByName(endpoint.host()) : HostNames.lookUpAgain(endpoint.host());
         for (int tried = 0; ; tried++) {
             boolean isLast = tried + 1 == addresses.length;
             var fresh = new Connection(endpoint, request);

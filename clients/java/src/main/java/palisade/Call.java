@@ -47,7 +47,7 @@ final class Call {
     }
 
     /** The result of one attempt. Either the response or the error is null. */
-    private record Outcome(Attempt attempt, Response response, RuntimeException error) {}
+    private record Result(Attempt attempt, Response response, RuntimeException error) {}
 
     private final Nodes nodes;
     private final Request request;
@@ -58,7 +58,7 @@ final class Call {
     private final Consumer<PalisadeException> onFailure;
     private final List<Attempt> open = new ArrayList<>();
     /** Has at most one entry for each open attempt. */
-    private final BlockingQueue<Outcome> outcomes = new LinkedBlockingQueue<>();
+    private final BlockingQueue<Result> outcomes = new LinkedBlockingQueue<>();
     /** The latest failure of each node. */
     private final Map<Endpoint, PalisadeException> failures = new LinkedHashMap<>();
     private Persistence persistence;
@@ -77,14 +77,14 @@ final class Call {
         first = endpoints.getFirst();
     }
 
-    /** Returns the first final response. Returns an empty result if {@code shouldStop} becomes true first. */
+    /** Returns the first final response. Returns an empty result if {@code shouldStop} becomes true or the client closes. */
     Optional<Response> sendUntil(BooleanSupplier shouldStop) throws InterruptedException {
         try {
-            while (!shouldStop.getAsBoolean()) {
+            while (!nodes.isClosed && !shouldStop.getAsBoolean()) {
                 if (started.ageMillis() >= nextAttemptMillis) {
                     askNextNode();
                 }
-                Outcome outcome = outcomes.poll(Math.min(TICK_MILLIS, nextAttemptMillis - started.ageMillis()), MILLISECONDS);
+                Result outcome = outcomes.poll(Math.min(TICK_MILLIS, nextAttemptMillis - started.ageMillis()), MILLISECONDS);
                 if (outcome == null) {
                     continue;
                 }
@@ -104,7 +104,7 @@ final class Call {
         }
     }
 
-    private void learnFrom(Outcome outcome) {
+    private void learnFrom(Result outcome) {
         if (!outcome.attempt().endpoint.equals(first)) {
             nodes.members.prefer(outcome.attempt().endpoint);
         }
@@ -145,7 +145,7 @@ final class Call {
             }
             var attempt = new Attempt(nodes, endpoint, request);
             open.add(attempt);
-            Background.THREADS.execute(() -> outcomes.add(run(attempt)));
+            nodes.threads.execute(() -> outcomes.add(run(attempt)));
             // Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
             boolean isDoubtful = nodes.members.isLearned(endpoint) && !endpoint.equals(first);
             long delay = request.hedgeDelayMillis();
@@ -160,15 +160,15 @@ final class Call {
         return attempt.started.ageMillis() >= request.hedgeDelayMillis();
     }
 
-    private static Outcome run(Attempt attempt) {
+    private static Result run(Attempt attempt) {
         try {
             Response response = attempt.send();
             return switch (response.kind()) {
-                case TRANSIENT, UNAUTHENTICATED -> new Outcome(attempt, null, response.error());
-                case DONE, BUSY, ENDED, FAILED -> new Outcome(attempt, response, null);
+                case TRANSIENT, UNAUTHENTICATED -> new Result(attempt, null, response.error());
+                case DONE, BUSY, ENDED, FAILED -> new Result(attempt, response, null);
             };
         } catch (RuntimeException error) {
-            return new Outcome(attempt, null, error);
+            return new Result(attempt, null, error);
         }
     }
 

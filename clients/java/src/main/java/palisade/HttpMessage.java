@@ -7,7 +7,9 @@ import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.ProtocolException;
+import java.util.Arrays;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.regex.Pattern;
@@ -19,40 +21,93 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
     private static final int BODY_BYTES_MAX = 16 << 20;
     private static final int LINE_BYTES_MAX = 8 << 10;
     private static final int HEADERS_MAX = 100;
+    private static final int INTERIM_RESPONSES_MAX = 16;
     /** The first byte of a TLS alert, which a node with TLS sends in response to plain HTTP. */
     private static final int TLS_ALERT = 0x15;
-    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[01] (\\d{3}).*");
+    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.([01]) (\\d{3}).*");
 
+    /** Reads the final response. RFC 9112, section 6.3, says where it ends. */
     static HttpMessage read(InputStream input) throws IOException {
-        var statusLine = STATUS_LINE.matcher(readLine(input));
-        if (!statusLine.matches()) {
-            throw new ProtocolException("the response is not HTTP/1.1");
-        }
-        Map<String, String> headers = readHeaders(input);
-        var body = new ByteArrayOutputStream();
-        if ("chunked".equals(headers.get("transfer-encoding"))) {
-            while (copy(input, body, parseLength(readLine(input).split(";", 2)[0], 16)) > 0) {
-                readLine(input);
+        for (int count = 0; count <= INTERIM_RESPONSES_MAX; count++) {
+            var statusLine = STATUS_LINE.matcher(readLine(input));
+            if (!statusLine.matches() || statusLine.group(2).equals("101")) {
+                throw new ProtocolException("the response is not HTTP/1.1");
             }
-            readHeaders(input); // Skips the trailers after the last chunk.
-        } else {
-            copy(input, body, parseLength(headers.get("content-length"), 10));
+            int status = Integer.parseInt(statusLine.group(2));
+            try {
+                Map<String, String> headers = readHeaders(input);
+                if (status / 100 != 1) {
+                    boolean isPersistent = statusLine.group(1).equals("1") && !split(headers.get("connection")).contains("close");
+                    return readBody(input, new HttpMessage(status, "", isPersistent), headers);
+                }
+            } catch (ProtocolException invalid) {
+                // A ProtocolException says that no node has the request. But a failed proxy may have passed it on.
+                throw status >= 500 ? new IOException("status " + status + ": " + invalid.getMessage()) : invalid;
+            }
         }
-        int status = Integer.parseInt(statusLine.group(1));
-        return new HttpMessage(status, body.toString(UTF_8), !"close".equals(headers.get("connection")));
+        throw new ProtocolException("the server sent more than " + INTERIM_RESPONSES_MAX + " interim responses");
     }
 
+    private static HttpMessage readBody(InputStream input, HttpMessage head, Map<String, String> headers) throws IOException {
+        if (head.status == 204 || head.status == 304) {
+            return head;
+        }
+        List<String> codings = split(headers.get("transfer-encoding"));
+        List<String> lengths = split(headers.get("content-length"));
+        var body = new ByteArrayOutputStream();
+        boolean keepsConnection = head.keepsConnection;
+        if (!codings.isEmpty() && codings.get(codings.size() - 1).equals("chunked")) {
+            copyChunks(input, body);
+            // A proxy on the way may have believed the length instead.
+            keepsConnection &= lengths.isEmpty();
+        } else if (codings.isEmpty() && !lengths.isEmpty()) {
+            if (lengths.stream().distinct().count() > 1) {
+                throw new ProtocolException("the response has different lengths");
+            }
+            copy(input, body, parseLength(lengths.get(0), 10));
+        } else {
+            body.writeBytes(input.readNBytes(BODY_BYTES_MAX));
+            if (input.read() >= 0) {
+                throw new ProtocolException("the response has more than " + BODY_BYTES_MAX + " bytes");
+            }
+            keepsConnection = false;
+        }
+        return new HttpMessage(head.status, body.toString(UTF_8), keepsConnection);
+    }
+
+    private static void copyChunks(InputStream input, ByteArrayOutputStream body) throws IOException {
+        while (copy(input, body, parseLength(readLine(input).split(";", 2)[0].strip(), 16)) > 0) {
+            if (!readLine(input).isEmpty()) {
+                throw new ProtocolException("a chunk of the response is longer than its size");
+            }
+        }
+        readHeaders(input); // Skips the trailers after the last chunk.
+    }
+
+    /** Joins the values of a repeated header with commas. */
     private static Map<String, String> readHeaders(InputStream input) throws IOException {
         var headers = new HashMap<String, String>();
+        String name = "";
         for (int count = 0; count <= HEADERS_MAX; count++) {
             String line = readLine(input).toLowerCase(Locale.ROOT);
             if (line.isEmpty()) {
                 return headers;
             }
+            if (Character.isWhitespace(line.charAt(0))) {
+                // An indented line continues the previous header.
+                headers.merge(name, line, String::concat);
+                continue;
+            }
             String[] parts = line.split(":", 2);
-            headers.put(parts[0], parts[parts.length - 1].strip());
+            name = parts[0].strip();
+            headers.merge(name, parts[parts.length - 1], (first, second) -> first + "," + second);
         }
         throw new ProtocolException("the response has more than " + HEADERS_MAX + " headers");
+    }
+
+    /** Returns the items of a header, or none if it is null. */
+    private static List<String> split(String header) {
+        return header == null ? List.of() : Arrays.stream(header.split(",", -1)).map(String::strip).toList();
     }
 
     private static String readLine(InputStream input) throws IOException {
@@ -69,11 +124,14 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
             }
             line.append((char) next);
         }
-        return line.toString().strip();
+        return line.toString().stripTrailing();
     }
 
     private static int parseLength(String text, int radix) throws ProtocolException {
         try {
+            if (text.startsWith("+") || text.startsWith("-")) {
+                throw new NumberFormatException();
+            }
             return Integer.parseInt(text, radix);
         } catch (NumberFormatException error) {
             throw new ProtocolException("the response has no valid length");
@@ -81,7 +139,7 @@ record HttpMessage(int status, String body, boolean keepsConnection) {
     }
 
     private static int copy(InputStream input, ByteArrayOutputStream body, int length) throws IOException {
-        if (length < 0 || length > BODY_BYTES_MAX - body.size()) {
+        if (length > BODY_BYTES_MAX - body.size()) {
             throw new ProtocolException("the response must have between 0 and " + BODY_BYTES_MAX + " bytes");
         }
         byte[] bytes = input.readNBytes(length);

@@ -60,14 +60,15 @@ record Json(Map<?, ?> fields) {
 
     private static String quote(String text) {
         var quoted = new StringBuilder("\"");
-        for (char c : text.toCharArray()) {
+        for (int index = 0; index < text.length(); index = text.offsetByCodePoints(index, 1)) {
+            int c = text.codePointAt(index);
             if (c == '"' || c == '\\') {
-                quoted.append('\\').append(c);
-            } else if (c < ' ' || Character.isSurrogate(c)) {
+                quoted.append('\\').appendCodePoint(c);
+            } else if (c < ' ' || Character.getType(c) == Character.SURROGATE) {
                 // UTF-8 would turn half of a surrogate pair into "?", so two different names would mean the same lock.
-                quoted.append(String.format("\\u%04x", (int) c));
+                quoted.append(String.format("\\u%04x", c));
             } else {
-                quoted.append(c);
+                quoted.appendCodePoint(c);
             }
         }
         return quoted.append('"').toString();

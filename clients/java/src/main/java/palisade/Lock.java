@@ -1,8 +1,7 @@
 package palisade;
 
+import java.lang.ref.Reference;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.Objects;
 
 /**
@@ -12,22 +11,20 @@ import java.util.Objects;
  * report a loss.
  */
 public final class Lock implements AutoCloseable {
-    private final Session session;
-    private final Acquisition acquisition;
+    /** The program may exit right after {@link #close}, so a warning gets a moment to appear. */
+    private static final long WARNING_MILLIS_MAX = 200;
+
+    final Session session;
+    final Acquisition acquisition;
+    final Hold hold;
     private final long token;
     private final int slot;
     private final String sequencer;
 
-    // The monitor of the session guards the fields below.
-    /** The actions to run when the lock is lost. They run while the monitor is held, so they must not block. */
-    private final List<Runnable> listeners = new ArrayList<>();
-    /** Is null until the lock is lost, and never changes afterwards. */
-    private String lostReason;
-    private boolean isClosed;
-
     Lock(Session session, Acquisition acquisition) {
         this.session = session;
         this.acquisition = acquisition;
+        hold = new Hold(this, acquisition, session.forgotten);
         token = acquisition.grant.number("token");
         slot = (int) acquisition.grant.number("slot");
         sequencer = acquisition.grant.text("sequencer");
@@ -40,6 +37,7 @@ public final class Lock implements AutoCloseable {
 
     /** Returns the fencing token. Send it with every write, and let your storage reject tokens below the highest one so far. */
     public long token() {
+        noteUseOfToken();
         return token;
     }
 
@@ -50,23 +48,18 @@ public final class Lock implements AutoCloseable {
 
     /** Returns the signed proof of the grant, for services that verify it. It is empty if the cluster has no key. */
     public String sequencer() {
+        noteUseOfToken();
         return sequencer;
     }
 
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */
     public boolean isHeld() {
-        synchronized (session) {
-            session.poller.check();
-            return lostReason == null && !isClosed;
-        }
+        return remainingMillis() > 0;
     }
 
     /** Returns how long you can rely on the lock without another renewal. It is zero if the lock is lost or closed. */
     public Duration remaining() {
-        synchronized (session) {
-            long millis = session.poller.check();
-            return Duration.ofMillis(lostReason == null && !isClosed ? millis : 0);
-        }
+        return Duration.ofMillis(remainingMillis());
     }
 
     /**
@@ -77,7 +70,7 @@ public final class Lock implements AutoCloseable {
     public void check() {
         synchronized (session) {
             if (!isHeld()) {
-                throw new LockLostException(name(), Objects.requireNonNullElse(lostReason, "it was released"));
+                throw new LockLostException(name(), Objects.requireNonNullElse(hold.lostReason, "it was released"));
             }
         }
     }
@@ -85,7 +78,8 @@ public final class Lock implements AutoCloseable {
     /** Runs the action once in a background thread when the lock is lost, or now if it is already lost. Closing isn't a loss. */
     public void onLost(Runnable action) {
         Objects.requireNonNull(action, "action");
-        listen(() -> Background.THREADS.execute(action));
+        Threads threads = session.nodes.threads;
+        listen(() -> threads.execute(action));
     }
 
     /** Interrupts the calling thread when the lock is lost. No interrupt is sent after {@link #close} has returned. */
@@ -103,25 +97,7 @@ public final class Lock implements AutoCloseable {
      */
     @Override
     public void close() {
-        String reason;
-        synchronized (session) {
-            if (isClosed) {
-                return;
-            }
-            reason = isHeld() ? null : lostReason;
-            isClosed = true;
-            // The application may have given up on a write that can still arrive. The lock-delay gives that write time to
-            // finish, and the release of a lost lock would skip the lock-delay.
-            if (reason == null) {
-                session.release(acquisition);
-            }
-        }
-        if (reason == null) {
-            reason = Background.await(acquisition.released, Palisade.CALL_MILLIS_MAX + 1_000);
-        }
-        if (reason != null) {
-            throw new LockLostException(name(), reason);
-        }
+        close(Palisade.CALL_MILLIS_MAX + 1_000);
     }
 
     @Override
@@ -129,23 +105,56 @@ public final class Lock implements AutoCloseable {
         return "Lock[name=" + name() + ", token=" + token + ", slot=" + slot + "]";
     }
 
-    /** Marks the lock as lost. It isn't released, because the work may still run and needs the lock-delay. */
-    void lose(String reason) {
+    /** Waits for the release for at most this time. It then continues in the background. */
+    void close(long millis) {
+        Moment started = Moment.now();
+        String reason;
         synchronized (session) {
-            if (lostReason == null && !isClosed) {
-                lostReason = reason;
-                listeners.forEach(Runnable::run);
+            if (hold.isClosed) {
+                return;
             }
+            reason = isHeld() ? null : hold.lostReason;
+            hold.isClosed = true;
+            // The application may have given up on a write that can still arrive. The lock-delay gives that write time to
+            // finish, and the release of a lost lock would skip the lock-delay.
+            if (reason == null) {
+                session.release(acquisition);
+            }
+            Reference.reachabilityFence(this);
         }
+        if (reason == null) {
+            reason = Background.await(acquisition.released, millis);
+        }
+        if (acquisition.warning != null) {
+            Background.await(acquisition.warning, Math.min(WARNING_MILLIS_MAX, millis - started.ageMillis()));
+        }
+        if (reason != null) {
+            throw new LockLostException(name(), reason);
+        }
+    }
+
+    private long remainingMillis() {
+        synchronized (session) {
+            long leaseMillis = session.poller.check();
+            long holdMillis = session.checkHoldMax(acquisition);
+            return hold.isLive() ? Math.min(leaseMillis, holdMillis) : 0;
+        }
+    }
+
+    private void noteUseOfToken() {
+        hold.hasGivenToken = true;
+        // Without this, the lock could become garbage before the flag is set.
+        Reference.reachabilityFence(this);
     }
 
     private void listen(Runnable listener) {
         synchronized (session) {
             if (isHeld()) {
-                listeners.add(listener);
-            } else if (!isClosed) {
+                hold.listeners.add(listener);
+            } else if (!hold.isClosed) {
                 listener.run();
             }
+            Reference.reachabilityFence(this);
         }
     }
 }

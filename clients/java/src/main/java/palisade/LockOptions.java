@@ -3,6 +3,7 @@ package palisade;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.TimeUnit;
 
 /** The options of one lock. Instances are immutable: each method returns a changed copy. */
 public final class LockOptions {
@@ -41,6 +42,23 @@ public final class LockOptions {
     /** Sets how long nobody can acquire the lock after this holder disappeared. The cluster's default is 15 s. */
     public LockOptions lockDelay(Duration delay) {
         return with("lock_delay_ms", delay.toMillis());
+    }
+
+    /**
+     * Limits the hold to this time, from 1 s to 30 days. The lock is then lost, even if your work hangs, and the next holder waits
+     * for the lock-delay. By default, there is no limit.
+     */
+    public LockOptions holdMax(Duration limit) {
+        long millis = TimeUnit.MILLISECONDS.convert(limit);
+        // The cluster checks the range, but it would take 0 for no limit.
+        if (millis <= 0) {
+            throw PalisadeException.badArgument("holdMax must be between 1 s and 30 days, but is " + millis + " ms");
+        }
+        return with("hold_max_ms", millis);
+    }
+
+    long holdMaxMillis() {
+        return (Long) fields.getOrDefault("hold_max_ms", 0L);
     }
 
     private LockOptions with(String field, Object value) {

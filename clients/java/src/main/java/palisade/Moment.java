@@ -4,6 +4,7 @@ import java.io.FileInputStream;
 import java.io.IOException;
 import java.math.BigDecimal;
 import java.nio.charset.StandardCharsets;
+import java.util.function.Supplier;
 
 /**
  * A point in time on two clocks. The steady (monotonic) clock can stop while the machine is suspended. The overall clock
@@ -12,6 +13,9 @@ import java.nio.charset.StandardCharsets;
 record Moment(long steadyMillis, long overallMillis) {
     /** A larger difference between the progress of the wall clock and of the steady clock is a step or a suspension. */
     private static final long JUMP_MILLIS = 100;
+    private static final int READINGS_MAX = 3;
+
+    record Reading(long wallBefore, long boot, long wallAfter) {}
 
     /** The wall clock minus the steady clock, and the boot clock minus the wall clock, at the last such jump. */
     private record Offsets(long wallAhead, long bootAhead) {}
@@ -24,28 +28,37 @@ record Moment(long steadyMillis, long overallMillis) {
         long wall = System.currentTimeMillis();
         Offsets known = offsets;
         if (Math.abs(wall - steady - known.wallAhead) > JUMP_MILLIS) {
-            known = new Offsets(wall - steady, measureBootAhead(known.bootAhead));
+            known = new Offsets(wall - steady, measureBootAhead(known.bootAhead, Moment::readClocks));
             offsets = known;
         }
         return new Moment(steady, wall + known.bootAhead);
     }
 
     /** Returns {@code previous} if it can't. A jump then counts as a suspension, which is the safe side. */
-    private static long measureBootAhead(long previous) {
-        for (int tries = 0; tries < 3; tries++) {
-            long wall = System.currentTimeMillis();
-            // An interrupt would close a channel of java.nio, but not this stream.
-            try (var uptime = new FileInputStream("/proc/uptime")) {
-                double seconds = Double.parseDouble(new String(uptime.readAllBytes(), StandardCharsets.US_ASCII).split(" ")[0]);
-                // A pause between the readings would make the overall clock run ahead.
-                if (Math.abs(System.currentTimeMillis() - wall) <= JUMP_MILLIS) {
-                    return (long) (seconds * 1_000) - wall;
-                }
-            } catch (IOException | NumberFormatException noBootClock) {
+    static long measureBootAhead(long previous, Supplier<Reading> clocks) {
+        for (int tries = 0; tries < READINGS_MAX; tries++) {
+            Reading reading = clocks.get();
+            if (reading == null) {
                 break;
+            }
+            // A pause between the readings would make the overall clock run ahead.
+            if (Math.abs(reading.wallAfter() - reading.wallBefore()) <= JUMP_MILLIS) {
+                return reading.boot() - reading.wallBefore();
             }
         }
         return previous;
+    }
+
+    /** Returns null if there is no boot clock. */
+    private static Reading readClocks() {
+        long wall = System.currentTimeMillis();
+        // An interrupt would close a channel of java.nio, but not this stream.
+        try (var uptime = new FileInputStream("/proc/uptime")) {
+            double seconds = Double.parseDouble(new String(uptime.readAllBytes(), StandardCharsets.US_ASCII).split(" ")[0]);
+            return new Reading(wall, (long) (seconds * 1_000), System.currentTimeMillis());
+        } catch (IOException | NumberFormatException noBootClock) {
+            return null;
+        }
     }
 
     /** Returns the elapsed time on the clock that has advanced more. So a wrong wall clock can only end a lease too early. */

@@ -9,7 +9,7 @@ import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/** The endpoints of a client, its pool of idle connections, and the credentials for new connections. */
+/** The endpoints of a client, its threads, its pool of idle connections, and the credentials for new connections. */
 final class Nodes {
     /** The maximum number of idle connections, for all nodes together. */
     private static final int IDLE_CONNECTIONS_MAX = 6;
@@ -17,10 +17,11 @@ final class Nodes {
     private static final long IDLE_MILLIS_MAX = 60_000;
 
     final Members members;
+    final Threads threads = new Threads();
+    volatile boolean isClosed;
     private final Map<Endpoint, AtomicInteger> firstAddresses = new ConcurrentHashMap<>();
     /** The most recently used connection comes first. */
     private final Deque<Connection> idle = new ArrayDeque<>();
-    private boolean isClosed;
     private volatile Tls tls;
 
     Nodes(Context context, List<String> endpoints) {
@@ -85,9 +86,10 @@ final class Nodes {
         idle.clear();
     }
 
-    /** Stops keeping connections. Calls still work, because a release can continue after its client was closed. */
-    synchronized void close() {
+    /** Ends all calls, connections and threads. */
+    void close() {
         isClosed = true;
         closeIdle();
+        threads.close();
     }
 }

@@ -1,45 +1,29 @@
 package palisade;
 
-import java.lang.System.Logger.Level;
 import java.util.ArrayDeque;
-import java.util.ArrayList;
 import java.util.Deque;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
-import java.util.Optional;
-import java.util.Set;
-import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
-import palisade.Acquisition.Decision;
+import java.util.function.Consumer;
 
 /** Sends the acquire and release requests of a session. One batch is under way at a time, and the next one collects meanwhile. */
 final class Outbox {
     /** These keep a batch within the limits of a node. A character has up to three bytes. */
+    private static final int REQUESTS_MAX = 1_024;
     private static final int ACQUIRES_MAX = 256;
     private static final int RELEASES_MAX = 512;
     private static final int BATCH_CHARACTERS_MAX = 48 << 10;
     /** The time between a failure and the next batch. */
     private static final long RETRY_MILLIS = 50;
 
-    private record Batch(List<Acquisition> acquires, List<Acquisition> releases) {
-        static Batch empty() {
-            return new Batch(new ArrayList<>(), new ArrayList<>());
-        }
-
-        boolean isEmpty() {
-            return acquires.isEmpty() && releases.isEmpty();
-        }
-    }
-
     private final Session session;
     private final Deque<Acquisition> acquires = new ArrayDeque<>();
+    private final Deque<Acquisition> starts = new ArrayDeque<>();
     private final Deque<Acquisition> releases = new ArrayDeque<>();
     /** Is done unless a thread sends. */
     private CompletableFuture<Void> sending = CompletableFuture.completedFuture(null);
-    /** The number of acquire requests that are sent one at a time, because one of them made a batch invalid. */
-    private int suspects;
+    /** The size of the next batch. It shrinks while batches are too large or invalid. */
+    private int limit = REQUESTS_MAX;
 
     Outbox(Session session) {
         this.session = session;
@@ -47,6 +31,12 @@ final class Outbox {
 
     void acquire(Acquisition acquisition) {
         acquires.add(acquisition);
+        flush();
+    }
+
+    /** Asks the cluster to start the timer of a limited hold. */
+    void start(Acquisition acquisition) {
+        starts.add(acquisition);
         flush();
     }
 
@@ -64,8 +54,8 @@ final class Outbox {
         if (!sending.isDone()) {
             return;
         }
-        if (!acquires.isEmpty() || !releases.isEmpty() || session.shouldClose()) {
-            Background.THREADS.execute(this::sendAll);
+        if (!acquires.isEmpty() || !starts.isEmpty() || !releases.isEmpty() || session.shouldClose()) {
+            session.nodes.threads.execute(this::sendAll);
             sending = new CompletableFuture<>();
         } else if (session.isOver) {
             session.finished.complete(null);
@@ -102,20 +92,25 @@ final class Outbox {
         synchronized (session) {
             batch = take();
             boolean closes = releases.isEmpty() && session.shouldClose();
-            if (batch.isEmpty() && !closes) {
+            if (closes) {
+                session.stop();
+                closes = !session.mustExpire;
+            }
+            if (batch.size() == 0 && !closes) {
                 sending.complete(null);
                 flush();
                 return false;
             }
-            session.isOver |= closes;
-            request = write(batch, closes);
+            request = batch.write(session, closes);
         }
-        Batch retry = exchange(batch, request);
+        Consumer<Settlement> result = exchange(request);
+        var settlement = new Settlement(session, batch);
         synchronized (session) {
-            prepend(retry.acquires, acquires);
-            prepend(retry.releases, releases);
+            result.accept(settlement);
+            requeue(settlement);
         }
-        if (!retry.isEmpty() && suspects == 0) {
+        limit = settlement.isSplit ? (batch.size() + 1) / 2 : Math.min(2 * limit, REQUESTS_MAX);
+        if (settlement.retry.size() > 0 && !settlement.isSplit) {
             Thread.sleep(RETRY_MILLIS);
         }
         return true;
@@ -123,132 +118,49 @@ final class Outbox {
 
     private Batch take() {
         Batch batch = Batch.empty();
-        int count = suspects > 0 ? 1 : ACQUIRES_MAX;
-        suspects = Math.max(0, suspects - 1);
-        for (int size = 0; !acquires.isEmpty() && batch.acquires.size() < count && size < BATCH_CHARACTERS_MAX; ) {
-            Acquisition acquisition = acquires.remove();
+        while (!releases.isEmpty() && batch.size() < Math.min(limit, RELEASES_MAX)) {
+            batch.releases().add(releases.remove());
+        }
+        while (!starts.isEmpty() && batch.size() < limit) {
+            Acquisition acquisition = starts.remove();
             if (session.isActive(acquisition)) {
-                acquisition.wasSent = true;
-                size += acquisition.json.length();
-                batch.acquires.add(acquisition);
+                acquisition.startSent = acquisition.startSent == null ? Moment.now() : acquisition.startSent;
+                batch.starts().add(acquisition);
             }
         }
-        while (!releases.isEmpty() && batch.releases.size() < RELEASES_MAX) {
-            batch.releases.add(releases.remove());
+        int characters = 0;
+        while (!acquires.isEmpty() && batch.size() < limit && batch.acquires().size() < ACQUIRES_MAX && characters < BATCH_CHARACTERS_MAX) {
+            Acquisition acquisition = acquires.remove();
+            if (session.isActive(acquisition) && acquisition.grant == null) {
+                acquisition.wasSent = true;
+                characters += acquisition.json.length();
+                batch.acquires().add(acquisition);
+            }
         }
         return batch;
     }
 
-    private Request write(Batch batch, boolean closes) {
-        var acquire = new StringJoiner(",", "[", "]");
-        var release = new StringJoiner(",", "[", "]");
-        batch.acquires.forEach(each -> acquire.add("{\"number\":" + each.number + "," + each.json.substring(1)));
-        batch.releases.forEach(each ->
-                release.add("{\"number\":" + each.number + ",\"token\":" + (each.lock == null ? 0 : each.lock.token()) + "}"));
-        long firstIncomplete = batch.acquires.stream().filter(each -> each.index == 0).findFirst().map(each -> each.number).orElse(0L);
-        var fields = new HashMap<String, Object>(Map.of("key", session.key, "close", closes, "first_incomplete", firstIncomplete));
-        if (!session.poller.isOpen() && !session.isOver) {
-            fields.putAll(Map.of("ttl_ms", session.ttlMillis, "client", session.clientName));
-        }
-        String body = "{\"acquire\":" + acquire + ",\"release\":" + release + "," + Json.write(fields).substring(1);
-        boolean mayQueue = batch.acquires.stream().anyMatch(each -> each.waits);
-        return Request.of("batch", body, session.ttlMillis, mayQueue ? Request.Kind.MAY_QUEUE : Request.Kind.IMMEDIATE);
-    }
-
-    /** Sends a batch, and returns the requests that must be sent again. */
-    private Batch exchange(Batch batch, Request request) throws InterruptedException {
+    /** Sends a batch, and returns the step that applies its result. */
+    private Consumer<Settlement> exchange(Request request) throws InterruptedException {
         Moment started = Moment.now();
         var call = new Call(session.nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> session.failure = failure);
-        Optional<Response> result;
         try {
-            result = call.sendUntil(() -> started.ageMillis() >= Palisade.CALL_MILLIS_MAX);
+            Response response = call.sendUntil(() -> started.ageMillis() >= Palisade.CALL_MILLIS_MAX).orElse(null);
+            return response == null ? settlement -> settlement.timeOut(call.failure()) : settlement -> settlement.apply(response);
         } catch (PalisadeException error) {
-            return fail(batch, error, false);
+            return settlement -> settlement.fail(error);
         }
-        if (result.isEmpty()) {
-            return fail(batch, call.failure(), true);
-        }
-        Response response = result.get();
-        if (response.kind() == Response.Kind.DONE) {
-            return apply(batch, response);
-        }
-        if (response.kind() == Response.Kind.ENDED) {
-            session.abandon(response.describeError());
-            // The work has ended within its local lease. So it did no harm if the session has expired or was closed since.
-            boolean isHarmless = Set.of("SESSION_CLOSED", "SESSION_EXPIRED").contains(response.body().text("title"));
-            batch.releases.forEach(each -> each.released.complete(isHarmless ? null : response.describeError()));
-            return Batch.empty();
-        }
-        if (batch.acquires.isEmpty() || response.status() != 400 && response.status() != 413) {
-            return fail(batch, response.error(), false);
-        }
-        if (batch.acquires.size() > 1) {
-            suspects = batch.acquires.size();
-            return batch;
-        }
-        session.fail(batch.acquires.get(0), response.error());
-        return new Batch(List.of(), batch.releases);
     }
 
-    private Batch apply(Batch batch, Response response) {
-        Batch retry = Batch.empty();
-        var failures = new HashMap<Long, Response>();
-        for (Json failed : response.body().list("failed", Json.class)) {
-            failures.put(failed.number("number"), new Response(response.sent(), (int) failed.number("status"), failed));
+    private void requeue(Settlement settlement) {
+        prepend(settlement.retry.acquires(), acquires);
+        prepend(settlement.retry.starts(), starts);
+        if (settlement.isSplit) {
+            prepend(settlement.retry.releases(), releases);
+        } else {
+            // Releases that keep failing must not block the others.
+            releases.addAll(settlement.retry.releases());
         }
-        synchronized (session) {
-            session.poller.apply(response);
-            for (Acquisition acquisition : batch.acquires) {
-                Response failure = failures.get(acquisition.number);
-                switch (failure == null ? Response.Kind.DONE : failure.kind()) {
-                    case DONE -> { }
-                    case BUSY -> session.end(acquisition, Decision.BUSY);
-                    case ENDED -> session.end(acquisition, Decision.ENDED);
-                    case FAILED, UNAUTHENTICATED -> session.fail(acquisition, failure.error());
-                    case TRANSIENT -> {
-                        session.failure = failure.error();
-                        retry.acquires.add(acquisition);
-                    }
-                }
-            }
-        }
-        for (Acquisition acquisition : batch.releases) {
-            Response failure = failures.get(acquisition.number);
-            if (failure != null && failure.kind() == Response.Kind.ENDED) {
-                acquisition.released.complete(failure.describeError());
-            } else if (failure == null || session.isOver) {
-                acquisition.released.complete(null);
-            } else {
-                retry.releases.add(acquisition);
-            }
-        }
-        return retry;
-    }
-
-    private Batch fail(Batch batch, PalisadeException error, boolean hasTimedOut) {
-        // A session that is still renewed would keep its locks forever, so their releases are sent again.
-        var retry = new Batch(new ArrayList<>(), session.isOver ? List.of() : batch.releases);
-        synchronized (session) {
-            for (Acquisition acquisition : batch.acquires) {
-                if (acquisition.waits && (hasTimedOut || acquisition.isPatient && error.name().equals(PalisadeException.UNAVAILABLE))) {
-                    acquisition.isPatient = true;
-                    retry.acquires.add(acquisition);
-                } else {
-                    session.fail(acquisition, error);
-                }
-            }
-        }
-        for (Acquisition acquisition : batch.releases) {
-            if (acquisition.lock == null || acquisition.released.isDone()) {
-                acquisition.released.complete(null);
-                continue;
-            }
-            // The program may exit right after `close`, so give the warning a moment to appear.
-            Background.log(Level.WARNING, "could not release " + acquisition.name + ", so it may expire after its TTL: " + error.getMessage())
-                    .completeOnTimeout(null, 200, TimeUnit.MILLISECONDS)
-                    .whenComplete((logged, failure) -> acquisition.released.complete(null));
-        }
-        return retry;
     }
 
     private static void prepend(List<Acquisition> items, Deque<Acquisition> queue) {

@@ -33,7 +33,7 @@ public final class Palisade implements AutoCloseable {
     /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
     /** How long closing the client, or shutting down the JVM, waits for canceled waiters to leave their queues. */
-    private static final long CLOSE_MILLIS_MAX = 5_000;
+    static final long CLOSE_MILLIS_MAX = 5_000;
     /** Stands for a wait without a timeout. It is half of the maximum, so that adding to it can't overflow. */
     private static final long FOREVER_MILLIS = Long.MAX_VALUE / 2;
 
@@ -47,8 +47,6 @@ public final class Palisade implements AutoCloseable {
      */
     private final Set<Session> sessions = ConcurrentHashMap.newKeySet();
     private Session latest;
-    /** Cancels all waits when the JVM exits. It releases no held lock, because the application's threads may still be working. */
-    private final Thread shutdownHook = new Thread(this::leaveQueues, "palisade-shutdown");
     private volatile boolean isClosed;
 
     private Palisade(Builder builder) {
@@ -56,11 +54,6 @@ public final class Palisade implements AutoCloseable {
         nodes = new Nodes(context, builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints);
         ttlMillis = builder.ttl.toMillis();
         clientName = builder.clientName.isEmpty() ? findHostName() + ":" + ProcessHandle.current().pid() : builder.clientName;
-        try {
-            Runtime.getRuntime().addShutdownHook(shutdownHook);
-        } catch (IllegalStateException shuttingDown) {
-            // The application's own shutdown hooks may need a client, too.
-        }
     }
 
     /** Returns a client with the default settings, as {@code builder().connect()} does. */
@@ -85,7 +78,7 @@ public final class Palisade implements AutoCloseable {
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
      */
     public Lock lock(String name, LockOptions options) throws InterruptedException {
-        return acquire(name, FOREVER_MILLIS, options).orElseThrow();
+        return prepare(name, FOREVER_MILLIS, options).run(this::send).orElseThrow();
     }
 
     /** Acquires an exclusive lock if it is free, as {@link #tryLock(String, Duration, LockOptions)} does with a timeout of zero. */
@@ -101,13 +94,47 @@ public final class Palisade implements AutoCloseable {
     /**
      * Waits for a lock, and returns nothing if it wasn't free in time. With a timeout of zero, it doesn't join the queue.
      *
-     * <p>If no node responds at all, the call fails about 5 s after the timeout. With a timeout of zero, it fails after 10 s.
+     * <p>If no node responds at all, the call fails at most 2 s after the timeout. With a timeout of zero, it fails after 10 s.
      *
      * @throws InterruptedException if the thread is interrupted; the request then leaves the queue
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
      */
     public Optional<Lock> tryLock(String name, Duration timeout, LockOptions options) throws InterruptedException {
-        return acquire(name, Math.max(0, Math.min(MILLISECONDS.convert(timeout), FOREVER_MILLIS)), options);
+        return prepare(name, toMillis(timeout), options).run(this::send);
+    }
+
+    /** Runs a job once for a key, as {@link #once(String, String, Duration, LockOptions, Job)} does without a timeout. */
+    public <E extends Exception> boolean once(String name, String key, Job<E> job) throws E, InterruptedException {
+        return once(name, key, LockOptions.defaults(), job);
+    }
+
+    /** Runs a job once for a key, as {@link #once(String, String, Duration, LockOptions, Job)} does without a timeout. */
+    public <E extends Exception> boolean once(String name, String key, LockOptions options, Job<E> job) throws E, InterruptedException {
+        return once(name, key, Duration.ofMillis(FOREVER_MILLIS), options, job);
+    }
+
+    /**
+     * Waits for the lock, and runs the job in the calling thread, unless it has already succeeded with this key. The lock remembers
+     * the last 32 keys, and shares them with {@code palisade lock --once}.
+     *
+     * <p>A run isn't recorded if the job throws, if its thread is interrupted, or if the lock is lost. The next caller then repeats it.
+     *
+     * @param key names the run, such as its scheduled time; it has at most 100 bytes
+     * @param timeout limits the time until the job starts
+     * @return true if the job has run now, and false if it had succeeded before
+     * @throws LockLostException if the lock was lost before the run was recorded
+     * @throws PalisadeException with the name {@code WAIT_TIMED_OUT} after the timeout, or for the same reasons as {@link #lock}
+     */
+    public <E extends Exception> boolean once(String name, String key, Duration timeout, LockOptions options, Job<E> job)
+            throws E, InterruptedException {
+        Objects.requireNonNull(job, "job");
+        OnceRecord.checkKey(Objects.requireNonNull(key, "key"));
+        if (options.fields.containsKey("mode") || !options.fields.getOrDefault("capacity", 1).equals(1)) {
+            throw PalisadeException.badArgument("`once` needs an exclusive lock with one slot; remove `shared` and `capacity`");
+        }
+        Wait wait = prepare(name, toMillis(timeout), options);
+        Lock lock = wait.run(this::send).orElseThrow(() -> new PalisadeException("WAIT_TIMED_OUT", name + " was not free in time", ""));
+        return new Once(lock, key, wait).runAndRelease(job);
     }
 
     /**
@@ -138,7 +165,7 @@ public final class Palisade implements AutoCloseable {
     }
 
     /**
-     * Ends all waits with the error {@code CANCELLED}, and closes the connections.
+     * Ends all waits with the error {@code CANCELLED}, and ends the client's connections and threads.
      *
      * <p>Locks that you haven't closed are lost. They expire instead of being released, because your work may still be running.
      */
@@ -156,21 +183,21 @@ public final class Palisade implements AutoCloseable {
             }
         }
         awaitReleases();
+        sessions.forEach(session -> session.abandon("its client was closed"));
         nodes.close();
-        try {
-            Runtime.getRuntime().removeShutdownHook(shutdownHook);
-        } catch (IllegalStateException shuttingDown) {
-            // The hook is already running.
-        }
     }
 
-    private Optional<Lock> acquire(String name, long timeoutMillis, LockOptions options) throws InterruptedException {
+    private static long toMillis(Duration timeout) {
+        return Math.max(0, Math.min(MILLISECONDS.convert(timeout), FOREVER_MILLIS));
+    }
+
+    private static Wait prepare(String name, long timeoutMillis, LockOptions options) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
         var fields = new HashMap<>(options.fields);
         fields.putAll(Map.of("lock", Objects.requireNonNull(name, "name"), "wait", timeoutMillis > 0));
-        return new Wait(name, Json.write(fields), timeoutMillis, Moment.now()).run(this::send);
+        return new Wait(name, Json.write(fields), timeoutMillis, options.holdMaxMillis(), Moment.now());
     }
 
     /** Sends an acquisition in the client's session, and begins a new session if necessary. */
@@ -187,11 +214,6 @@ public final class Palisade implements AutoCloseable {
             }
             return latest;
         }
-    }
-
-    private void leaveQueues() {
-        sessions.forEach(Session::leaveQueues);
-        awaitReleases();
     }
 
     /** Gives the requests in the background some time to finish. */

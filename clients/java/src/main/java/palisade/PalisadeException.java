@@ -19,6 +19,10 @@ public sealed class PalisadeException extends RuntimeException permits LockLostE
         this.advice = advice;
     }
 
+    static PalisadeException badArgument(String detail) {
+        return new PalisadeException("BAD_ARGUMENT", detail, "");
+    }
+
     /**
      * Returns the stable name of the error, such as {@code PERMISSION_DENIED}. For an error from the cluster,
      * {@code palisade explain NAME} describes it.

@@ -35,24 +35,38 @@ final class Poller {
     /** Checks the lease until the session is over. That runs the listeners of lost locks, even if a renewal is stuck. */
     void watch() {
         runOrAbandon(() -> {
-            while (!session.isOver) {
-                Thread.sleep(TICK_MILLIS);
-                synchronized (session) {
-                    check();
-                    if (isOpen() && !isRenewing && !session.isOver && lease.millisUntilRenewal(checked) <= 0) {
-                        isRenewing = true;
-                        Background.THREADS.execute(() -> runOrAbandon(this::renew));
-                    }
-                    session.outbox.flush();
-                }
+            while (awaitTick()) {
+                session.exitHook.update();
             }
         });
+    }
+
+    /** Returns false if the session is over. */
+    private boolean awaitTick() throws InterruptedException {
+        synchronized (session) {
+            if (!session.isOver) {
+                session.wait(TICK_MILLIS);
+            }
+            check();
+            session.checkHolds();
+            if (isOpen() && !isRenewing && !session.isOver && lease.millisUntilRenewal(checked) <= 0) {
+                isRenewing = true;
+                session.nodes.threads.execute(() -> runOrAbandon(this::renew));
+            }
+            session.outbox.flush();
+            return !session.isOver;
+        }
     }
 
     // The callers of the following methods hold the monitor of the session.
 
     boolean isOpen() {
         return lease != null;
+    }
+
+    /** Returns whether the renewals show that a release, which has failed since this moment, won't succeed. */
+    boolean showsStuck(Moment firstFailure) {
+        return isOpen() && Outcome.isStuck(firstFailure, lease.sent(), session.ttlMillis);
     }
 
     boolean hasTimeForNewLocks() {
@@ -79,10 +93,10 @@ final class Poller {
         return remaining;
     }
 
-    /** Returns whether the acquisition has ended without a request of this client. Only a break ends a hold in this way. */
+    /** Returns whether the acquisition has ended without a request of this client. Before its holdMax, only a break does that. */
     boolean loseIfGone(Acquisition acquisition) {
         boolean isGone = acquisition.index != 0 && acquisition.index <= activeAt && !active.contains(acquisition.number);
-        if (isGone) {
+        if (isGone && session.checkHoldMax(acquisition) > 0) {
             session.lose(acquisition, "an admin has broken the lock (LOCK_BROKEN)");
         }
         return isGone;
@@ -92,7 +106,7 @@ final class Poller {
     void awaitGrants() {
         if (!isPolling) {
             isPolling = true;
-            Background.THREADS.execute(() -> runOrAbandon(this::pollForWaiters));
+            session.nodes.threads.execute(() -> runOrAbandon(this::pollForWaiters));
         }
     }
 

@@ -2,6 +2,7 @@ package palisade;
 
 import java.net.ProtocolException;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 
 /** The response of a node, and the moment before its request was sent. */
@@ -29,27 +30,36 @@ record Response(Moment sent, int status, Json body) {
             Json body = Json.parse(text);
             // Another server may give these fields other types. Reading them later would throw into the application.
             List.of("title", "detail", "advice").forEach(body::text);
-            if (status == 200 && (body.has("granted") || body.has("lock")) || status >= 400 && !body.text("title").isEmpty()) {
+            boolean isResult = body.has("granted") || body.has("lock") || body.has("revision");
+            if (status == 200 && isResult || status >= 400 && !body.text("title").isEmpty()) {
                 return new Response(sent, status, body);
             }
         } catch (IllegalArgumentException notJson) {
             // This gets the same error as a document without a title.
         }
+        if (status == 413) {
+            // The same request would be too large again, so it must be split.
+            return new Response(sent, status, new Json(Map.of("title", "TOO_LARGE", "detail", "a proxy refused the request as too large")));
+        }
         throw new ProtocolException("the response has status " + status + ", and does not come from Palisade");
     }
 
     Kind kind() {
+        return classify(status, body.text("title"));
+    }
+
+    static Kind classify(int status, String title) {
         if (status == 429 || status >= 500) {
             return Kind.TRANSIENT;
         }
-        if (ENDED_NAMES.contains(body.text("title"))) {
+        if (ENDED_NAMES.contains(title)) {
             return Kind.ENDED;
         }
         return switch (status) {
             case 200 -> Kind.DONE;
             case 401 -> Kind.UNAUTHENTICATED;
             case 410 -> Kind.ENDED;
-            default -> BUSY_NAMES.contains(body.text("title")) ? Kind.BUSY : Kind.FAILED;
+            default -> BUSY_NAMES.contains(title) ? Kind.BUSY : Kind.FAILED;
         };
     }
 

@@ -1,8 +1,11 @@
 package palisade;
 
+import java.lang.System.Logger.Level;
+import java.lang.ref.ReferenceQueue;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -30,6 +33,9 @@ final class Session {
     final CompletableFuture<Void> finished = new CompletableFuture<>();
     final Outbox outbox = new Outbox(this);
     final Poller poller = new Poller(this);
+    final ExitHook exitHook = new ExitHook(this);
+    /** Gets the {@link Hold} of each lock that has become garbage. */
+    final ReferenceQueue<Lock> forgotten = new ReferenceQueue<>();
     /** All that wait or hold, by number. */
     final Map<Long, Acquisition> acquisitions = new HashMap<>();
     /** The acquisitions that are in a queue. */
@@ -41,6 +47,12 @@ final class Session {
     int holds;
     /** The grants that wait for a renewal, because too little of the lease is left. */
     private final List<Acquisition> delayed = new ArrayList<>();
+    /** The acquisitions without a response, the lowest number first. */
+    private final Set<Acquisition> unanswered = new LinkedHashSet<>();
+    /** The granted acquisitions that have a holdMax. */
+    private final Set<Acquisition> limited = new HashSet<>();
+    /** A lock has passed its holdMax. Closing the session could release it, and so skip its lock-delay. */
+    boolean mustExpire;
     private boolean lingers;
     private long lastNumber;
     /** When the last acquisition ended. */
@@ -55,7 +67,7 @@ final class Session {
     }
 
     static PalisadeException canceled() {
-        return new PalisadeException("CANCELLED", "the client was closed, or the JVM is shutting down", "");
+        return new PalisadeException("CANCELLED", "the client was closed", "");
     }
 
     /** Returns false if the session is over. */
@@ -64,10 +76,13 @@ final class Session {
             return false;
         }
         if (++lastNumber == 1) {
-            Background.THREADS.execute(poller::watch);
+            nodes.threads.execute(poller::watch);
+            exitHook.register();
+            finished.thenRun(exitHook::unregister);
         }
         acquisition.number = lastNumber;
         acquisitions.put(lastNumber, acquisition);
+        unanswered.add(acquisition);
         outbox.acquire(acquisition);
         return true;
     }
@@ -101,9 +116,36 @@ final class Session {
         outbox.flush();
     }
 
+    /** Takes the waiting calls out of their queues for a while, and closes the session if it has no locks. */
+    synchronized void postponeWaits() {
+        lingers = false;
+        acquisitions.values().stream().filter(each -> each.waits).toList().forEach(each -> end(each, Decision.POSTPONED));
+        outbox.flush();
+    }
+
+    /** Ends an acquisition whose caller has left. The caller never gets a lock that was granted at this moment. */
+    synchronized void withdraw(Acquisition acquisition) {
+        if (acquisition.hold != null && isActive(acquisition)) {
+            acquisition.hold.isClosed = true;
+            release(acquisition);
+        }
+        fail(acquisition, canceled());
+    }
+
+    /** Returns the granted lock. From now on, only the application refers to it. */
+    synchronized Lock handOver(Acquisition acquisition) {
+        Lock lock = acquisition.lock;
+        acquisition.lock = null;
+        return lock;
+    }
+
+    synchronized boolean hasWaiters() {
+        return !waiters.isEmpty();
+    }
+
     /** Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay. */
     synchronized void abandon(String reason) {
-        isOver = true;
+        stop();
         List.copyOf(acquisitions.values()).forEach(acquisition -> lose(acquisition, reason));
         outbox.flush();
     }
@@ -112,6 +154,41 @@ final class Session {
 
     boolean isActive(Acquisition acquisition) {
         return acquisitions.containsKey(acquisition.number);
+    }
+
+    /** Stops the renewals, and wakes the thread of the poller so that it ends. */
+    void stop() {
+        isOver = true;
+        notifyAll();
+    }
+
+    /** Returns the lowest number whose response the client still needs. */
+    long firstIncomplete() {
+        return unanswered.isEmpty() ? lastNumber + 1 : unanswered.iterator().next().number;
+    }
+
+    /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */
+    void checkHolds() {
+        List.copyOf(limited).forEach(this::checkHoldMax);
+        for (var garbage = forgotten.poll(); garbage != null; garbage = forgotten.poll()) {
+            forget((Hold) garbage);
+        }
+    }
+
+    /** Returns the time until the holdMax of an acquisition. If that has passed, the acquisition ends. */
+    long checkHoldMax(Acquisition acquisition) {
+        long millis = acquisition.holdLeftMillis();
+        if (millis <= 0 && isActive(acquisition)) {
+            mustExpire |= acquisition.hold != null;
+            lose(acquisition, "it has reached its holdMax of " + acquisition.holdMaxMillis + " ms");
+        }
+        return millis;
+    }
+
+    /** Lets the caller have a limited hold, now that the cluster counts its time. */
+    void confirmStart(Acquisition acquisition) {
+        delayed.add(acquisition);
+        deliver();
     }
 
     boolean shouldClose() {
@@ -134,11 +211,11 @@ final class Session {
 
     /** Ends an acquisition that the cluster no longer has, or won't keep. */
     void lose(Acquisition acquisition, String reason) {
-        if (acquisition.lock == null) {
+        if (acquisition.hold == null) {
             end(acquisition, Decision.ENDED);
         } else {
             remove(acquisition);
-            acquisition.lock.lose(reason);
+            acquisition.hold.lose(reason);
         }
     }
 
@@ -150,13 +227,19 @@ final class Session {
         }
         acquisition.index = state.number("index");
         acquisition.isPatient = true;
+        unanswered.remove(acquisition);
         if (poller.loseIfGone(acquisition)) {
             return;
         }
         if (state.has("token")) {
             acquisition.grant = state;
             waiters.remove(acquisition);
-            delayed.add(acquisition);
+            if (acquisition.holdMaxMillis == 0) {
+                delayed.add(acquisition);
+            } else {
+                limited.add(acquisition);
+                outbox.start(acquisition);
+            }
         } else if (acquisition.hasTimedOut) {
             end(acquisition, Decision.BUSY);
         } else {
@@ -174,13 +257,34 @@ final class Session {
             return;
         }
         for (Acquisition acquisition : delayed) {
-            if (isActive(acquisition)) {
+            if (isActive(acquisition) && checkHoldMax(acquisition) > 0) {
                 acquisition.lock = new Lock(this, acquisition);
+                acquisition.hold = acquisition.lock.hold;
                 holds++;
                 acquisition.decided.complete(Decision.GRANTED);
             }
         }
         delayed.clear();
+    }
+
+    /** Ends a hold whose lock has become garbage, unless the application can still work under it. */
+    private void forget(Hold hold) {
+        if (!hold.isLive()) {
+            return;
+        }
+        String problem = "the lock " + hold.acquisition.name + " became garbage without `close`";
+        if (hold.hasGivenToken || !hold.listeners.isEmpty()) {
+            Background.log(Level.WARNING, problem + "; it stays held until the client closes, because its token or a listener may be in use");
+            return;
+        }
+        Background.log(Level.WARNING, problem + ", so it is no longer held; keep it in a try-with-resources block or a field");
+        if (acquisitions.size() == 1) {
+            // Work may still run, so a lock-delay is better than a release. Only the end of the whole session starts one.
+            abandon(problem);
+        } else {
+            hold.isClosed = true;
+            release(hold.acquisition);
+        }
     }
 
     private synchronized boolean wasJustUsed() {
@@ -190,7 +294,9 @@ final class Session {
     private void remove(Acquisition acquisition) {
         acquisitions.remove(acquisition.number);
         waiters.remove(acquisition);
-        holds -= acquisition.lock == null ? 0 : 1;
+        unanswered.remove(acquisition);
+        limited.remove(acquisition);
+        holds -= acquisition.hold == null ? 0 : 1;
         used = Moment.now();
     }
 }

@@ -11,6 +11,7 @@ import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
@@ -21,6 +22,8 @@ final class Actor {
     private final PrintStream output = new PrintStream(System.out, true, UTF_8);
     private final Map<Long, Thread> calls = new ConcurrentHashMap<>();
     private final Map<Long, Lock> locks = new ConcurrentHashMap<>();
+    /** Each running job waits for its `finish` call. */
+    private final Map<Long, CompletableFuture<Json>> jobs = new ConcurrentHashMap<>();
     private volatile Palisade client;
 
     public static void main(String[] arguments) throws IOException {
@@ -31,6 +34,11 @@ final class Actor {
     }
 
     private void start(Json call) {
+        if (call.text("do").equals("finish")) {
+            // The thread of the job answers.
+            jobs.get(call.number("lock")).complete(call);
+            return;
+        }
         var thread = new Thread(() -> answer(call));
         thread.setDaemon(true);
         calls.put(call.number("id"), thread);
@@ -38,26 +46,39 @@ final class Actor {
     }
 
     private void answer(Json call) {
-        var answer = new HashMap<String, Object>(Map.of("id", call.number("id")));
+        var answer = new HashMap<String, Object>();
         try {
             answer.putAll(perform(call));
         } catch (InterruptedException error) {
             answer.putAll(Map.of("error", "canceled", "message", error.toString()));
+        } catch (IOException error) {
+            answer.putAll(Map.of("error", "failed", "message", error.getMessage()));
         } catch (PalisadeException error) {
-            answer.putAll(Map.of("error", error instanceof LockLostException ? "lost" : error.name(), "message", error.getMessage()));
+            String name = Map.of("LOCK_LOST", "lost", "WAIT_TIMED_OUT", "timeout").getOrDefault(error.name(), error.name());
+            answer.putAll(Map.of("error", name, "message", error.getMessage()));
         }
+        calls.remove(call.number("id"));
+        CompletableFuture<Json> finish = jobs.remove(call.number("id"));
+        answer.put("id", (finish == null ? call : finish.join()).number("id"));
         output.println(Json.write(answer));
     }
 
-    private Map<String, ?> perform(Json call) throws InterruptedException {
+    private Map<String, ?> perform(Json call) throws InterruptedException, IOException {
         switch (call.text("do")) {
             case "connect" -> client =
                     Palisade.builder().context(call.text("context")).ttl(Duration.ofMillis(call.number("ttl_ms"))).connect();
-            case "cancel" -> calls.get(call.number("of")).interrupt();
+            case "cancel" -> calls.computeIfPresent(call.number("of"), (id, thread) -> {
+                thread.interrupt();
+                return thread;
+            });
             case "check" -> locks.get(call.number("lock")).check();
             case "unlock" -> locks.get(call.number("lock")).close();
             case "lock" -> {
                 return lock(call);
+            }
+            case "once" -> {
+                Duration timeout = Duration.ofMillis(call.has("timeout_ms") ? call.number("timeout_ms") : Long.MAX_VALUE);
+                return Map.of("ran", client.once(call.text("name"), call.text("key"), timeout, readOptions(call), run -> work(call, run)));
             }
             case "holder" -> {
                 return Collections.singletonMap("holder", client.holder(call.text("name"))
@@ -77,9 +98,26 @@ final class Actor {
             return Map.of("error", "timeout", "message", "");
         }
         Lock lock = acquired.get();
+        keep(call, lock);
+        return Map.of("token", lock.token(), "slot", lock.slot(), "sequencer", lock.sequencer());
+    }
+
+    private void work(Json call, Run run) throws IOException {
+        // A cancel that comes too late leaves the job untouched.
+        calls.remove(call.number("id"));
+        Thread.interrupted();
+        var finish = new CompletableFuture<Json>();
+        jobs.put(call.number("id"), finish);
+        keep(call, run.lock());
+        output.println(Json.write(Map.of("id", call.number("id"), "ran", true, "token", run.token(), "idempotency_key", run.idempotencyKey())));
+        if (Boolean.TRUE.equals(finish.join().fields().get("fail"))) {
+            throw new IOException("the job has failed");
+        }
+    }
+
+    private void keep(Json call, Lock lock) {
         locks.put(call.number("id"), lock);
         lock.onLost(() -> output.println(Json.write(Map.of("event", "lost", "lock", call.number("id")))));
-        return Map.of("token", lock.token(), "slot", lock.slot(), "sequencer", lock.sequencer());
     }
 
     private static LockOptions readOptions(Json call) {
@@ -89,6 +127,9 @@ final class Actor {
         }
         if (call.has("lock_delay_ms")) {
             options = options.lockDelay(Duration.ofMillis(call.number("lock_delay_ms")));
+        }
+        if (call.has("hold_max_ms")) {
+            options = options.holdMax(Duration.ofMillis(call.number("hold_max_ms")));
         }
         return Boolean.TRUE.equals(call.fields().get("shared")) ? options.shared() : options;
     }

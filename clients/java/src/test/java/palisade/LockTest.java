@@ -52,9 +52,10 @@ public class LockTest {
     }
 
     private Lock holdWithoutALease() {
-        var acquisition = new Acquisition("orders", "{}", false);
+        var acquisition = new Acquisition("orders", "{}", false, 0);
         acquisition.grant = respond(0).body();
         acquisition.lock = new Lock(session, acquisition);
+        acquisition.hold = acquisition.lock.hold;
         session.poller.apply(respond(0));
         session.acquisitions.put(acquisition.number, acquisition);
         session.holds++;

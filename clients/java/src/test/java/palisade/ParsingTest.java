@@ -42,6 +42,31 @@ public class ParsingTest {
     }
 
     @Test
+    public void bodiesEndAsRfc9112Says() throws IOException {
+        String chunks = "\r\n\r\n1 ;x\r\na\r\n0\r\n\r\n";
+        var cases = Map.of(
+                "HTTP/1.0 502 Bad Gateway\r\nContent-Type: text/html\r\n\r\n<html>", new HttpMessage(502, "<html>", false),
+                "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Hints\r\nLink: a\r\n\r\n" + SIZED, new HttpMessage(200, "aü", true),
+                "HTTP/1.1 204 No Content\r\n\r\nnext", new HttpMessage(204, "", true),
+                "HTTP/1.1 304 Not Modified\r\nContent-Length: 4\r\n\r\nnext", new HttpMessage(304, "", true),
+                "HTTP/1.0 200 OK\r\nContent-Length: 1\r\n\r\na", new HttpMessage(200, "a", false),
+                OK + "Content-Length: 1, 1\r\nConnection: x, Close\r\n\r\nab", new HttpMessage(200, "a", false),
+                OK + "Transfer-Encoding: identity,\r\n Chunked" + chunks, new HttpMessage(200, "a", true),
+                OK + "Content-Length: 2\r\nTransfer-Encoding: chunked" + chunks, new HttpMessage(200, "a", false),
+                OK + "Content-Length: 1\r\nTransfer-Encoding: identity\r\n\r\nab", new HttpMessage(200, "ab", false));
+        for (var each : cases.entrySet()) {
+            assertEquals(each.getKey(), each.getValue(), HttpMessage.read(stream(each.getKey())));
+        }
+    }
+
+    /** A ProtocolException would tell the client that no node has the request. */
+    @Test
+    public void brokenPageOfAFailedProxyIsANetworkError() {
+        var error = assertThrows(IOException.class, () -> HttpMessage.read(stream("HTTP/1.1 502 Bad\r\nContent-Length: x\r\n\r\n")));
+        assertEquals(IOException.class, error.getClass());
+    }
+
+    @Test
     public void everyTruncatedResponseIsAnError() {
         for (String response : List.of(SIZED, CHUNKED)) {
             for (int length = 0; length < response.length(); length++) {
@@ -53,8 +78,11 @@ public class ParsingTest {
 
     @Test
     public void oversizedAndForeignResponsesAreRefused() {
-        var responses = List.of("SSH-2.0\r\n", OK + "\r\n", OK + "x".repeat(10_000), OK + "a: b\r\n".repeat(200),
-                OK + "Content-Length: 999999999\r\n\r\n", OK + "Content-Length: -1\r\n\r\n");
+        var responses = List.of("SSH-2.0\r\n", "HTTP/1.1 101 Switching\r\n\r\n", OK + "x".repeat(10_000), OK + "a: b\r\n".repeat(200),
+                OK + "Content-Length: 999999999\r\n\r\n", OK + "Content-Length: -1\r\n\r\n",
+                OK + "Content-Length: +1\r\n\r\na", OK + "Content-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+                OK + "Transfer-Encoding: chunked\r\n\r\n1\r\nab\r\n0\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\n".repeat(100),
+                OK + "\r\n" + "x".repeat((16 << 20) + 1));
         for (String response : responses) {
             assertThrows(ProtocolException.class, () -> HttpMessage.read(stream(response)));
         }

@@ -1,14 +1,20 @@
 package palisade;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertFalse;
+import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
 import java.io.IOException;
 import java.net.ProtocolException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.List;
+import java.util.ListIterator;
+import java.util.Locale;
 import java.util.Map;
 import org.junit.Test;
 
@@ -61,6 +67,83 @@ public class VectorsTest {
         for (Json vector : read("answers")) {
             assertEquals(vector.toString(), vector.text("do"), classify(vector));
         }
+    }
+
+    @Test
+    public void eachRequestGetsItsAction() throws IOException {
+        for (Json vector : read("decisions")) {
+            var flags = EnumSet.allOf(Outcome.Flag.class);
+            flags.removeIf(flag -> !Boolean.TRUE.equals(vector.fields().get(lower(flag))));
+            var scope = Outcome.Scope.valueOf(vector.text("scope").toUpperCase(Locale.ROOT));
+            var outcome = new Outcome(scope, (int) vector.number("status"), vector.text("title"), flags);
+            for (Outcome.Item item : Outcome.Item.values()) {
+                if (vector.has(lower(item))) {
+                    assertEquals(item + " " + vector, vector.text(lower(item)), lower(outcome.decide(item)).replace('_', ' '));
+                }
+            }
+        }
+    }
+
+    @Test
+    public void onlyRenewalsMakeAReleaseStuck() throws IOException {
+        for (Json vector : read("stuck")) {
+            boolean isStuck = Outcome.isStuck(at(vector.number("first_failure")), at(vector.number("renewal_sent")), vector.number("ttl_ms"));
+            assertEquals(vector.toString(), vector.fields().get("stuck"), isStuck);
+        }
+    }
+
+    @Test
+    public void bootClockIsReadAtMostThreeTimes() throws IOException {
+        for (Json vector : read("boot_clock")) {
+            ListIterator<?> readings = ((List<?>) vector.fields().get("readings")).listIterator();
+            long ahead = Moment.measureBootAhead(vector.number("previous"), () -> readings.next() instanceof List<?> times
+                    ? new Moment.Reading((Long) times.get(0), (Long) times.get(1), (Long) times.get(2))
+                    : null);
+            assertEquals(vector.text("why"), vector.number("boot_ahead"), ahead);
+            assertEquals(vector.text("why"), vector.number("used"), readings.nextIndex());
+        }
+    }
+
+    @Test
+    public void invalidKeysAreRefused() throws IOException {
+        for (Json vector : read("once_keys")) {
+            String key = vector.text("text").repeat((int) vector.number("times"));
+            if (Boolean.TRUE.equals(vector.fields().get("valid"))) {
+                OnceRecord.checkKey(key);
+            } else {
+                assertThrows(vector.toString(), PalisadeException.class, () -> OnceRecord.checkKey(key));
+            }
+        }
+    }
+
+    @Test
+    public void checkpointDecidesWhetherAJobRuns() throws IOException {
+        for (Json vector : read("once_records")) {
+            if (vector.text("do").equals("refuse")) {
+                assertThrows(vector.toString(), PalisadeException.class, () -> OnceRecord.parse("job", vector.text("checkpoint")));
+                continue;
+            }
+            OnceRecord done = OnceRecord.parse("job", vector.text("checkpoint"));
+            assertEquals(vector.text("saved"), done.keys().contains(vector.text("key")) ? "" : done.writeWith(vector.text("key")));
+        }
+    }
+
+    @Test
+    public void newestKeysThatFitAreKept() throws IOException {
+        for (Json vector : read("once_limits")) {
+            String fill = vector.text("fill");
+            var keys = new ArrayList<String>();
+            String checkpoint = "";
+            for (int run = 0; run < 100; run++) {
+                keys.add(run + fill.repeat((100 - String.valueOf(run).length()) / fill.getBytes(UTF_8).length));
+                checkpoint = OnceRecord.parse("job", checkpoint).writeWith(keys.get(run));
+            }
+            assertEquals(keys.subList(100 - (int) vector.number("kept"), 100), OnceRecord.parse("job", checkpoint).keys());
+        }
+    }
+
+    private static String lower(Enum<?> constant) {
+        return constant.name().toLowerCase(Locale.ROOT);
     }
 
     private static String classify(Json vector) {

@@ -153,7 +153,11 @@ def random_use_finds_a_planted_lost_release(test):
         releases = connection.fields.get("release", [])
         if not lost:
             lost.extend([each for each in releases if each.get("token")][:1])
-        return connection.forward(connection.fields | {"release": [each for each in releases if each not in lost]}) if releases else None
+        return (
+            connection.forward(connection.fields | {"release": [each for each in releases if each not in lost]})
+            if releases
+            else None
+        )
 
     try:
         run_round(application, proxy, lose_one_release, "planted", rest_seconds=2)

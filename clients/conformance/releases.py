@@ -20,7 +20,10 @@ def wait_for_releases(test, names):
 def refuse_releases(connection, is_refused):
     """Passes a batch on without the chosen releases, and reports these as failed. Returns None if there are none."""
     releases = connection.fields.get("release", [])
-    failed = [{"number": each["number"], "title": "LIMIT_REACHED", "status": 409, "detail": "no room"} for each in filter(is_refused, releases)]
+    failed = [
+        {"number": each["number"], "title": "LIMIT_REACHED", "status": 409, "detail": "no room"}
+        for each in filter(is_refused, releases)
+    ]
     if not failed:
         return None
     return connection.forward(connection.fields | {"release": [each for each in releases if not is_refused(each)]}, failed)

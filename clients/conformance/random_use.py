@@ -10,10 +10,11 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from actor import ANSWER_SECONDS
 from faults import Faults, FaultyHandler
 from proxies import actor_behind_a_proxy
 from scenario import LONG_TTL, scenario
+
+from actor import ANSWER_SECONDS
 
 TASKS = 12
 LOCKS = 6

@@ -4,8 +4,9 @@ import contextlib
 import os
 import time
 
-import palisade_locks
 from apscheduler.schedulers.blocking import BlockingScheduler
+
+import palisade_locks
 
 client = palisade_locks.connect(ttl=30)
 

@@ -1,4 +1,4 @@
-"""Finds the use of a lock object that has ended. Several threads or tasks can use one object at once, for example as a decorator."""
+"""Finds the use of a lock object that has ended. Several threads or tasks can use one object at once."""
 
 import contextlib
 import inspect

@@ -109,7 +109,13 @@ class Client(BaseClient[Lock]):
         return _call(self._cluster_id())
 
     def once(
-        self, name: str, key: str, *, timeout: Seconds | None = None, lock_delay: Seconds | None = None, hold_max: Seconds | None = None
+        self,
+        name: str,
+        key: str,
+        *,
+        timeout: Seconds | None = None,
+        lock_delay: Seconds | None = None,
+        hold_max: Seconds | None = None,
     ) -> Once:
         """Returns a context manager for a job that must succeed once for each key. Put the work below `if run:`.
 
@@ -156,7 +162,13 @@ class AsyncClient(BaseClient[AsyncLock]):
         return await _call_async(self._cluster_id())
 
     def once(
-        self, name: str, key: str, *, timeout: Seconds | None = None, lock_delay: Seconds | None = None, hold_max: Seconds | None = None
+        self,
+        name: str,
+        key: str,
+        *,
+        timeout: Seconds | None = None,
+        lock_delay: Seconds | None = None,
+        hold_max: Seconds | None = None,
     ) -> AsyncOnce:
         """Works like `Client.once`, for `async with`."""
         return AsyncOnce(self.lock(name, timeout=timeout, lock_delay=lock_delay, hold_max=hold_max), key)

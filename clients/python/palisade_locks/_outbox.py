@@ -231,7 +231,9 @@ class Outbox:
         if decision in ("repeat", "report"):
             self._rest(request)
         if decision == "give up":
-            detail = f"gave up the session, because it could not release {request.name} ({failure.error.name}: {failure.error.detail})"
+            detail = (
+                f"gave up the session, because it could not release {request.name} ({failure.error.name}: {failure.error.detail})"
+            )
             log.warning("%s", detail)
             session.abandon(LockLost("LOCK_LOST", detail, STOP_ADVICE))
 

@@ -72,12 +72,22 @@ def receive(*packets: bytes) -> tuple[int, Document, bytes] | None:
     return status, document, finish(reader.read(), feed)
 
 
+def has_marked_end(response: bytes) -> bool:
+    """Returns whether the headers say where the body ends. Otherwise it ends with the connection."""
+    head = response.partition(b"\r\n\r\n")[0].lower() + b"\r\n"
+    if b"transfer-encoding" in head:
+        return b"\r\ntransfer-encoding: chunked\r\n" in head
+    return b"\r\ncontent-length:" in head
+
+
 def python_http(data: bytes) -> bool:
     received = receive(data)
     # The comparisons use `repr`, because NaN differs from itself.
     assert repr(receive(data[: len(data) // 2], data[len(data) // 2 :])) == repr(received), "the packets change the result"
     if received is None:
         return False
+    if not has_marked_end(data):
+        return True
     status, document, rest = received
     response = data[: len(data) - len(rest)]
     assert receive(response[:-1]) is None, "a response without its last byte is accepted"

@@ -1,16 +1,22 @@
 """Starts one cluster and one PostgreSQL server for all tests."""
 
 import itertools
+import textwrap
 
 import databases
 import psycopg
 import pytest
 from cluster import Cluster
-from support import ROOT
+from support import ROOT, python
 
 import palisade_locks
 
 numbers = itertools.count()
+PRELUDE = """
+import ctypes, gc, multiprocessing, os, signal, sys, threading, palisade_locks
+signal.signal(signal.SIGINT, signal.default_int_handler)
+client, name = palisade_locks.connect(ttl=60), sys.argv[1]
+"""
 
 
 @pytest.fixture(scope="session")
@@ -30,6 +36,13 @@ def client(cluster):
 def name():
     """Returns a lock name that no other test uses."""
     return f"tests/{next(numbers)}"
+
+
+@pytest.fixture
+def program(cluster, name):
+    """Returns a function that runs Python code in a new process. The code can use the variables `client` and `name`."""
+    # Newer versions of Python warn about each fork of a process with threads, which would change the output.
+    return lambda text: python("-u", "-W", "ignore::DeprecationWarning", "-c", PRELUDE + textwrap.dedent(text), name)
 
 
 @pytest.fixture(scope="session")

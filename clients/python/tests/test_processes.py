@@ -1,26 +1,12 @@
 """Checks programs that fork, exit, are interrupted, or block the interpreter."""
 
 import signal
-import textwrap
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import break_lock, output_of, python, run, wait_for_queue, wait_for_release
+from support import break_lock, output_of, run, wait_for_queue, wait_for_release
 
 from palisade_locks import LockLost
-
-PRELUDE = """
-import ctypes, gc, multiprocessing, os, signal, sys, threading, palisade_locks
-signal.signal(signal.SIGINT, signal.default_int_handler)
-client, name = palisade_locks.connect(ttl=60), sys.argv[1]
-"""
-
-
-@pytest.fixture
-def program(cluster, name):
-    """Returns a function that runs Python code in a new process. The code can use the variables `client` and `name`."""
-    # Newer versions of Python warn about each fork of a process with threads, which would change the output.
-    return lambda text: python("-u", "-W", "ignore::DeprecationWarning", "-c", PRELUDE + textwrap.dedent(text), name)
 
 
 def test_forked_child_has_only_its_own_locks(program):

@@ -7,10 +7,12 @@ A signal handler can raise an exception at almost any point of the main thread. 
 mutex that is written in Python, and catch no exception that such a handler might raise.
 """
 
+import _thread
 import asyncio
 import atexit
 import contextlib
 import os
+import select
 import selectors
 import socket
 import threading
@@ -68,7 +70,7 @@ class Engine:
         self._bell, self._ear = socket.socketpair()
         self._bell.setblocking(False)
         self._ear.setblocking(False)
-        unpatched("_thread", "start_new_thread")(self._run, ())
+        unpatched(_thread, "start_new_thread")(self._run, ())
 
     @property
     def is_inherited(self) -> bool:
@@ -245,7 +247,7 @@ def _new_selector() -> selectors.BaseSelector:
 
     class Selector(selectors.PollSelector):
         # gevent replaces this attribute of the base class.
-        _selector_cls = unpatched("select", "poll")
+        _selector_cls = unpatched(select, "poll")
 
     return Selector()
 

@@ -131,7 +131,7 @@ class Pool:
             family, kind, protocol, _, address = addresses[(first + tried) % len(addresses)]
             try:
                 with contextlib.ExitStack() as cleanup:
-                    new: socket.socket = cleanup.enter_context(unpatched("socket", "socket")(family, kind, protocol))
+                    new: socket.socket = cleanup.enter_context(unpatched(socket, "socket")(family, kind, protocol))
                     self._sockets.add(new)
                     new.setblocking(False)
                     # A host name can resolve to several nodes, and one may be down. So try the next address after 1 s.
@@ -150,7 +150,7 @@ class Pool:
 
         `loop.getaddrinfo` would use a thread pool that stops when the main thread ends, while other threads may still hold locks.
         """
-        getaddrinfo = unpatched("socket", "getaddrinfo")
+        getaddrinfo = unpatched(socket, "getaddrinfo")
         with contextlib.suppress(socket.gaierror):
             return getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         loop = asyncio.get_running_loop()

@@ -4,27 +4,29 @@ gevent turns threads into greenlets, which all stop while one of them calls a C 
 client's own threads are always real ones. The patch can come before or after the import, so each call looks for it again.
 """
 
+import _thread
 import contextlib
 import functools
 import importlib
 import sys
 import threading
 from collections.abc import Callable
+from types import ModuleType
 from typing import Any
 
 Work = Callable[[], object]
 
 
-def unpatched(module: str, name: str) -> Any:
+def unpatched(module: ModuleType, name: str) -> Any:
     """Returns a function or class of the standard library as it was before gevent's patch."""
     if monkey := sys.modules.get("gevent.monkey"):
-        return monkey.get_original(module, name)
-    return getattr(sys.modules.get(module) or importlib.import_module(module), name)
+        return monkey.get_original(module.__name__, name)
+    return getattr(module, name)
 
 
 def new_mutex() -> contextlib.AbstractContextManager[object]:
     """Returns a reentrant mutex that is written in C. An exception from a signal handler can't leave it locked."""
-    mutex: contextlib.AbstractContextManager[object] = unpatched("_thread", "RLock")()
+    mutex: contextlib.AbstractContextManager[object] = unpatched(_thread, "RLock")()
     return mutex
 
 
@@ -38,7 +40,7 @@ def run_in_thread(work: Work) -> None:
 
 def start_thread(work: Work, name: str) -> None:
     if _is_patched():
-        unpatched("_thread", "start_new_thread")(work, ())
+        unpatched(_thread, "start_new_thread")(work, ())
     else:
         threading.Thread(target=work, name=name, daemon=True).start()
 

@@ -92,8 +92,8 @@ def test_garbage_lock_warns_and_ends(cluster, name, program):
         sys.stdin.read()
     """) as process:
         assert "became garbage" in process.stdout.readline()
+        assert "ResourceWarning" in process.stdout.readline()
         wait_for_release(cluster, name)
-        assert "ResourceWarning" in output_of(process)
 
 
 def test_lock_stays_while_its_held_is_in_use(cluster, client, name):

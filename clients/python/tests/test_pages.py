@@ -22,6 +22,14 @@ SERVERS = {
     "fastapi": "-m uvicorn with_fastapi:app --port",
     "django": "-m django runserver --noreload --settings settings",
 }
+# Makes the README's scheduler start its job now, and waits for that.
+RUN_THE_JOB = """
+from apscheduler.events import EVENT_JOB_EXECUTED
+has_run = threading.Event()
+scheduler.add_listener(lambda _: has_run.set(), EVENT_JOB_EXECUTED)
+scheduler.get_jobs()[0].modify(next_run_time=datetime.now(UTC))
+assert has_run.wait(60)
+"""
 
 
 def code_blocks(page, language):
@@ -40,7 +48,7 @@ def test_example_runs(cluster, example):
 
 
 def test_code_of_the_readme_runs(cluster, tmp_path):
-    output = run("-c", "\n".join(code_blocks("README.md", "python")), cwd=tmp_path)
+    output = run("-c", "\n".join([*code_blocks("README.md", "python"), RUN_THE_JOB]), cwd=tmp_path)
     for line in (
         "wrote 1 under token",
         "sending to b@",
@@ -48,6 +56,7 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
         "leads at 10.0.0.7:8080",
         "shard 3 under",
         "done under token",
+        "sending invoices under token",
     ):
         assert line in output
 

@@ -8,6 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "../index.js";
 import { CALL_TIMEOUT_MS, Cluster } from "../lib/cluster.js";
 import { findSettings } from "../lib/settings.js";
@@ -18,11 +19,26 @@ export function temporaryFolder(t) {
   return folder;
 }
 
+let cluster;
+
+/** Makes a call as root, and returns the result of `Cluster.call`. */
+export function post(operation, fields) {
+  cluster ??= new Cluster(findSettings({}));
+  return cluster.call(operation, JSON.stringify(fields), { hedgeDelay: CALL_TIMEOUT_MS });
+}
+
+/** Waits for at most 50 s until a condition is true. */
+export async function until(condition) {
+  for (const end = Date.now() + 50_000; !await condition(); await sleep(50)) {
+    assert.ok(Date.now() < end, `never true: ${condition}`);
+  }
+}
+
 export async function breakLock(lock) {
   const request = { lock, token: (await connect().holder(lock)).token, lock_delay_ms: 0 };
   // The error is ignored: if the request is retried after it took effect, the retry fails. If the lock wasn't broken, the test
   // fails later.
-  await new Cluster(findSettings({})).call("break_lock", JSON.stringify(request), { hedgeDelay: CALL_TIMEOUT_MS });
+  await post("break_lock", request);
 }
 
 /**

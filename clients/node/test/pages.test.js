@@ -14,7 +14,7 @@ const blocks = (language) =>
   [...read("README.md").matchAll(new RegExp("```" + language + "\n(.*?)```", "gs"))].map(([, code]) => code);
 
 test("the code of the README runs, and the process ends", async (t) => {
-  const [first, job, ...others] = blocks("js");
+  const [first, job, _scheduled, ...others] = blocks("js");
   assert.equal(job, read("examples/fenced.js"));
   for (const block of blocks("ts")) assert.ok(read("test/types.ts").includes(block));
   const save = "function save({ token }) { if (!Number.isSafeInteger(token)) throw new TypeError(); }";
@@ -22,6 +22,16 @@ test("the code of the README runs, and the process ends", async (t) => {
   await program.prints(/using slot/);
   await program.prints(/the leader is at 10.0.0.5:8080/);
   assert.equal(await program.exitsWith(0), "");
+});
+
+// node-cron is no dependency of the tests. It calls a task with the scheduled time as `date`, which this stand-in does twice.
+test("the scheduled job of the README runs once for a tick", async (t) => {
+  const cron = `const cron = {
+    schedule: (_, task) => [1, 2].map(() => task({ date: new Date(0) })),
+  };`;
+  const code = blocks("js")[2].replace('import cron from "node-cron";', cron);
+  const program = start(t, root, "--input-type=module", "--eval", `${code} function save() { console.error("saved"); }`);
+  assert.equal(await program.exitsWith(0), "saved\n");
 });
 
 // The first job reads the counter and then loses its lock. The second job stores its higher token, so the database rejects the

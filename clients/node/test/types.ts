@@ -9,10 +9,17 @@ const client = connect({ context: "production", endpoints: ["a:1"], ttl: 10_000,
 await using lock = await client.lock("orders/shard-7");
 await save({ token: lock.token, signal: lock.signal });
 
-const options = { timeout: 0, signal: lock.signal, capacity: 3, shared: false, metadata: "", lockDelay: 0 };
+const options = { timeout: 0, signal: lock.signal, capacity: 3, shared: false, metadata: "", lockDelay: 0, holdMax: 1_000 };
 client.withLock("a", options, (held) => held.slot + held.remaining) satisfies Promise<number>;
 client.withLock("a", (held) => Promise.resolve(held.sequencer)) satisfies Promise<string>;
 
+client.once("a", "2026-12", (run) => save(run)) satisfies Promise<boolean>;
+client.once("a", "2026-12", { holdMax: 60_000, timeout: 0 }, (run) => run.idempotencyKey.length) satisfies Promise<boolean>;
+
+// @ts-expect-error A job has one exclusive lock.
+client.once("a", "2026-12", { capacity: 2 }, () => {});
+// @ts-expect-error The client releases the lock of a job, after it has recorded the key.
+client.once("a", "2026-12", (run) => run.unlock());
 // @ts-expect-error The result is null if the lock has no holder.
 client.holder("a") satisfies Promise<Holder>;
 // @ts-expect-error Times are numbers.

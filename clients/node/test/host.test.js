@@ -37,7 +37,7 @@ test("a lock that has lost a Promise.race is released", async (t) => {
 });
 
 test("a dropped lock that is alone ends with its lock-delay", async (t) => {
-  const program = run(t, `await connect({ ttl: 5_000 }).lock("dropped", { lockDelay: 60_000 }); collect();`);
+  const program = run(t, `await connect({ ttl: 5_000 }).lock("dropped", { lockDelay: 60_000 }).then(collect);`);
   assert.match(await program.exitsWith(0), /LOCK_FORGOTTEN/);
   await until(async () => await client.holder("dropped") === null);
   await assert.rejects(client.lock("dropped", { timeout: 0 }), { code: "IN_LOCK_DELAY" });

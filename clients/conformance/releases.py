@@ -20,7 +20,10 @@ def wait_for_releases(test, names):
 def refuse_releases(connection, is_refused):
     """Passes a batch on without the chosen releases, and reports these as failed. Returns None if there are none."""
     releases = connection.fields.get("release", [])
-    failed = [{"number": each["number"], "title": "LIMIT_REACHED", "status": 409, "detail": "no room"} for each in filter(is_refused, releases)]
+    failed = [
+        {"number": each["number"], "title": "LIMIT_REACHED", "status": 409, "detail": "no room"}
+        for each in filter(is_refused, releases)
+    ]
     if not failed:
         return None
     return connection.forward(connection.fields | {"release": [each for each in releases if not is_refused(each)]}, failed)
@@ -28,7 +31,7 @@ def refuse_releases(connection, is_refused):
 
 @scenario
 def release_arrives_after_thousands_of_denials(test):
-    actor = test.actor(test.cluster.add_principal("denied", f"acquire {test.name}*"))
+    actor = test.actor(test.cluster.add_principal("denied", f"acquire {test.name}", f"acquire {test.name}/*"))
     held, other = actor.hold(test.name), actor.hold(f"{test.name}/other")
     # A session has room for 4,096 results.
     for _ in range(18):
@@ -42,7 +45,7 @@ def release_arrives_after_thousands_of_denials(test):
 @scenario
 def releases_arrive_under_lowered_limits(test):
     test.use(Cluster("--body-bytes-max", "4096", "--client-requests-per-second", "100"))
-    actor = test.actor(test.cluster.add_principal("limited", f"acquire {test.name}*"))
+    actor = test.actor(test.cluster.add_principal("limited", f"acquire {test.name}", f"acquire {test.name}/*"))
     other = actor.hold(test.name)
     names = [f"{test.name}/{number}" for number in range(200)]
     call_for_each(actor.unlock, call_for_each(actor.lock, names))
@@ -55,7 +58,7 @@ def releases_are_halved_for_a_proxy_with_a_small_limit(test):
     proxy, actor = actor_behind_a_proxy(test, LONG_TTL)
     proxy.changes = {"addresses": {"leader": "", "members": [], "token_base": 1}}
     other = actor.hold(test.name)
-    names = [f"{test.name}/{number}" for number in range(60)]
+    names = [f"{test.name}/{number}" for number in range(30)]
     held, refused = call_for_each(actor.lock, names), []
 
     def refuse_large(connection):

@@ -14,7 +14,7 @@ const garbage = new FinalizationRegistry((acquisition) => {
   const { session, name, isKept } = acquisition;
   if (!session.isActive(acquisition)) return;
   const result = isKept ? "it stays held until this process ends, because the program has used it" : "the client gives it up";
-  const text = `the lock ${name} became garbage without unlock(); ${result}. Use withLock, or unlock in `finally``;
+  const text = `the lock ${name} became garbage without unlock(); ${result}. Use withLock, or unlock in a finally block`;
   process.emitWarning(text, { type: "PalisadeWarning", code: "LOCK_FORGOTTEN" });
   if (!isKept) session.forget(acquisition);
 });

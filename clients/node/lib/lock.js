@@ -2,22 +2,13 @@
 //
 // Only the caller refers to a `Lock`, and its state is in its acquisition. So the client notices a lock that nobody can unlock.
 
-import process from "node:process";
 import { inspect } from "node:util";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { LockLost, unreachable } from "./errors.js";
+import { unwatch, watch } from "./garbage.js";
 
 /** A release can wait behind another batch, so it has its own limit. */
 const RELEASE_MS_MAX = CALL_TIMEOUT_MS + 2_000;
-
-const garbage = new FinalizationRegistry((acquisition) => {
-  const { session, name, isKept } = acquisition;
-  if (!session.isActive(acquisition)) return;
-  const result = isKept ? "it stays held until this process ends, because the program has used it" : "the client gives it up";
-  const text = `the lock ${name} became garbage without unlock(); ${result}. Use withLock, or unlock in a finally block`;
-  process.emitWarning(text, { type: "PalisadeWarning", code: "LOCK_FORGOTTEN" });
-  if (!isKept) session.forget(acquisition);
-});
 
 export class Lock {
   /** These are own properties, so that copies and JSON have them. They are getters, because reading one keeps the lock. */
@@ -38,7 +29,7 @@ export class Lock {
   /** Returns a lock that the client gives up if its caller drops it unused, as after a lost `Promise.race`. */
   static watched(acquisition) {
     const lock = new Lock(acquisition);
-    garbage.register(lock, acquisition);
+    watch(lock, acquisition);
     return lock;
   }
 
@@ -114,6 +105,7 @@ export class Lock {
     const { session, finish, released } = this.#acquisition;
     const giveUp = () => finish(unreachable(`no node confirmed the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
     const timer = setTimeout(giveUp, RELEASE_MS_MAX);
+    unwatch(this);
     session.release(this.#acquisition);
     return await released.finally(() => clearTimeout(timer));
   }

@@ -1,0 +1,36 @@
+// Notices held locks that have become garbage, so that nobody can unlock them any more.
+
+import process from "node:process";
+
+/** Registering each lock would cost a busy client a tenth of its speed. So it registers only those that it holds this long. */
+const YOUNG_MS = 50;
+
+const registry = new FinalizationRegistry((acquisition) => {
+  const { session, name, isKept } = acquisition;
+  if (!session.isActive(acquisition)) return;
+  const result = isKept ? "it stays held until this process ends, because the program has used it" : "the client gives it up";
+  const text = `the lock ${name} became garbage without unlock(); ${result}. Use withLock, or unlock in a finally block`;
+  process.emitWarning(text, { type: "PalisadeWarning", code: "LOCK_FORGOTTEN" });
+  if (!isKept) session.forget(acquisition);
+});
+
+/** The acquisition of each lock that waits for its registration. */
+const young = new Map();
+let isBusy = false;
+
+export function watch(lock, acquisition) {
+  if (isBusy) return void young.set(lock, acquisition);
+  registry.register(lock, acquisition);
+  isBusy = true;
+  setTimeout(registerYoung, YOUNG_MS).unref();
+}
+
+export function unwatch(lock) {
+  young.delete(lock);
+}
+
+function registerYoung() {
+  for (const [lock, acquisition] of young) registry.register(lock, acquisition);
+  young.clear();
+  isBusy = false;
+}

@@ -5,8 +5,8 @@
 jvm_options=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData)
 
 compile() {
-    # Debian's jar files refer to optional jars that may be missing, so warnings about the class path are off.
-    javac "${jvm_options[@]/#/-J}" --release 17 -encoding UTF-8 -g -Xlint:all,-path -Werror "$@"
+    # Debian's jar files refer to optional jars that may be missing, so warnings about the class path and their classes are off.
+    javac "${jvm_options[@]/#/-J}" --release 17 -encoding UTF-8 -g -proc:none -Xlint:all,-path,-classfile -Werror "$@"
 }
 
 run_java() {

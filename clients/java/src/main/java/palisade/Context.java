@@ -3,6 +3,7 @@ package palisade;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -77,10 +78,25 @@ record Context(
         return !authority.isEmpty();
     }
 
+    /** See {@link Endpoint#equals} for why this isn't generated. */
+    @Override
+    public boolean equals(Object object) {
+        return object instanceof Context other && parts().equals(other.parts());
+    }
+
+    @Override
+    public int hashCode() {
+        return parts().hashCode();
+    }
+
     /** Leaves out the credentials. */
     @Override
     public String toString() {
         return "Context" + endpoints;
+    }
+
+    private List<Object> parts() {
+        return Arrays.asList(file, endpoints, authority, serverName, token, certificate, key);
     }
 
     private static Context withoutTls(List<String> endpoints) {

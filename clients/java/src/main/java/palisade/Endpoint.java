@@ -19,6 +19,17 @@ record Endpoint(String host, int port) {
         return Optional.of(new Endpoint(parts.group(1) != null ? parts.group(1) : parts.group(2), Integer.parseInt(parts.group(3))));
     }
 
+    /** In JDK 17, the generated `equals` of a record keeps its class loader alive after an undeploy (JDK-8078641). */
+    @Override
+    public boolean equals(Object object) {
+        return object instanceof Endpoint other && host.equals(other.host) && port == other.port;
+    }
+
+    @Override
+    public int hashCode() {
+        return 31 * host.hashCode() + port;
+    }
+
     @Override
     public String toString() {
         return (host.contains(":") ? "[" + host + "]" : host) + ":" + port;

@@ -51,6 +51,17 @@ record Json(Map<?, ?> fields) {
         return items.stream().map(item -> cast(item, type, name)).toList();
     }
 
+    /** See {@link Endpoint#equals} for why this isn't generated. */
+    @Override
+    public boolean equals(Object object) {
+        return object instanceof Json other && fields.equals(other.fields);
+    }
+
+    @Override
+    public int hashCode() {
+        return fields.hashCode();
+    }
+
     private static <T> T cast(Object value, Class<T> type, String name) {
         if (!type.isInstance(value)) {
             throw new IllegalArgumentException(name + " is missing or has the wrong type");

@@ -24,7 +24,7 @@ public final class Lock implements AutoCloseable {
     Lock(Session session, Acquisition acquisition) {
         this.session = session;
         this.acquisition = acquisition;
-        hold = new Hold(this, acquisition, session.forgotten);
+        hold = new Hold(this, acquisition, session.forgotten.queue);
         token = acquisition.grant.number("token");
         slot = (int) acquisition.grant.number("slot");
         sequencer = acquisition.grant.text("sequencer");

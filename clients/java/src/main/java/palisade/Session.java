@@ -1,7 +1,5 @@
 package palisade;
 
-import java.lang.System.Logger.Level;
-import java.lang.ref.ReferenceQueue;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -34,8 +32,7 @@ final class Session {
     final Outbox outbox = new Outbox(this);
     final Poller poller = new Poller(this);
     final ExitHook exitHook = new ExitHook(this);
-    /** Gets the {@link Hold} of each lock that has become garbage. */
-    final ReferenceQueue<Lock> forgotten = new ReferenceQueue<>();
+    final Forgotten forgotten = new Forgotten();
     /** All that wait or hold, by number. */
     final Map<Long, Acquisition> acquisitions = new HashMap<>();
     /** The acquisitions that are in a queue. */
@@ -170,9 +167,7 @@ final class Session {
     /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */
     void checkHolds() {
         List.copyOf(limited).forEach(this::checkHoldMax);
-        for (var garbage = forgotten.poll(); garbage != null; garbage = forgotten.poll()) {
-            forget((Hold) garbage);
-        }
+        forgotten.check(this);
     }
 
     /** Returns the time until the holdMax of an acquisition. If that has passed, the acquisition ends. */
@@ -265,26 +260,6 @@ final class Session {
             }
         }
         delayed.clear();
-    }
-
-    /** Ends a hold whose lock has become garbage, unless the application can still work under it. */
-    private void forget(Hold hold) {
-        if (!hold.isLive()) {
-            return;
-        }
-        String problem = "the lock " + hold.acquisition.name + " became garbage without `close`";
-        if (hold.hasGivenToken || !hold.listeners.isEmpty()) {
-            Background.log(Level.WARNING, problem + "; it stays held until the client closes, because its token or a listener may be in use");
-            return;
-        }
-        Background.log(Level.WARNING, problem + ", so it is no longer held; keep it in a try-with-resources block or a field");
-        if (acquisitions.size() == 1) {
-            // Work may still run, so a lock-delay is better than a release. Only the end of the whole session starts one.
-            abandon(problem);
-        } else {
-            hold.isClosed = true;
-            release(hold.acquisition);
-        }
     }
 
     private synchronized boolean wasJustUsed() {

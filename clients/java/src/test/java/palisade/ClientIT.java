@@ -107,8 +107,9 @@ public class ClientIT {
     static final class HolderAndWaiter {
         public static void main(String[] arguments) throws InterruptedException {
             Palisade client = Palisade.builder().ttl(TTL).connect();
-            client.lock("sigterm");
-            client.lock("sigterm");
+            try (Lock lock = client.lock("sigterm")) {
+                client.lock(lock.name());
+            }
         }
     }
 }

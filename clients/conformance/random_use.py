@@ -10,10 +10,11 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from actor import ANSWER_SECONDS
 from faults import Faults, FaultyHandler
 from proxies import actor_behind_a_proxy
 from scenario import LONG_TTL, scenario
+
+from actor import ANSWER_SECONDS
 
 TASKS = 12
 LOCKS = 6
@@ -128,8 +129,6 @@ def start(test):
     proxy, actor = actor_behind_a_proxy(test, LONG_TTL, FaultyHandler)
     # The client must not find a way around the proxy.
     proxy.changes = {"addresses": {"leader": "", "members": [], "token_base": 1}}
-    # Clients drop connections whose responses they no longer need.
-    proxy.handle_error = lambda *_: None
     return proxy, Application(test, actor)
 
 
@@ -155,7 +154,11 @@ def random_use_finds_a_planted_lost_release(test):
         releases = connection.fields.get("release", [])
         if not lost:
             lost.extend([each for each in releases if each.get("token")][:1])
-        return connection.forward(connection.fields | {"release": [each for each in releases if each not in lost]}) if releases else None
+        return (
+            connection.forward(connection.fields | {"release": [each for each in releases if each not in lost]})
+            if releases
+            else None
+        )
 
     try:
         run_round(application, proxy, lose_one_release, "planted", rest_seconds=2)

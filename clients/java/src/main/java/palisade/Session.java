@@ -3,6 +3,7 @@ package palisade;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -30,6 +31,8 @@ final class Session {
     final CompletableFuture<Void> finished = new CompletableFuture<>();
     final Outbox outbox = new Outbox(this);
     final Poller poller = new Poller(this);
+    final ExitHook exitHook = new ExitHook(this);
+    final Forgotten forgotten = new Forgotten();
     /** All that wait or hold, by number. */
     final Map<Long, Acquisition> acquisitions = new HashMap<>();
     /** The acquisitions that are in a queue. */
@@ -41,6 +44,12 @@ final class Session {
     int holds;
     /** The grants that wait for a renewal, because too little of the lease is left. */
     private final List<Acquisition> delayed = new ArrayList<>();
+    /** The acquisitions without a response, the lowest number first. */
+    private final Set<Acquisition> unanswered = new LinkedHashSet<>();
+    /** The granted acquisitions that have a holdMax. */
+    private final Set<Acquisition> limited = new HashSet<>();
+    /** A lock has passed its holdMax. Closing the session could release it, and so skip its lock-delay. */
+    boolean mustExpire;
     private boolean lingers;
     private long lastNumber;
     /** When the last acquisition ended. */
@@ -55,7 +64,7 @@ final class Session {
     }
 
     static PalisadeException canceled() {
-        return new PalisadeException("CANCELLED", "the client was closed, or the JVM is shutting down", "");
+        return new PalisadeException("CANCELLED", "the client was closed", "");
     }
 
     /** Returns false if the session is over. */
@@ -64,10 +73,13 @@ final class Session {
             return false;
         }
         if (++lastNumber == 1) {
-            Background.THREADS.execute(poller::watch);
+            nodes.threads.execute(poller::watch);
+            exitHook.register();
+            finished.thenRun(exitHook::unregister);
         }
         acquisition.number = lastNumber;
         acquisitions.put(lastNumber, acquisition);
+        unanswered.add(acquisition);
         outbox.acquire(acquisition);
         return true;
     }
@@ -101,9 +113,36 @@ final class Session {
         outbox.flush();
     }
 
+    /** Takes the waiting calls out of their queues for a while, and closes the session if it has no locks. */
+    synchronized void postponeWaits() {
+        lingers = false;
+        acquisitions.values().stream().filter(each -> each.waits).toList().forEach(each -> end(each, Decision.POSTPONED));
+        outbox.flush();
+    }
+
+    /** Ends an acquisition whose caller has left. The caller never gets a lock that was granted at this moment. */
+    synchronized void withdraw(Acquisition acquisition) {
+        if (acquisition.hold != null && isActive(acquisition)) {
+            acquisition.hold.isClosed = true;
+            release(acquisition);
+        }
+        fail(acquisition, canceled());
+    }
+
+    /** Returns the granted lock. From now on, only the application refers to it. */
+    synchronized Lock handOver(Acquisition acquisition) {
+        Lock lock = acquisition.lock;
+        acquisition.lock = null;
+        return lock;
+    }
+
+    synchronized boolean hasWaiters() {
+        return !waiters.isEmpty();
+    }
+
     /** Ends the session in this client. Its lost locks aren't released, so that they expire with their lock-delay. */
     synchronized void abandon(String reason) {
-        isOver = true;
+        stop();
         List.copyOf(acquisitions.values()).forEach(acquisition -> lose(acquisition, reason));
         outbox.flush();
     }
@@ -112,6 +151,39 @@ final class Session {
 
     boolean isActive(Acquisition acquisition) {
         return acquisitions.containsKey(acquisition.number);
+    }
+
+    /** Stops the renewals, and wakes the thread of the poller so that it ends. */
+    void stop() {
+        isOver = true;
+        notifyAll();
+    }
+
+    /** Returns the lowest number whose response the client still needs. */
+    long firstIncomplete() {
+        return unanswered.isEmpty() ? lastNumber + 1 : unanswered.iterator().next().number;
+    }
+
+    /** Ends the holds that have passed their holdMax, and those that the application has forgotten. */
+    void checkHolds() {
+        List.copyOf(limited).forEach(this::checkHoldMax);
+        forgotten.check(this);
+    }
+
+    /** Returns the time until the holdMax of an acquisition. If that has passed, the acquisition ends. */
+    long checkHoldMax(Acquisition acquisition) {
+        long millis = acquisition.holdLeftMillis();
+        if (millis <= 0 && isActive(acquisition)) {
+            mustExpire |= acquisition.hold != null;
+            lose(acquisition, "it has reached its holdMax of " + acquisition.holdMaxMillis + " ms");
+        }
+        return millis;
+    }
+
+    /** Lets the caller have a limited hold, now that the cluster counts its time. */
+    void confirmStart(Acquisition acquisition) {
+        delayed.add(acquisition);
+        deliver();
     }
 
     boolean shouldClose() {
@@ -134,11 +206,11 @@ final class Session {
 
     /** Ends an acquisition that the cluster no longer has, or won't keep. */
     void lose(Acquisition acquisition, String reason) {
-        if (acquisition.lock == null) {
+        if (acquisition.hold == null) {
             end(acquisition, Decision.ENDED);
         } else {
             remove(acquisition);
-            acquisition.lock.lose(reason);
+            acquisition.hold.lose(reason);
         }
     }
 
@@ -150,13 +222,19 @@ final class Session {
         }
         acquisition.index = state.number("index");
         acquisition.isPatient = true;
+        unanswered.remove(acquisition);
         if (poller.loseIfGone(acquisition)) {
             return;
         }
         if (state.has("token")) {
             acquisition.grant = state;
             waiters.remove(acquisition);
-            delayed.add(acquisition);
+            if (acquisition.holdMaxMillis == 0) {
+                delayed.add(acquisition);
+            } else {
+                limited.add(acquisition);
+                outbox.start(acquisition);
+            }
         } else if (acquisition.hasTimedOut) {
             end(acquisition, Decision.BUSY);
         } else {
@@ -174,8 +252,9 @@ final class Session {
             return;
         }
         for (Acquisition acquisition : delayed) {
-            if (isActive(acquisition)) {
+            if (isActive(acquisition) && checkHoldMax(acquisition) > 0) {
                 acquisition.lock = new Lock(this, acquisition);
+                acquisition.hold = acquisition.lock.hold;
                 holds++;
                 acquisition.decided.complete(Decision.GRANTED);
             }
@@ -190,7 +269,9 @@ final class Session {
     private void remove(Acquisition acquisition) {
         acquisitions.remove(acquisition.number);
         waiters.remove(acquisition);
-        holds -= acquisition.lock == null ? 0 : 1;
+        unanswered.remove(acquisition);
+        limited.remove(acquisition);
+        holds -= acquisition.hold == null ? 0 : 1;
         used = Moment.now();
     }
 }

@@ -30,7 +30,8 @@ struct Call {
     shared: bool,
     metadata: String,
     lock_delay_ms: Option<u64>,
-    hold_max_ms: Option<u64>,
+    /// A `Duration` can't be negative, so such a value counts as 0.
+    hold_max_ms: Option<i64>,
     key: String,
     /// For `finish`: whether the job returns an error.
     fail: bool,
@@ -98,7 +99,7 @@ impl Actor {
             request = request.lock_delay(Duration::from_millis(delay));
         }
         if let Some(limit) = call.hold_max_ms {
-            request = request.hold_max(Duration::from_millis(limit));
+            request = request.hold_max(Duration::from_millis(limit.try_into().unwrap_or(0)));
         }
         if call.shared {
             request = request.shared();

@@ -85,7 +85,9 @@ async fn a_release_passes_the_calls_that_wait_for_its_lock() {
         (session.http.post("/v1/get_lock", &json!({ "lock": "a" })).await?.status == 429).then_some(())
     })
     .await;
-    assert_eq!(cancel(&session, 1..2).await, json!([]));
+    // A repeated attempt could succeed only because the waiting calls have timed out.
+    let release = json!({ "key": session.key, "release": [{ "number": 1 }] });
+    assert_eq!(session.http.post("/v1/batch", &release).await.unwrap().json()["failed"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

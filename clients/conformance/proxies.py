@@ -4,8 +4,10 @@ import contextlib
 import json
 import socket
 import subprocess
+import sys
 import threading
 import time
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from cluster import PROGRAM, free_port, wait_until
@@ -16,24 +18,56 @@ from scenario import LONG_TTL, MEDIUM_TTL, Skipped, scenario
 class Proxy(ThreadingHTTPServer):
     """Passes plain HTTP on to the cluster, as root. `refusal(connection)` can return a status and a body to send instead."""
 
-    def __init__(self, cluster):
-        super().__init__(("127.0.0.1", 0), Handler)
+    request_queue_size = 128
+
+    def __init__(self, cluster, handler=None):
+        super().__init__(("127.0.0.1", 0), handler or Handler)
         self.cluster, self.connections, self.refusal = cluster, set(), lambda connection: None
         # Fields that the proxy replaces in each response.
         self.changes = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
+    def handle_error(self, request, client_address):
+        # Clients drop connections whose responses they no longer need.
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
+
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def do_POST(self):
         self.server.connections.add(self)
         fields = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self.fields = fields
         if not (answer := self.server.refusal(self)):
-            status, document = self.server.cluster.request(0, self.path, fields)
-            answer = status, json.dumps(document | self.server.changes)
+            answer = self.forward(fields)
+        self.respond(answer)
+
+    def forward(self, fields, failed=()):
+        """Returns the status and the body of the cluster's response. `failed` are more failures of single requests."""
+        status, document = self._request(fields)
+        if failed and status == 200:
+            document["failed"] += failed
+        return status, json.dumps(document | self.server.changes)
+
+    def _request(self, fields):
+        """Keeps its connection to the node, because a handshake for each call would take most of the time."""
+        try:
+            self._node.request("POST", self.path, json.dumps(fields), self.server.cluster.headers())
+            response = self._node.getresponse()
+            return response.status, json.load(response)
+        except (OSError, HTTPException) as error:
+            self._node.close()
+            return 503, {"detail": str(error)}
+
+    def handle(self):
+        self._node = self.server.cluster.connect(0)
+        with contextlib.closing(self._node):
+            super().handle()
+
+    def respond(self, answer):
         with contextlib.suppress(OSError):
             self.send_response(answer[0])
             self.send_header("Content-Length", str(len(answer[1].encode())))
@@ -44,8 +78,8 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-def actor_behind_a_proxy(test, ttl=MEDIUM_TTL):
-    proxy = test.enter_context(Proxy(test.cluster))
+def actor_behind_a_proxy(test, ttl=MEDIUM_TTL, handler=None):
+    proxy = test.enter_context(Proxy(test.cluster, handler))
     test.callback(proxy.shutdown)
     plain = {"authority": None, "server_name": None, "token": None}
     actor = test.actor(test.cluster.write_context(endpoints=[f"127.0.0.1:{proxy.server_port}"], **plain), ttl)

@@ -51,6 +51,17 @@ record Json(Map<?, ?> fields) {
         return items.stream().map(item -> cast(item, type, name)).toList();
     }
 
+    /** See {@link Endpoint#equals} for why this isn't generated. */
+    @Override
+    public boolean equals(Object object) {
+        return object instanceof Json other && fields.equals(other.fields);
+    }
+
+    @Override
+    public int hashCode() {
+        return fields.hashCode();
+    }
+
     private static <T> T cast(Object value, Class<T> type, String name) {
         if (!type.isInstance(value)) {
             throw new IllegalArgumentException(name + " is missing or has the wrong type");
@@ -60,14 +71,15 @@ record Json(Map<?, ?> fields) {
 
     private static String quote(String text) {
         var quoted = new StringBuilder("\"");
-        for (char c : text.toCharArray()) {
+        for (int index = 0; index < text.length(); index = text.offsetByCodePoints(index, 1)) {
+            int c = text.codePointAt(index);
             if (c == '"' || c == '\\') {
-                quoted.append('\\').append(c);
-            } else if (c < ' ' || Character.isSurrogate(c)) {
+                quoted.append('\\').appendCodePoint(c);
+            } else if (c < ' ' || Character.getType(c) == Character.SURROGATE) {
                 // UTF-8 would turn half of a surrogate pair into "?", so two different names would mean the same lock.
-                quoted.append(String.format("\\u%04x", (int) c));
+                quoted.append(String.format("\\u%04x", c));
             } else {
-                quoted.append(c);
+                quoted.appendCodePoint(c);
             }
         }
         return quoted.append('"').toString();

@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import sys
 
+import pytest
 from support import wait_for_release
 
 from palisade_locks import connect_async
@@ -28,6 +29,7 @@ class Interrupter:
 
 
 def interrupt_everywhere(work, afterwards):
+    """`work` installs its argument with `sys.setprofile`."""
     for point in itertools.count(1):
         interrupter = Interrupter(point)
         # An error tracker keeps the exception, and thus the frames of the client.
@@ -53,14 +55,19 @@ def test_with_statement_always_releases(cluster, client, name):
         with lock:
             pass
 
-    interrupt_everywhere(work, lambda: wait_for_release(cluster, name))
-    assert not lock._entered._blocks
+    def afterwards():
+        wait_for_release(cluster, name)
+        work(None)
+        assert not lock._entered._blocks
+
+    interrupt_everywhere(work, afterwards)
 
 
 def test_async_with_statement_always_releases(cluster, name):
-    lock = connect_async(ttl=60).lock(name)
+    client = connect_async(ttl=60)
 
     async def work(interrupter):
+        lock = client.lock(name)
         sys.setprofile(interrupter)
         try:
             async with lock:
@@ -82,6 +89,7 @@ def test_interrupted_acquire_holds_nothing(cluster, client, name):
     lock.release()
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_interrupted_job_always_releases(cluster, client, name):
     keys = itertools.count()
 

@@ -60,7 +60,9 @@ def mysql():
     """Yields the path of the socket. The server is MariaDB, unless PALISADE_MYSQLD names the `mysqld` of MySQL."""
     with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
         socket = f"{folder}/socket"
-        common = ["--no-defaults", f"--datadir={folder}/data", *(["--user=root"] if os.geteuid() == 0 else [])]
+        user = ["--user=root"] if os.geteuid() == 0 else []
+        # A server that starts deletes the temporary tables in its tmpdir, also those of other servers.
+        common = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", *user]
         if program := os.environ.get("PALISADE_MYSQLD"):
             create, own = [program, *common, "--initialize-insecure"], ["--mysqlx=OFF"]
         else:

@@ -81,7 +81,7 @@ def quoted(name: str) -> str:
 
 def _is_released(hold: str) -> bool:
     held = _holds.get(hold)
-    return held is None or held._is_released
+    return held is None or held._state.is_released
 
 
 def _create_trigger(cursor: Any, name: str, event: str, check: str) -> None:

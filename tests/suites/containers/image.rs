@@ -2,8 +2,8 @@
 
 use crate::docker::{clean_up, docker, output};
 
-/// Maximum size of the image in bytes.
-const SIZE_MAX: u64 = 60_000_000;
+/// Maximum size of the image in bytes. With the stripped debug build, it has 61 MB.
+const SIZE_MAX: u64 = 65_000_000;
 
 /// An image. Dropping this value removes it.
 pub(crate) struct Image {

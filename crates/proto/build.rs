@@ -19,7 +19,7 @@ const STREAM_ONLY_MESSAGES: [&str; 6] =
     ["ClientFrame", "ServerFrame", "Request", "Response", "Item", "Event"];
 
 /// Calls that an implementation of their service may leave out. So one that was written for an earlier release still compiles.
-const OPTIONAL_RPCS: [&str; 2] = ["Batch", "Poll"];
+const OPTIONAL_RPCS: [&str; 3] = ["Batch", "Poll", "ListRuns"];
 
 /// Fields that contain a secret.
 const SECRET_FIELDS: [&str; 2] = ["key", "access_token"];
@@ -57,14 +57,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn with_default_methods(mut code: String) -> Result<String, String> {
     for rpc in OPTIONAL_RPCS {
         let argument = format!("request: tonic::Request<super::{rpc}Request>,");
-        let result =
-            format!(") -> std::result::Result<tonic::Response<super::{rpc}Response>, tonic::Status>");
-        let declaration = format!("{argument}\n        {result};");
-        if !code.contains(&declaration) {
-            return Err(format!("the generated code doesn't declare the method for {rpc}"));
-        }
-        let body = format!("{{ Err(tonic::Status::unimplemented(\"this server has no {rpc}\")) }}");
-        code = code.replace(&declaration, &format!("_{argument}{result} {body}"));
+        // The declaration ends with a semicolon. The method of the client has another argument, so it doesn't match.
+        let declaration =
+            code.find(&argument).and_then(|start| Some((start, start + code[start..].find(';')?)));
+        let (start, end) =
+            declaration.ok_or(format!("the generated code doesn't declare the method for {rpc}"))?;
+        let body = format!(" {{ Err(tonic::Status::unimplemented(\"this server has no {rpc}\")) }}");
+        code.replace_range(end..=end, &body);
+        code.insert(start, '_');
     }
     Ok(code)
 }

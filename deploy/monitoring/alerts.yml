@@ -56,6 +56,16 @@ groups:
           summary: A request failed because it would have caused a deadlock.
           description: Acquire the locks in one request, or always in the same order.
 
+      # A handover or a lock-delay ends within about a minute. A shard whose work fails has an owner for a moment now and then.
+      # Without `max_over_time`, the 3 minutes would start again each time.
+      - alert: PalisadeShardsWithoutOwner
+        expr: max by (job) (max_over_time(palisade_shards_without_owner[30s])) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Shards have had no owner for 3 minutes, so nobody does their work.
+          description: Find the group with `palisade locks` or `palisade incidents`, and run `palisade why GROUP`.
+
   - name: palisade-cluster
     rules:
       # This fires only if all nodes report the problem, because one isolated node also reports that it has no quorum. Counting

@@ -3,9 +3,9 @@
 //! The format test compares its encoded bytes with a stored file. So the test fails if the format of any field changes.
 
 use palisade_core::command::{
-    Acquire, AcquirePart, Cancel, CloseSession, Command, ConfirmFloor, EndWait, ExpireSessions, Expiry,
-    LeaderReady, Release, ReportProgress, SetCapacity, SetCheckpoint, SetDelayRule, SetLimits, SetMetadata,
-    Tick, Wait,
+    Acquire, AcquirePart, Cancel, CloseSession, Command, ConfirmFloor, EndSession, EndWait, ExpireSessions,
+    Expiry, HoldOptions, LeaderReady, Release, ReportProgress, SetCapacity, SetCheckpoint, SetDelayRule,
+    SetLimits, SetMetadata, Tick, Wait,
 };
 use palisade_core::history::HistorySizes;
 use palisade_core::ids::{
@@ -15,6 +15,7 @@ use palisade_core::limits::Limits;
 use palisade_core::lock::{DelayRule, SlotState};
 use palisade_core::mode::Mode;
 use palisade_core::reply::Reply;
+use palisade_core::runs::Outcome;
 use palisade_core::table::LockTable;
 use palisade_core::token::Token;
 
@@ -206,4 +207,40 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
         Command::Tick(Tick { epoch: LogIndex(2), previous: None }),
         super::reports::command(),
     ]
+}
+
+/// Returns a table of version 4 that has a run with each outcome.
+pub(super) fn with_runs() -> LockTable {
+    let mut table = table();
+    let base = table.header().token_base;
+    let mut apply = |command| {
+        let index = LogIndex(table.header().applied.0 + 1);
+        table.apply(index, &envelope(command));
+        index
+    };
+    apply(super::raise_to(4));
+    for (number, label) in (100..).zip(["a\texit code 3", "a", "a", "b"]) {
+        let session = SessionId(base.at(apply(Command::OpenSession(open(number, "job")))));
+        let options = HoldOptions { metadata: payload(&format!("\npalisade-once: {label}")), ..options() };
+        let request = Acquire { options, ..acquire(session.0, Some(1), "job", Wait::Try) };
+        let token = base.token(apply(Command::Acquire(request)));
+        if number == 101 {
+            let (acquisition, checkpoint) = (id(session.0, 1), payload(r#"["a"]"#));
+            apply(Command::SetCheckpoint(SetCheckpoint {
+                acquisition,
+                lock: lock("job"),
+                slot: Slot(0),
+                token,
+                revision: 1,
+                checkpoint,
+            }));
+        }
+        apply(match number {
+            103 => Command::EndSession(EndSession { session, lock_delay: None, by: admin() }),
+            _ => Command::CloseSession(CloseSession { session, if_unused: false }),
+        });
+    }
+    let outcomes: Vec<_> = table.runs().of_lock(&lock("job")).map(|run| run.outcome).collect();
+    assert_eq!(outcomes, [Outcome::Lost, Outcome::Skipped, Outcome::Done, Outcome::Failed]);
+    table
 }

@@ -1,4 +1,4 @@
-//! Compares the lock table with the *reference* in `crates/testkit/src/model`, a second, simple implementation of `docs/spec.md`.
+//! Compares the lock table with the *reference* in `crates/testkit/src/model`, a second, simple implementation of `docs/internals/spec.md`.
 //!
 //! - [`property`] has the test, so read it first. It applies random commands to the reference, to the lock table, and to a second
 //!   lock table that is sometimes restored from a snapshot in between.

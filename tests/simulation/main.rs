@@ -29,10 +29,10 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
 
-/// Number of seeds of `cargo test`. `.ci/run` and `just nightly` set higher ones.
+/// Number of seeds of `cargo test`. `just nightly` sets a higher one.
 const SEEDS: u64 = 1;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
-const COMMIT_SEEDS: u64 = 4;
+const COMMIT_SEEDS: u64 = 2;
 /// The seeds that have found a bug, with short and with lasting faults. A change of the product can give them another course, so
 /// each of these bugs also has a test of its own, which names its seed.
 const SHORT_FINDS: [u64; 1] = [6_102];

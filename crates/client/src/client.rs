@@ -197,6 +197,15 @@ impl Client {
         call!(self, GetHistory, request)
     }
 
+    /// Lists the runs of a job that uses [`Client::once`] or `palisade lock --once`, the latest first. Linearizable.
+    ///
+    /// # Errors
+    ///
+    /// See [`CallError`].
+    pub async fn list_runs(&self, request: v1::ListRunsRequest) -> Result<v1::ListRunsResponse, CallError> {
+        call!(self, ListRuns, request)
+    }
+
     /// Lists holders that lost their lock instead of releasing it, the latest first. Linearizable.
     ///
     /// # Errors

@@ -55,7 +55,7 @@ impl LocalLease {
     }
 }
 
-/// The deadlines that a holder has set for itself: the maximum hold time and the progress timeout (`docs/spec.md`, section 4).
+/// The deadlines that a holder has set for itself: the maximum hold time and the progress timeout (`docs/internals/spec.md`, section 4).
 ///
 /// The maximum hold time counts from the first progress report, and the progress timeout from the last one. The client counts
 /// from sending a report. The leader counts from its arrival, which is later, so the client stops first, as long as the

@@ -7,6 +7,7 @@
 //! The field `key` (the session key) stays empty, because the client has already sent the key on this stream.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use palisade_core::reply::PreviousHolder;
 use palisade_proto::v1;
@@ -17,6 +18,9 @@ use crate::driver::TimedResponse;
 use crate::error::{CallError, HoldError};
 use crate::guard::LockGuard;
 use crate::wire;
+
+/// Time between two attempts to save the result of finished work.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 impl LockGuard {
     /// Returns the previous holder of the slot, and how its hold ended. `None` if the cluster doesn't remember it.
@@ -56,8 +60,8 @@ impl LockGuard {
     /// Saves a text for the next holder of this slot, for example how far the work got: up to 4 KiB. It replaces the
     /// previous checkpoint, and an empty text removes it.
     ///
-    /// The cluster drops the oldest checkpoints to make room. By default, it keeps at most 16 MiB of them, and only for the
-    /// 10,000 most recently used slots.
+    /// By default, the cluster keeps at most 10,000 checkpoints with 16 MiB in total, and refuses further ones with
+    /// `LIMIT_REACHED`. Only a cluster below version 3 deletes old checkpoints to make room.
     ///
     /// # Errors
     ///
@@ -77,6 +81,19 @@ impl LockGuard {
             Ok(ResponseBody::SetCheckpoint(_)) => Ok(()),
             Ok(_) => Err(wire::unexpected().into()),
             Err(error) => Err(self.handle_error(error)),
+        }
+    }
+
+    /// Saves a checkpoint after the work has ended, and repeats that until the cluster responds. The local lease doesn't matter
+    /// then, because the cluster checks the token. This is public only for `palisade lock`.
+    #[doc(hidden)]
+    pub async fn save_result(&self, checkpoint: &str) -> Result<(), HoldError> {
+        self.held.acquisition.session.shared.outlast_lease();
+        loop {
+            match self.save_checkpoint(checkpoint).await {
+                Err(HoldError::Unavailable { .. }) => tokio::time::sleep(RETRY_INTERVAL).await,
+                result => return result,
+            }
         }
     }
 

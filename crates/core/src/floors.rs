@@ -1,4 +1,4 @@
-//! Token floors: the lowest token of each slot that can still be valid (docs/spec.md, section 7).
+//! Token floors: the lowest token of each slot that can still be valid (docs/internals/spec.md, section 7).
 //!
 //! The floor of a held slot is the token of its holders. The floor of any other slot is the token base plus the last
 //! applied log index plus 1, because later grants get higher tokens. So [`Floors`] stores only this index and the
@@ -22,7 +22,7 @@ pub use crate::aliases::floors::*;
 pub enum FloorState {
     /// Held under this token. The token of a shared tenure stays valid until its last holder has ended.
     Held(Token),
-    /// In a lock-delay that ends early if resources confirm a floor (docs/spec.md, section 5).
+    /// In a lock-delay that ends early if resources confirm a floor (docs/internals/spec.md, section 5).
     AwaitingResources {
         /// The lowest floor that a resource must confirm: the index of the entry that started the delay, plus the token
         /// base.

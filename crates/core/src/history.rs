@@ -1,4 +1,4 @@
-//! The history of ended holds (docs/spec.md, section 10).
+//! The history of ended holds (docs/internals/spec.md, section 10).
 //!
 //! There are two lists of limited length. The list `expired` contains all holds that were lost: they expired, were
 //! overdue, or were ended by an admin. These are the end reasons that start a lock-delay. The list `others`
@@ -122,6 +122,10 @@ impl History {
         } else {
             self.others.push(hold, self.sizes.others_max);
         }
+    }
+
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next
     }
 
     /// Changes the limits, and forgets the oldest holds beyond them.

@@ -144,7 +144,7 @@ macro_rules! text {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks the length and the characters (docs/spec.md, section 12).
+            /// Checks the length and the characters (docs/internals/spec.md, section 12).
             pub fn new(text: &str) -> Result<Self, NameError> {
                 if text.is_empty() && !$empty {
                     return Err(NameError::Empty { what: $what });

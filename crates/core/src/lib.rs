@@ -28,6 +28,7 @@ pub mod rejections;
 pub mod reply;
 pub mod reports;
 pub mod rights;
+pub mod runs;
 pub mod sequencer;
 pub mod sequencer_text;
 pub mod session;

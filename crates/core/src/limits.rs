@@ -9,7 +9,7 @@ use crate::ids::Millis;
 
 pub use crate::aliases::limits::*;
 
-/// Maximum length of a lock name in bytes (docs/spec.md, section 12).
+/// Maximum length of a lock name in bytes (docs/internals/spec.md, section 12).
 pub const NAME_BYTES_MAX: usize = 512;
 /// Maximum length of a client name in bytes. Client names are shown in tables and included in sequencers.
 pub const CLIENT_NAME_BYTES_MAX: usize = 128;
@@ -39,7 +39,7 @@ pub const OVERLAP_MAX: Millis = Millis(30 * 24 * 3_600 * 1_000);
 pub const REMOVALS_MAX: usize = 10_000;
 /// Maximum number of slots of a lock.
 pub const CAPACITY_MAX: u32 = 10_000;
-/// Maximum size of metadata and of a checkpoint in bytes (docs/spec.md, section 4).
+/// Maximum size of metadata and of a checkpoint in bytes (docs/internals/spec.md, section 4).
 pub const PAYLOAD_BYTES_MAX: usize = 4_096;
 /// Maximum number of sessions in one `RecordKeepalives` command.
 pub const KEEPALIVE_BATCH_MAX: usize = 4_096;
@@ -49,7 +49,7 @@ pub const DEADLINE_MIN: Millis = Millis(1_000);
 /// Highest value for the maximum hold time and the progress timeout: 30 days.
 pub const DEADLINE_MAX: Millis = Millis(30 * 24 * 3_600 * 1_000);
 /// A session with a longer TTL than this has a *long lease*. Its keepalives go through the log, and its lease is
-/// measured in ticks, which are minutes counted by the leader (docs/spec.md, section 3).
+/// measured in ticks, which are minutes counted by the leader (docs/internals/spec.md, section 3).
 pub const LONG_LEASE: Millis = Millis(60_000);
 /// Maximum lock-delay that an admin can set when breaking a lock or ending sessions: the longest TTL plus the longest
 /// normal lock-delay.
@@ -68,14 +68,14 @@ pub const DEADLOCK_STEPS_MAX: usize = 64;
 /// hold ended.
 pub const ENDED_SESSION_TOKENS_MAX: usize = 16;
 
-/// Default number of remembered holds that expired, were overdue, or were ended by an admin (docs/spec.md, section 10).
+/// Default number of remembered holds that expired, were overdue, or were ended by an admin (docs/internals/spec.md, section 10).
 pub const HISTORY_EXPIRED_DEFAULT: u32 = 65_536;
-/// Default number of other remembered holds (docs/spec.md, section 10).
+/// Default number of other remembered holds (docs/internals/spec.md, section 10).
 pub const HISTORY_OTHERS_DEFAULT: u32 = 16_384;
 /// Maximum size of each of these two lists of ended holds. This many holds use about 250 MB.
 pub const HISTORY_MAX: u32 = 1 << 20;
 
-/// Minimum TTL (docs/spec.md, section 3).
+/// Minimum TTL (docs/internals/spec.md, section 3).
 pub const TTL_MIN: Millis = Millis(2_000);
 /// Maximum TTL: one day.
 pub const TTL_MAX: Millis = Millis(24 * 3_600 * 1_000);
@@ -84,12 +84,12 @@ pub const TTL_DEFAULT: Millis = Millis(10_000);
 /// Maximum lease of a new session before its first keepalive. So a session with a long TTL ends soon if its client
 /// never uses it.
 pub const FIRST_LEASE_MAX: Millis = Millis(60_000);
-/// Maximum lock-delay: one minute, as in Chubby (docs/spec.md, section 5; Burrows 2006, section 2.4).
+/// Maximum lock-delay: one minute, as in Chubby (docs/internals/spec.md, section 5; Burrows 2006, section 2.4).
 pub const LOCK_DELAY_MAX: Millis = Millis(60_000);
 /// Maximum timeout of a wait: one day.
 pub const WAIT_MAX: Millis = Millis(24 * 3_600 * 1_000);
 
-/// Highest token: 2^53 - 1. JSON numbers and signed database columns can store it exactly (docs/spec.md,
+/// Highest token: 2^53 - 1. JSON numbers and signed database columns can store it exactly (docs/internals/spec.md,
 /// section 2).
 pub const TOKEN_MAX: u64 = (1 << 53) - 1;
 /// Highest token base. It leaves 2^50 numbers for log entries.
@@ -110,15 +110,15 @@ pub struct Limits {
     pub locks_max: u64,
     /// Maximum number of waiting and holding acquisitions of one session.
     pub acquisitions_per_session_max: u32,
-    /// Maximum number of waiters for one lock (docs/spec.md, section 12).
+    /// Maximum number of waiters for one lock (docs/internals/spec.md, section 12).
     pub waiters_per_lock_max: u32,
-    /// Maximum number of remembered results of one session (docs/spec.md, section 6).
+    /// Maximum number of remembered results of one session (docs/internals/spec.md, section 6).
     pub outcomes_per_session_max: u32,
-    /// Maximum number of remembered ended sessions (docs/spec.md, section 10).
+    /// Maximum number of remembered ended sessions (docs/internals/spec.md, section 10).
     pub ended_sessions_max: u32,
-    /// Maximum number of checkpoints, and of further slots whose last holder is remembered (docs/spec.md, section 4).
+    /// Maximum number of checkpoints, and of further slots whose last holder is remembered (docs/internals/spec.md, section 4).
     pub slot_memories_max: u32,
-    /// Maximum total size of all checkpoints in bytes (docs/spec.md, section 4).
+    /// Maximum total size of all checkpoints in bytes (docs/internals/spec.md, section 4).
     pub checkpoint_bytes_max: u64,
     /// Maximum number of principals, without the built-in ones.
     pub principals_max: u32,
@@ -127,7 +127,7 @@ pub struct Limits {
     /// Maximum number of acquisitions that the deadlock searches of one log entry visit. Beyond it, a request
     /// waits without a check.
     pub deadlock_search_max: u32,
-    /// Lock-delay if the holder doesn't set one (docs/spec.md, section 5).
+    /// Lock-delay if the holder doesn't set one (docs/internals/spec.md, section 5).
     pub lock_delay_default: Millis,
 }
 

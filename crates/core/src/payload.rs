@@ -9,15 +9,15 @@ use crate::ids::Principal;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::token::Token;
 
-/// Up to 4 KiB of data (docs/spec.md, section 4). Empty data is stored as `None`, which needs no allocation.
+/// Up to 4 KiB of data (docs/internals/spec.md, section 4). Empty data is stored as `None`, which needs no allocation.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Payload(Option<Arc<[u8]>>);
 
 /// A checkpoint that a holder saved for the next one.
 ///
 /// It stays until a holder replaces or deletes it. So if a holder crashes before it saves its own checkpoint, the
-/// previous one remains. If the cluster reaches its limit for the number or the total size of checkpoints, it drops the
-/// oldest.
+/// previous one remains. At its limit for the number or the total size of checkpoints, the cluster refuses new ones.
+/// Below cluster version 3, it can drop the oldest instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The token of the holder that saved it.

@@ -1,4 +1,4 @@
-//! Statistics about tokens that a resource rejected or accepted (docs/spec.md, section 8).
+//! Statistics about tokens that a resource rejected or accepted (docs/internals/spec.md, section 8).
 //!
 //! The fence at a resource collects them in `Rejections`, and a client reports them to the cluster. They are only used
 //! for metrics and messages. `reports.rs` describes how the cluster stores them.

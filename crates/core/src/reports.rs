@@ -1,4 +1,4 @@
-//! Statistics of the writes that resources have rejected and accepted (docs/spec.md, section 16).
+//! Statistics of the writes that resources have rejected and accepted (docs/internals/spec.md, section 8).
 //!
 //! Resources send reports with their counts (`rejections.rs`). A *sum* adds up all reported writes of one holder at one
 //! resource.

@@ -16,7 +16,7 @@ use crate::ids::{LockName, LockPrefix, NameError};
 pub enum Verb {
     /// See holders, queues, history and events.
     Observe,
-    /// Acquire locks. Includes `Observe`.
+    /// Acquire locks, and report their rejected writes. Includes `Observe`.
     Acquire,
     /// Read and confirm token floors, and report rejections. `Acquire` must not include this: a confirmation ends a
     /// lock-delay early, so a waiter could use it to skip the delay.

@@ -34,7 +34,7 @@ pub struct Sequencer {
     pub granted_at: WallTime,
 }
 
-/// The claims of the JWT (docs/spec.md, section 13).
+/// The claims of the JWT (docs/internals/spec.md, section 13).
 ///
 /// The standard claims `exp`, `nbf`, `iat` and `aud` are left out on purpose. JWT libraries check them
 /// automatically, so a resource with a wrong clock would reject valid holders.

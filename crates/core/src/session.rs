@@ -1,7 +1,7 @@
 //! Sessions and their acquisitions.
 //!
 //! A session remembers the results of its requests, so that a repeated request takes effect only once
-//! (docs/spec.md, section 6).
+//! (docs/internals/spec.md, section 6).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Token floors signed by the cluster. They raise the high-water mark of a resource without a request from a
-//! holder (docs/spec.md, section 8).
+//! holder (docs/internals/spec.md, section 8).
 //!
 //! The `typ` header of the JWT is signed as well, so a floor can't be used as a sequencer, or the other way round.
 //! [`sequencer_text`](crate::sequencer_text) converts floors to text.

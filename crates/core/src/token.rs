@@ -1,7 +1,7 @@
 //! Fencing tokens.
 //!
 //! A *tenure* is one exclusive hold of a slot, or several shared holds that overlap. Its token is the token base plus
-//! the index of the log entry that started it (docs/spec.md, section 2). Two tenures of one slot never have the same
+//! the index of the log entry that started it (docs/internals/spec.md, section 2). Two tenures of one slot never have the same
 //! token, because an entry starts at most one tenure of each slot.
 //!
 //! The token base is the time at which the cluster was bootstrapped. So if a cluster loses all its data and is bootstrapped

@@ -1,4 +1,4 @@
-//! Deprecated names of the release 6f68d71 (docs/operate/upgrade.md).
+//! Deprecated names of the release 6f68d71 (crates/migrate/README.md).
 
 /// The earlier name of `LockedFile`.
 #[deprecated = "use LockedFile"]

@@ -2,7 +2,7 @@
 //!
 //! `Instant` of the standard library stops during a suspension on Linux. A lock holder would then wake up and believe
 //! that its lease is still valid, although the cluster has ended it. So this module uses `CLOCK_BOOTTIME`
-//! (docs/spec.md, section 3).
+//! (docs/internals/spec.md, section 3).
 
 use std::fmt;
 use std::ops::{Add, Sub};

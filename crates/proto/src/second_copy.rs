@@ -45,6 +45,7 @@ impl SecondCopy {
             | Op::ListSessions(_)
             | Op::GetHistory(_)
             | Op::ListIncidents(_)
+            | Op::ListRuns(_)
             | Op::Check(_)
             | Op::ConfirmFloor(_)
             | Op::ReportRejections(_)

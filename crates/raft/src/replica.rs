@@ -184,7 +184,7 @@ pub enum Outcome {
 pub struct Committed {
     pub index: LogIndex,
     pub reply: Reply,
-    /// The session whose lease the command renews (docs/spec.md, section 3).
+    /// The session whose lease the command renews (docs/internals/spec.md, section 3).
     pub renewed: Option<SessionId>,
 }
 

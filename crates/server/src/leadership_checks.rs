@@ -1,7 +1,7 @@
 //! Confirms with a majority that this node still leads, like ReadIndex in etcd.
 //!
 //! The leader responds to a keepalive or a linearizable read only after a check that began *after* the request arrived
-//! (docs/spec.md, section 3). An earlier check isn't enough, because another node may have become the leader in between. One
+//! (docs/internals/spec.md, section 3). An earlier check isn't enough, because another node may have become the leader in between. One
 //! check runs at a time, and all requests that arrive meanwhile share the next one.
 //!
 //! This module only collects the waiting requests. `leadership::run_checks` performs the checks.

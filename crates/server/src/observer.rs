@@ -70,6 +70,7 @@ impl Observer for ApplyObserver {
         self.state_check.applied(table);
         let Some(coordinator) = self.coordinator.get() else { return };
         coordinator.leader.clock.lock().applied(coordinator.host.clock.now(), at, applied, table);
+        coordinator.metrics.groups.applied(&applied.events);
         coordinator.news.applied(at.index, &applied.events);
         if applied.events.contains(&Event::Cluster(ClusterEvent::AccessChanged)) {
             coordinator
@@ -107,6 +108,7 @@ impl Observer for ApplyObserver {
         // starting from its own snapshot, which doesn't count as installed.
         if let Some(coordinator) = self.coordinator.get() {
             coordinator.metrics.snapshots_installed.inc();
+            coordinator.metrics.groups.forget();
             coordinator.access_changes.send_replace(());
             coordinator.news.installed(table.header().applied);
             coordinator.leader.clock.lock().installed(coordinator.host.clock.now(), table.header().applied);

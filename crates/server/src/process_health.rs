@@ -1,4 +1,4 @@
-//! Remembers what clients report about their processes with each keepalive (`docs/spec.md`, sections 9 and 14): pauses, CPU
+//! Remembers what clients report about their processes with each keepalive (`docs/internals/spec.md`, sections 9 and 14): pauses, CPU
 //! throttling, and how close their leases came to the end. Reads of locks and sessions, and the metrics, show these reports. No
 //! decision depends on them, and a new leader starts without any.
 

@@ -2,7 +2,7 @@
 //!
 //! Such a panic is a bug, but it leaves the data on disk intact. So the node can start from its disk, as it would after `kill
 //! -9`. After any other failure the node exits. For example, an error of the storage may mean that the data is damaged
-//! (`docs/spec.md`, section 11).
+//! (`docs/internals/spec.md`, section 11).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Compares this node's lock table with those of the voters, and makes the node exit if it differs (`docs/spec.md`, section 11).
+//! Compares this node's lock table with those of the voters, and makes the node exit if it differs (`docs/internals/spec.md`, section 11).
 //!
 //! All nodes apply the same log, so their tables can differ only because of a bug or damaged data. To detect that, all nodes hash
 //! their tables at the same log indexes. Each node then asks the voters for their hashes.

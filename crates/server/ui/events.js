@@ -23,6 +23,12 @@ const OTHER_EVENTS = {
   floor_confirmed: ({ by }) => phrase`${named(by)} confirmed that it rejects the old token`,
 };
 
+function releaseText({ from, to, run }) {
+  if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was done`;
+  const job = run && phrase`; the job for ${named(run.key)} ${run.outcome === 'done' ? 'was done' : 'failed'}`;
+  return [`released the lock after ${duration(to - from)}`, job];
+}
+
 /**
  * Yields the rows. The rows of one log entry have the same time, so a sort by time can't order them. That is why this
  * function yields causes before their effects, for example a release before the next grant.
@@ -42,7 +48,7 @@ function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   for (const hold of holds) {
     if (hold.queuedAt) yield byClient(hold.queuedAt, { client: hold.client }, 'began to wait');
     if (hold.isLost) yield byClient(hold.to, hold, `lost the lock: ${LOSSES[hold.ended]}`, 'warn');
-    else if (hold.ended) yield byClient(hold.to, hold, `released the lock after ${duration(hold.to - hold.from)}`);
+    else if (hold.ended) yield byClient(hold.to, hold, releaseText(hold));
   }
   for (const delay of delays) {
     yield row(delay.from, delay, () => 'The lock-delay began');

@@ -1,8 +1,8 @@
-//! Reads the bodies of Kubernetes' Leases, as JSON and as protobuf.
+//! Reads the bodies of Kubernetes' Leases, as JSON, as protobuf and as patches.
 
 use palisade_core::ids::LockName;
-use palisade_server::decoders::{Lease, json_lease, protobuf_lease};
-use serde_json::json;
+use palisade_server::decoders::{Lease, json_lease, patched_lease, protobuf_lease};
+use serde_json::{Value, json};
 
 use super::Accepted;
 
@@ -10,16 +10,40 @@ const NAMESPACE: &str = "team";
 const PREFIX: &str = "kube/team/";
 const MAGIC: &[u8] = b"k8s\0";
 
+const PATCH_TYPES: [&str; 3] =
+    ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
+
 pub(super) fn run(input: &[u8]) -> Accepted {
+    let patched = PATCH_TYPES.map(|media_type| patch(media_type, input));
+    whole(input).or(patched.into_iter().flatten().next())
+}
+
+fn patch(media_type: &str, input: &[u8]) -> Accepted {
+    let apply = |spec: Value| {
+        let current = json!({ "metadata": { "name": "a", "resourceVersion": "17" }, "spec": spec });
+        let patched = patched_lease(NAMESPACE, &current, media_type, input);
+        patched.map_err(|status| assert!(matches!(status, 400 | 409 | 422), "{status}")).ok()
+    };
+    let free = apply(json!({ "leaseDurationSeconds": 1 })).inspect(check);
+    let held = apply(json!({ "holderIdentity": "pod-1", "leaseDurationSeconds": 15, "renewTime": "now" }))
+        .inspect(check);
+    free.or(held).map(drop)
+}
+
+fn whole(input: &[u8]) -> Accepted {
     let read = if input.starts_with(MAGIC) { protobuf_lease } else { json_lease };
     let lease =
         read(NAMESPACE, input).map_err(|status| assert!(matches!(status, 400 | 422), "{status}")).ok()?;
+    check(&lease);
+    Some(())
+}
+
+fn check(lease: &Lease) {
     // With a slash, two Leases could share a lock.
     let name = lease.lock.strip_prefix(PREFIX).expect("the lock is in the namespace of the path");
     assert!(!name.is_empty() && !name.contains('/') && LockName::new(&lease.lock).is_ok(), "{lease:?}");
-    assert_eq!(json_lease(NAMESPACE, &to_json(&lease)).as_ref(), Ok(&lease));
-    assert_eq!(protobuf_lease(NAMESPACE, &to_protobuf(&lease)).as_ref(), Ok(&lease));
-    Some(())
+    assert_eq!(json_lease(NAMESPACE, &to_json(lease)).as_ref(), Ok(lease));
+    assert_eq!(protobuf_lease(NAMESPACE, &to_protobuf(lease)).as_ref(), Ok(lease));
 }
 
 fn to_json(lease: &Lease) -> Vec<u8> {
@@ -62,5 +86,17 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         seconds,
     };
     let leases = [lease("scheduler.v1", "17", "pod-é", 15), lease("a", "", "", -1)];
-    leases.iter().flat_map(|lease| [to_json(lease), to_protobuf(lease)]).collect()
+    let patches = [
+        json!({ "metadata": { "resourceVersion": "17" }, "spec": { "holderIdentity": null, "renewTime": "later" } }),
+        json!([
+            { "op": "test", "path": "/spec/holderIdentity", "value": "pod-1" },
+            { "op": "copy", "from": "/spec/renewTime", "path": "/spec/acquireTime" },
+            { "op": "move", "from": "/spec/acquireTime", "path": "/metadata/annotations/a~1b" },
+            { "op": "replace", "path": "/spec/leaseDurationSeconds", "value": 1 },
+            { "op": "remove", "path": "/spec/holderIdentity" },
+        ]),
+        json!([{ "op": "add", "path": "/spec", "value": { "holderIdentity": "b", "leaseDurationSeconds": 9 } }]),
+    ];
+    let bodies = leases.iter().flat_map(|lease| [to_json(lease), to_protobuf(lease)]);
+    bodies.chain(patches.map(|patch| patch.to_string().into_bytes())).collect()
 }

@@ -11,6 +11,7 @@ from browser import SOURCES
 # Pairs of a foreground and a background color, by the names of their CSS variables.
 TEXT = [(ink, back) for ink in ("ink", "soft", "warn", "bad", "held") for back in ("page", "raised")]
 TEXT += [("ink", fill) for fill in ("held-fill", "warn-fill", "bad-fill")]
+TEXT += [("ink", f"owner-{number}") for number in range(8)]
 SYMBOLS = [("good", "page"), ("bad", "held-fill")]
 
 

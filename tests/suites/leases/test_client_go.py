@@ -5,6 +5,7 @@ import signal
 import time
 
 import pytest
+from test_clients import kubeconfig_for, scheduler
 
 ELECTOR = os.environ.get("PALISADE_ELECTOR")
 
@@ -32,14 +33,14 @@ def test_leader_survives_failing_nodes_and_hands_over(cluster, start):
     assert first.process.wait(60) == 0 and cluster.lock("kube/default/failover")["previous"]["ended"] == "released"
 
 
-@pytest.mark.parametrize("lease", ["replaced", "resigned"])
-def test_frozen_leader_stops_and_never_leads_again(cluster, start, lease):
+@pytest.mark.parametrize(("lease", "identity"), [("replaced", "successor"), ("resigned", "successor"), ("restarted", "frozen")])
+def test_frozen_leader_stops_and_never_leads_again(cluster, start, lease, identity):
     frozen = start(ELECTOR, "frozen", lease)
     frozen.wait_for("leads")
     # Freeze it between two renewals. During one, it would notice the gap by its own deadline.
     time.sleep(0.7)
     frozen.process.send_signal(signal.SIGSTOP)
-    successor = start(ELECTOR, "successor", lease)
+    successor = start(ELECTOR, identity, lease)
     successor.wait_for("leads")
     if lease == "resigned":
         successor.process.terminate()
@@ -48,4 +49,21 @@ def test_frozen_leader_stops_and_never_leads_again(cluster, start, lease):
     began = time.monotonic()
     assert frozen.process.wait(60) == 1 and "LOCK_LOST" in frozen.output()
     print(f"it exited {time.monotonic() - began:.2f} s after waking up")
-    assert holders(cluster, lease) == ["frozen", "successor"]
+    assert holders(cluster, lease) == ["frozen", identity]
+
+
+def test_woken_scheduler_leaves_its_successors_lease_alone(cluster, context, start):
+    """kube-scheduler has a newer client-go, which releases with the version of a new read."""
+    node = (cluster.leader() + 1) % 3
+    frozen = start(*scheduler(kubeconfig_for(cluster, context, node)))
+    frozen.wait_for("uccessfully acquired lease")
+    successor = start(*scheduler(kubeconfig_for(cluster, context, (node + 1) % 3)))
+    # Its deadline must pass during a renewal. Otherwise it would first notice its successor.
+    with cluster.killed(node):
+        frozen.wait_for("rror retrieving")
+        frozen.process.send_signal(signal.SIGSTOP)
+    successor.wait_for("uccessfully acquired lease")
+    token = cluster.lock("kube/default/scheduler")["token"]
+    frozen.process.send_signal(signal.SIGCONT)
+    frozen.process.wait(60)
+    assert cluster.lock("kube/default/scheduler")["token"] == token

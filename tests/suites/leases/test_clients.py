@@ -48,6 +48,10 @@ def test_second_candidate_leads_only_after_the_first_is_killed(cluster, context,
     for _, second, leads in pairs:
         second.wait_for(leads)
     assert cluster.lock("kube/default/kubernetes")["slots"][0]["held"]["holders"][0]["client"] == "second"
+    # Although an earlier leader was lost, the node recognizes this release by its connection.
+    pairs[0][1].process.terminate()
+    pairs[0][1].process.wait(60)
+    assert cluster.lock("kube/default/scheduler")["previous"]["ended"] == "released"
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ def put(cluster, name, *fields, **options):
 
 def state(cluster, name):
     document = send(cluster, "GET", f"{LEASES}/{name}")[1]
-    return document["spec"]["holderIdentity"], document["metadata"]["resourceVersion"]
+    return document["spec"].get("holderIdentity", ""), document["metadata"]["resourceVersion"]
 
 
 def token_of(context):
@@ -163,12 +163,13 @@ def test_protobuf_is_read_and_every_truncation_is_refused(cluster):
         ("POST", LEASES, {"metadata": {"name": "bad", "namespace": "other"}}, {}, 400),
         ("PUT", f"{LEASES}/other", lease("bad", "a"), {}, 400),
         ("GET", f"{LEASES}/bad", None, {"Palisade-Token": "seven"}, 400),
+        ("POST", LEASES, lease("bad", "a"), {"Palisade-Process": "p" * 65}, 400),
         ("GET", f"{LEASES}?limit=-1", None, {}, 400),
         ("GET", "/apis", None, {"Authorization": None}, 401),
         ("POST", "/api/v1/namespaces/default/events", {}, {}, 404),
         ("GET", "/apis/", None, {"Accept": "*/*"}, 200),
         ("GET", f"{LEASES}/bad/status", None, {}, 404),
-        ("PATCH", f"{LEASES}/bad", lease("bad", "a"), {}, 405),
+        ("PATCH", LEASES, lease("bad", "a"), {}, 405),
         ("DELETE", f"{LEASES}/bad", None, {}, 405),
         ("GET", f"{LEASES}?watch=true", None, {}, 405),
         ("GET", f"{LEASES}?fieldSelector=metadata.name%3Dbad", None, {}, 405),

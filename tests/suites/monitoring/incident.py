@@ -136,6 +136,29 @@ def clients_make_mistakes(cluster, monitor):
             repeat(fault, until=lambda: soon(has_arrived))
 
 
+def shards_have_no_owner(cluster, monitor):
+    """A member takes its seat in a group of 4 shards, then only one shard, and then it is lost."""
+
+    def wait_for_count(count):
+        query = f"min(palisade_shards_without_owner) == {count} and max(palisade_shards_without_owner) == {count}"
+        wait_until(lambda: monitor.query(query), f"{count} shards have no owner")
+
+    def take(part, **fields):
+        key = secrets.token_hex(16)
+        return key, cluster.call("lock", key=key, lock=f"events/{part}", ttl_ms=LONG_TTL_MS, **fields)["token"]
+
+    monitor.assert_never_raised("PalisadeShardsWithoutOwner")
+    with monitor.expect("PalisadeShardsWithoutOwner"):
+        seat, _ = take("members", capacity=1000, metadata="4")
+        wait_for_count(4)
+        _, token = take("shards", capacity=4)
+        wait_for_count(3)
+    cluster.call("unlock", key=seat)
+    wait_for_count(0)
+    cluster.call("break_lock", lock="events/shards", token=token, lock_delay_ms=0)
+    wait_for_count(1)
+
+
 def nodes_are_unstable(cluster, monitor):
     def move_leader():
         cluster.request(0, "/v1/move_leader", {"name": f"n{(cluster.leader() + 1) % len(NODES) + 1}"})
@@ -189,6 +212,7 @@ def main():
             frozen_holder_expires_and_writes(cluster, monitor)
             holders_pause(cluster, monitor)
             clients_make_mistakes(cluster, monitor)
+            shards_have_no_owner(cluster, monitor)
             nodes_are_unstable(cluster, monitor)
             nodes_die(cluster, monitor)
             files.dashboard_shows_the_incident(monitor)

@@ -144,3 +144,12 @@ tests:
     promql_expr_test:
       - {eval_time: 17m, expr: *firing, exp_samples: []}
       - {eval_time: 19m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeNodePaused"}', value: 1}]}
+
+  - name: a lock-delay of shards fires no alert, but a shard that is owned only now and then does
+    interval: 15s
+    input_series:
+      - {series: 'palisade_shards_without_owner{job="palisade", instance="n1"}', values: 0 8+0x4 0+0x13 1+0x5 0 1+0x10 0+0x5}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
+      - {eval_time: 8m30s, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeShardsWithoutOwner"}', value: 1}]}
+      - {eval_time: 10m30s, expr: *firing, exp_samples: []}

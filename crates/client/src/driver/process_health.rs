@@ -1,4 +1,4 @@
-//! Collects the health of this process for the keepalives: pauses, CPU throttling and stolen CPU time (`docs/spec.md`, sections
+//! Collects the health of this process for the keepalives: pauses, CPU throttling and stolen CPU time (`docs/internals/spec.md`, sections
 //! 9 and 14). If a keepalive gets no response, a later one reports its values again.
 
 use std::time::Duration;

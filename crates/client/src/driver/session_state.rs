@@ -16,7 +16,7 @@ use super::{ClientHandle, Dropped};
 use crate::deadline::remaining_until;
 use crate::error::LostReason;
 
-/// The state of a session, as far as the client can know it (`docs/spec.md`, section 9).
+/// The state of a session, as far as the client can know it (`docs/internals/spec.md`, section 9).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionState {
     /// The lease is valid. You can rely on the locks.
@@ -86,6 +86,13 @@ impl SessionShared {
     /// still run. So the session expires on the cluster, and the lock-delay follows.
     pub(crate) fn end_with_lease(&self) {
         self.ends_with_lease.store(true, Ordering::SeqCst);
+    }
+
+    /// Undoes `end_with_lease`, unless the lease has ended. Call this only when no work runs under the session's locks.
+    pub(crate) fn outlast_lease(&self) {
+        if !self.lose_if_lease_ended() {
+            self.ends_with_lease.store(false, Ordering::SeqCst);
+        }
     }
 
     /// Makes `end_with_lease` also apply at the end of a maximum hold time.

@@ -5,9 +5,10 @@ mod record;
 use std::ops::Deref;
 
 use palisade_core::mode::Mode;
+use palisade_core::runs::Label;
 
 pub use self::record::{OnceRecord, RecordError};
-use crate::{AcquireBuilder, AcquireError, Client, LockGuard};
+use crate::{AcquireBuilder, AcquireError, Client, HoldError, LockGuard};
 
 /// One attempt of a job: the [`LockGuard`] of its lock, and its idempotency key.
 #[derive(Debug)]
@@ -76,18 +77,20 @@ impl AcquireBuilder {
     /// among the last 32 of this lock. `palisade lock --once` and the other clients use the same record.
     ///
     /// Nothing is recorded if the job fails or panics, if the lock is lost, or if you drop the future during the job. A lost lock
-    /// doesn't interrupt the job, so use `run.check()` or `run.lost()`.
+    /// doesn't interrupt the job, so use `run.check()` or `run.lost()`. If the cluster is unreachable after the job, this tries for
+    /// up to 5 min to record the key.
     ///
     /// # Errors
     ///
     /// See [`OnceError`].
     pub async fn once<T, E>(
-        self,
+        mut self,
         key: &str,
         job: impl AsyncFnOnce(&Run) -> Result<T, E>,
     ) -> Result<Option<T>, OnceError<E>> {
         self.check_once(key)
             .map_err(|message| OnceError::NotAcquired(AcquireError::BadArgument { message }))?;
+        self.spec.metadata = Label { key, detail: "" }.append_to(&self.spec.metadata);
         let guard = self.acquire().await.map_err(OnceError::NotAcquired)?;
         let run = Run { idempotency_key: OnceRecord::idempotency_key(guard.lock(), key), guard };
         let result = run_unless_recorded(&run, key, job).await;
@@ -115,6 +118,10 @@ async fn run_unless_recorded<T, E>(
     }
     run.ensure_held().map_err(|lost| OnceError::NotStarted(lost.into()))?;
     let value = job(run).await.map_err(OnceError::Failed)?;
-    record.add(run, key).await.map_err(OnceError::NotRecorded)?;
+    // A job that has noticed the loss may have returned early.
+    run.ensure_held().map_err(|lost| OnceError::NotRecorded(lost.into()))?;
+    let recorded = tokio::time::timeout(OnceRecord::PATIENCE, record.add(run, key)).await;
+    let unavailable = |_| Err(HoldError::Unavailable { last: "no response".to_owned() }.into());
+    recorded.unwrap_or_else(unavailable).map_err(OnceError::NotRecorded)?;
     Ok(Some(value))
 }

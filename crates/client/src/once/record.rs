@@ -1,5 +1,7 @@
 //! Reads and writes the keys with which a job has succeeded. They are the checkpoint of its lock: a JSON list, the oldest first.
 
+use std::time::Duration;
+
 use palisade_core::ids::LockName;
 use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use serde_json::json;
@@ -32,6 +34,9 @@ pub enum RecordError {
 }
 
 impl OnceRecord {
+    /// The time for which a finished job tries to save its record. It is the same in all clients.
+    pub const PATIENCE: Duration = Duration::from_secs(300);
+
     /// Returns why a text can't be a key.
     pub fn check_key(key: &str) -> Result<(), String> {
         // An unset variable would otherwise make the job run once and never again.
@@ -67,9 +72,9 @@ impl OnceRecord {
         self.keys.iter().any(|done| done == key)
     }
 
-    /// Records that the job has succeeded with this key.
+    /// Records that the job has succeeded with this key. During an outage, this waits without a limit.
     pub async fn add(self, guard: &LockGuard, key: &str) -> Result<(), RecordError> {
-        save(guard, &self.with_key(key)).await
+        Ok(guard.save_result(&self.with_key(key)).await?)
     }
 
     fn parse(checkpoint: &str) -> Option<Self> {

@@ -5,85 +5,47 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use palisade_core::ids::LockName;
-use palisade_proto::v1;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Shard;
-use crate::client::Client;
+use super::failures::{Failures, Outcome, Rests};
+use super::group::{Group, INTERVAL, Observer};
+use super::roster::Target;
+use super::{Shard, SharedOutcome};
 use crate::driver::HeldPart;
-use crate::error::{AcquireError, CallError, LostReason, RequestedLocks};
+use crate::error::{AcquireError, LostReason};
 use crate::guard::LockGuard;
-use crate::lock::AcquireBuilder;
 use crate::session::Session;
 
 /// The capacity of `GROUP/members`. It is the same in all clients.
 const MEMBERS_MAX: u32 = 1_000;
-/// The time between two reads of the members. It is also the pause after a failure, and after work that has ended early.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// A member with open requests keeps a failed shard until this time after its grant. Otherwise one bad shard would use up all
+/// those requests before another member has seen them.
+const FAILED_HOLD: Duration = Duration::from_secs(3);
 /// A member that leaves waits this long for the cluster to confirm that.
 const CLOSE_MAX: Duration = Duration::from_secs(4);
 
 type Sender = mpsc::Sender<Result<Shard, AcquireError>>;
 
-#[derive(Debug)]
-pub(super) struct Group {
-    pub(super) client: Client,
-    pub(super) members: LockName,
-    pub(super) shards: LockName,
-    pub(super) count: u32,
-    pub(super) lock_delay: Option<Duration>,
-    pub(super) handover_timeout: Duration,
-}
-
-impl Group {
-    fn request(&self, session: &Session, lock: &LockName, capacity: u32) -> AcquireBuilder {
-        let request = session.lock(lock.clone()).capacity(capacity);
-        if let Some(delay) = self.lock_delay { request.lock_delay(delay) } else { request }
-    }
-
-    /// Returns the share of the member with this token, or `None` if the cluster has no such member or doesn't respond.
-    async fn read_share(self: Arc<Self>, token: u64, after: Duration) -> Result<Option<usize>, AcquireError> {
-        sleep(after).await;
-        match self.client.get_lock(&self.members).await {
-            Ok(members) => self.share_of(&members, token),
-            Err(CallError::Refused { name, message }) => Err(AcquireError::Refused { name, message }),
-            Err(CallError::ClientClosed) => Err(AcquireError::ClientClosed),
-            Err(CallError::Unavailable { .. } | CallError::SessionLost(_)) => Ok(None),
-        }
-    }
-
-    /// Each member has its count as metadata, and that of the oldest one is right. The others ignore a member with a wrong
-    /// count, so it costs them no shard.
-    fn share_of(&self, members: &v1::Lock, token: u64) -> Result<Option<usize>, AcquireError> {
-        let holders = members.slots.iter().filter_map(|slot| slot.held.as_ref()?.holders.first());
-        let mut counts: Vec<(u64, u32)> =
-            holders.map(|holder| (holder.token, holder.metadata.parse().unwrap_or(self.count))).collect();
-        counts.sort_unstable();
-        if let Some(&(_, count)) = counts.first().filter(|(_, count)| *count != self.count) {
-            let message = format!("the group has {count} shards, but this member expects {}", self.count);
-            let lock = RequestedLocks(vec![self.shards.clone()]);
-            return Err(AcquireError::CapacityMismatch { lock, capacity: count.into(), message });
-        }
-        counts.retain(|(_, count)| *count == self.count);
-        let rank = counts.iter().position(|(member, _)| *member == token);
-        Ok(rank.map(|rank| share(self.count as usize, counts.len(), rank)))
-    }
-}
-
-/// Returns the number of shards of a member. The oldest member has rank 0. A join raises no share, and a departure lowers none.
-fn share(count: usize, members: usize, rank: usize) -> usize {
-    count / members + usize::from(rank < count % members)
+/// Why a member gives up all its shards, although the cluster hasn't refused it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Departure {
+    /// It has lost its seat, or the program has dropped it.
+    Unseated,
+    /// It gets no work done, and another member does.
+    Failing,
 }
 
 /// A shard that the program has.
 struct Owned {
     held: Arc<HeldPart>,
+    _guard: Arc<LockGuard>,
     /// The channel closes when the program drops the shard.
     is_leaving: watch::Sender<bool>,
     leaving_since: Option<Instant>,
+    granted: Instant,
+    outcome: SharedOutcome,
 }
 
 /// A member with one session.
@@ -92,7 +54,9 @@ pub(super) struct Member {
     session: Session,
     /// The slot in `GROUP/members`. It is `None` once the member leaves.
     seat: Option<LockGuard>,
-    share: usize,
+    observer: Option<Observer>,
+    target: Target,
+    failures: Failures,
     /// The oldest comes first.
     owned: Vec<Owned>,
     dropped: Arc<Notify>,
@@ -113,59 +77,101 @@ impl Member {
             }
             false => error,
         })?;
-        let share = match group.clone().read_share(seat.token().get(), Duration::ZERO).await {
-            Ok(share) => share.unwrap_or(0),
+        let mut observer = Observer::new(group.clone(), session.clone(), seat.token().get());
+        let target = match observer.look(0, None).await {
+            Ok(view) => view.map(|view| view.target).unwrap_or_default(),
             Err(error) => {
                 // The program may exit on the error. A failure here only means that the seat expires.
                 let _ = timeout(CLOSE_MAX, session.close()).await;
                 return Err(error);
             }
         };
-        let (owned, dropped, requests, wanted) = Default::default();
-        let paused_until = Instant::now();
-        Ok(Self { group, session, seat: Some(seat), share, owned, dropped, requests, wanted, paused_until })
+        Ok(Self {
+            group,
+            session,
+            seat: Some(seat),
+            observer: Some(observer),
+            target,
+            failures: Failures::default(),
+            owned: Vec::new(),
+            dropped: Arc::default(),
+            requests: JoinSet::new(),
+            wanted: Vec::new(),
+            paused_until: Instant::now(),
+        })
     }
 
     /// Sends the shards of this member to the program, until it drops the receiver or the cluster refuses the member.
     pub(super) async fn run(mut self, sender: Sender) {
         let group = self.group.clone();
-        let mut result = self.keep_share(&sender).await;
+        let mut rests = Rests::default();
         loop {
+            let result = self.keep_share(&sender).await;
             if let Err(error) = &result {
                 // The channel has room, unless the program has stopped reading it.
                 let _ = sender.try_send(Err(error.clone()));
             }
             self.hand_over_all(&sender, result.is_ok()).await;
-            if result.is_err() || sender.is_closed() {
+            let Ok(departure) = result else { return };
+            if sender.is_closed() {
                 return;
             }
-            tracing::warn!(lock = %group.members, "this process is no longer a member, so it joins again");
+            let returning = async {
+                match departure {
+                    Departure::Unseated => {
+                        tracing::warn!(lock = %group.members, "this process is no longer a member, so it joins again");
+                    }
+                    Departure::Failing => group.rest(rests.begin(Instant::now())).await,
+                }
+                join_again(&group).await
+            };
             self = tokio::select! {
-                joined = join_again(&group) => match joined {
+                joined = returning => match joined {
                     Ok(member) => member,
                     Err(error) => return drop(sender.try_send(Err(error))),
                 },
                 () = sender.closed() => return,
             };
-            result = self.keep_share(&sender).await;
         }
     }
 
     /// Returns when the member has lost its seat or must leave.
-    async fn keep_share(&mut self, sender: &Sender) -> Result<(), AcquireError> {
-        let Some(seat) = &self.seat else { return Ok(()) };
-        let (token, mut lost) = (seat.token().get(), Box::pin(seat.suspended()));
-        let mut reading = Box::pin(self.group.clone().read_share(token, INTERVAL));
+    async fn keep_share(&mut self, sender: &Sender) -> Result<Departure, AcquireError> {
+        let (Some(seat), Some(mut observer)) = (&self.seat, self.observer.take()) else {
+            return Ok(Departure::Unseated);
+        };
+        let mut lost = Box::pin(seat.suspended());
+        loop {
+            if let Err(departure) = self.balance_until(sleep(INTERVAL), &mut lost, sender).await? {
+                return Ok(departure);
+            }
+            let looking = observer.look(self.owned.len(), self.failures.take_suspicion());
+            match self.balance_until(looking, &mut lost, sender).await? {
+                Err(departure) => return Ok(departure),
+                Ok(view) => match view? {
+                    Some(view) if view.has_better_member => return Ok(Departure::Failing),
+                    Some(view) => self.target = view.target,
+                    None => {}
+                },
+            }
+        }
+    }
+
+    /// Accepts and releases shards until `task` has its result, or until the member must leave.
+    async fn balance_until<T>(
+        &mut self,
+        task: impl Future<Output = T>,
+        lost: &mut (impl Future + Unpin),
+        sender: &Sender,
+    ) -> Result<Result<T, Departure>, AcquireError> {
+        let mut task = std::pin::pin!(task);
         loop {
             self.balance();
             tokio::select! {
                 biased;
-                () = sender.closed() => return Ok(()),
-                _ = &mut lost => return Ok(()),
-                share = &mut reading => {
-                    self.share = share?.unwrap_or(self.share);
-                    reading.set(self.group.clone().read_share(token, INTERVAL));
-                }
+                () = sender.closed() => return Ok(Err(Departure::Unseated)),
+                _ = &mut *lost => return Ok(Err(Departure::Unseated)),
+                result = &mut task => return Ok(Ok(result)),
                 // A request that `balance` has aborted has no result.
                 Some(ended) = self.requests.join_next_with_id() => if let Ok((id, granted)) = ended {
                     self.wanted.retain(|request| request.id() != id);
@@ -177,17 +183,37 @@ impl Member {
         }
     }
 
+    /// Forgets the shards that the program has dropped, and pauses after work that has ended by itself.
+    fn note_ended_work(&mut self, now: Instant) {
+        let is_waiting = !self.wanted.is_empty();
+        let is_over = |shard: &mut Owned| {
+            let has_failed = !matches!(shard.outcome.get(), Some(Outcome::Stopped | Outcome::Succeeded));
+            let stays = has_failed
+                && is_waiting
+                && shard.leaving_since.is_none()
+                && now < shard.granted + FAILED_HOLD;
+            shard.is_leaving.is_closed() && !stays
+        };
+        let ended: Vec<Owned> = self.owned.extract_if(.., is_over).collect();
+        let oldest_running = self.owned.first().map(|shard| shard.held.token.get());
+        for shard in ended {
+            // A member that still waits for shards hasn't had its chance yet.
+            let outcome = shard.outcome.get().copied().filter(|_| !is_waiting).unwrap_or(Outcome::Stopped);
+            let pause =
+                self.failures.note(shard.held.token.get(), outcome, now - shard.granted, oldest_running);
+            if shard.leaving_since.is_none() {
+                self.paused_until = self.paused_until.max(now + pause);
+            }
+        }
+    }
+
     /// Asks for the surplus shards back, and requests the missing ones.
     fn balance(&mut self) {
         let now = Instant::now();
-        for ended in self.owned.extract_if(.., |shard| shard.is_leaving.is_closed()) {
-            if ended.leaving_since.is_none() {
-                self.paused_until = now + INTERVAL;
-            }
-        }
+        self.note_ended_work(now);
         let mut kept = 0;
         for shard in &mut self.owned {
-            if shard.leaving_since.is_none() && kept < self.share && shard.held.remaining().is_some() {
+            if shard.leaving_since.is_none() && kept < self.target.kept && shard.held.remaining().is_some() {
                 kept += 1;
                 continue;
             }
@@ -196,7 +222,7 @@ impl Member {
                 abandon(&self.session, &shard.held);
             }
         }
-        let missing = self.share - kept;
+        let missing = self.target.wanted.saturating_sub(kept);
         self.wanted.drain(missing.min(self.wanted.len())..).for_each(|surplus| surplus.abort());
         while self.wanted.len() < missing && now >= self.paused_until {
             let request = self.group.request(&self.session, &self.group.shards, self.group.count);
@@ -211,18 +237,28 @@ impl Member {
     ) -> Result<(), AcquireError> {
         let kept = self.owned.iter().filter(|shard| shard.leaving_since.is_none()).count();
         match granted {
-            Ok(guard) if kept < self.share => {
+            Ok(guard) if kept < self.target.wanted => {
                 let (is_leaving, receiver) = watch::channel(false);
-                self.owned.push(Owned { held: guard.held.clone(), is_leaving, leaving_since: None });
+                let outcome = SharedOutcome::default();
+                self.failures.note_grant(guard.token().get());
+                let guard = Arc::new(guard);
+                self.owned.push(Owned {
+                    _guard: guard.clone(),
+                    held: guard.held.clone(),
+                    is_leaving,
+                    leaving_since: None,
+                    granted: Instant::now(),
+                    outcome: outcome.clone(),
+                });
+                let shard = Shard { guard, is_leaving: receiver, outcome, dropped: self.dropped.clone() };
                 // If the program has stopped reading, this drops the shard, which releases it.
-                let _ =
-                    sender.try_send(Ok(Shard { guard, is_leaving: receiver, dropped: self.dropped.clone() }));
+                let _ = sender.try_send(Ok(shard));
             }
             Ok(_surplus) => {}
             Err(error) if is_final(&error) => return Err(error),
             Err(error) => {
                 tracing::warn!(%error, "could not acquire a shard");
-                self.paused_until = Instant::now() + INTERVAL;
+                self.paused_until = self.paused_until.max(Instant::now() + INTERVAL);
             }
         }
         Ok(())
@@ -232,7 +268,9 @@ impl Member {
     /// has a lease.
     async fn hand_over_all(&mut self, sender: &Sender, may_return: bool) {
         // The others can begin to wait for the shards.
-        (self.seat, self.share, self.requests) = (None, 0, JoinSet::new());
+        self.seat = None;
+        self.target = Target::default();
+        self.requests = JoinSet::new();
         loop {
             self.balance();
             let gives_up = self.session.remaining().is_none() && (!may_return || sender.is_closed());
@@ -278,33 +316,4 @@ fn is_final(error: &AcquireError) -> bool {
             | AcquireError::Refused { .. }
             | AcquireError::ClientClosed
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    #[test]
-    fn shares_are_those_of_the_other_clients() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/vectors.json");
-        let vectors: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
-        for case in vectors["shares"]["cases"].as_array().unwrap() {
-            let (count, members) =
-                (case["count"].as_u64().unwrap(), case["shares"].as_array().unwrap().len());
-            let shares: Vec<usize> = (0..members).map(|rank| share(count as usize, members, rank)).collect();
-            assert_eq!(json!(shares), case["shares"]);
-        }
-    }
-
-    #[test]
-    fn a_join_raises_no_share_and_a_departure_lowers_none() {
-        for (count, members) in (1..70).flat_map(|count| (1..70).map(move |members| (count, members))) {
-            for rank in 0..members {
-                assert!(share(count, members + 1, rank) <= share(count, members, rank));
-                assert!(share(count, members + 1, rank + 1) <= share(count, members, rank));
-            }
-        }
-    }
 }

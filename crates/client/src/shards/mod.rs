@@ -3,10 +3,13 @@
 //! The shards are the slots of the semaphore `GROUP/shards`. Each member also holds one slot of `GROUP/members`, and computes its
 //! own share from its rank there. `member.rs` does this in a background task. This file has the types that a program uses.
 
+mod failures;
+mod group;
 mod member;
+mod roster;
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use palisade_core::ids::LockName;
@@ -14,12 +17,17 @@ use palisade_core::limits::CAPACITY_MAX;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 
-use self::member::{Group, Member};
+use self::failures::Outcome;
+use self::group::Group;
+use self::member::Member;
 use crate::client::Client;
 use crate::error::AcquireError;
 use crate::guard::LockGuard;
 
 const HANDOVER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// Tells the task of the member how the work of a shard has ended.
+type SharedOutcome = Arc<OnceLock<Outcome>>;
 
 impl Client {
     /// Prepares to join a group whose members share `count` shards. All members must give the same count.
@@ -122,12 +130,14 @@ impl Shards {
 }
 
 /// One shard of this member: a [`LockGuard`] whose slot is the number of the shard. Dropping it hands the shard over, so finish
-/// its work first.
+/// its work first. If a member keeps dropping its shards within 10 s, and others keep theirs, it leaves the group for a while.
 #[derive(Debug)]
 #[must_use = "a dropped shard is handed over"]
 pub struct Shard {
-    guard: LockGuard,
+    /// The member shares it, so that it can delay the release after a failure.
+    guard: Arc<LockGuard>,
     is_leaving: watch::Receiver<bool>,
+    outcome: SharedOutcome,
     /// Wakes the member's task.
     dropped: Arc<Notify>,
 }
@@ -151,6 +161,28 @@ impl Shard {
     pub fn guard(&self) -> &LockGuard {
         &self.guard
     }
+
+    /// Releases the shard after work that has succeeded. This and the next two are public only for `palisade shards`.
+    #[doc(hidden)]
+    pub fn succeed(self) {
+        self.end(Outcome::Succeeded);
+    }
+
+    #[doc(hidden)]
+    pub fn fail(self) {
+        self.end(Outcome::Failed);
+    }
+
+    /// Releases the shard after work that has never made progress.
+    #[doc(hidden)]
+    pub fn fail_without_progress(self) {
+        self.end(Outcome::Hung);
+    }
+
+    /// Only the first outcome counts.
+    fn end(&self, outcome: Outcome) {
+        self.outcome.get_or_init(|| if self.is_leaving() { Outcome::Stopped } else { outcome });
+    }
 }
 
 impl Deref for Shard {
@@ -163,6 +195,7 @@ impl Deref for Shard {
 
 impl Drop for Shard {
     fn drop(&mut self) {
+        self.end(if std::thread::panicking() { Outcome::Failed } else { Outcome::Returned });
         self.dropped.notify_one();
     }
 }

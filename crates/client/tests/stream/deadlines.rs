@@ -1,4 +1,4 @@
-//! Tests the progress timeout, a deadline that a holder sets for itself (`docs/spec.md`, section 4). The holder must report
+//! Tests the progress timeout, a deadline that a holder sets for itself (`docs/internals/spec.md`, section 4). The holder must report
 //! progress within this time, or it loses the lock. The client sends the first report itself, right after the grant.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests that each request takes effect once (`docs/spec.md`, section 6). The client repeats a request with the same request
+//! Tests that each request takes effect once (`docs/internals/spec.md`, section 6). The client repeats a request with the same request
 //! number, by which the cluster recognizes it. If a caller gives up, the client cancels the request, so that nothing stays
 //! locked.
 //!

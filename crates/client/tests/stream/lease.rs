@@ -1,4 +1,4 @@
-//! Tests the local lease: the time for which the client relies on its session (`docs/spec.md`, section 9). It counts from the
+//! Tests the local lease: the time for which the client relies on its session (`docs/internals/spec.md`, section 9). It counts from the
 //! moment when the client sent the last request that renewed the session, because the cluster's lease can't have begun earlier.
 
 use std::time::Duration;

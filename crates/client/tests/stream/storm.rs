@@ -1,5 +1,5 @@
 //! A stress test: many tasks compete for a few locks over one stream that breaks, loses responses and changes leaders at
-//! random. The fake node (`Leader`) uses the real lock table, which recognizes repeated requests (`docs/spec.md`, section 6).
+//! random. The fake node (`Leader`) uses the real lock table, which recognizes repeated requests (`docs/internals/spec.md`, section 6).
 //!
 //! The test checks that each lock has one holder at a time, that its tokens increase, and that nothing stays held or queued at
 //! the end.

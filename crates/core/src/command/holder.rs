@@ -1,6 +1,6 @@
 //! Commands that lock holders send.
 //!
-//! Clients repeat requests, and copies can arrive late. So each command must be safe to apply twice (docs/spec.md,
+//! Clients repeat requests, and copies can arrive late. So each command must be safe to apply twice (docs/internals/spec.md,
 //! section 6). An acquire request has a request number, under which the session remembers its result. The other
 //! commands name their acquisition and, except for `Cancel`, a token, so they can't affect a later hold. Commands that
 //! replace a value also have a revision, which must increase, so an old copy can't overwrite a newer value.

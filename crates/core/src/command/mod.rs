@@ -6,7 +6,7 @@
 //!
 //! The encoding identifies enum variants by their position, so new variants go to the end of their enum.
 //! `LockTable::apply` reads neither a clock nor node settings. The node that proposes a command fills in all limits,
-//! defaults and times (docs/spec.md, section 3).
+//! defaults and times (docs/internals/spec.md, section 3).
 
 mod access;
 mod admin;
@@ -149,7 +149,7 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(3);
+    pub const CURRENT: Self = Self(4);
     /// No cluster may have this version. The release 6f68d71 used its number for another format.
     pub const UNUSED: Self = Self(2);
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
@@ -157,6 +157,8 @@ impl ClusterVersion {
     pub const KEEPS_CHECKPOINTS: Self = Self(3);
     /// From this version on, all nodes know [`Command::ReopenSession`].
     pub const REOPENS_SESSIONS: Self = Self(3);
+    /// From this version on, the table remembers the runs of jobs (`runs.rs`).
+    pub const REMEMBERS_RUNS: Self = Self(4);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

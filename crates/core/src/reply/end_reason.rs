@@ -30,7 +30,7 @@ pub enum EndReason {
 }
 
 impl EndReason {
-    /// Returns whether a lock-delay follows if a hold ended in this way (docs/spec.md, section 5).
+    /// Returns whether a lock-delay follows if a hold ended in this way (docs/internals/spec.md, section 5).
     pub fn starts_lock_delay(self) -> bool {
         match self {
             Self::Expired | Self::ByAdmin | Self::Broken | Self::Overdue => true,

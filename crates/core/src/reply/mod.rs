@@ -167,7 +167,7 @@ pub struct Applied {
     /// All changes, in order. The server uses them for waiters, watches, timers and metrics.
     pub events: Vec<crate::event::Event>,
     /// The session whose lease this command renews. `None` if the command belongs to no live session
-    /// (docs/spec.md, section 3).
+    /// (docs/internals/spec.md, section 3).
     pub renewed: Option<SessionId>,
 }
 

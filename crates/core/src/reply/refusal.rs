@@ -137,7 +137,7 @@ impl Deadlock {
 impl Refusal {
     /// Returns whether the refusal says that the session isn't live, or that the caller isn't authenticated as its
     /// owner. Such a command renews no lease. With any other refusal, the command still renews the lease of its
-    /// session (docs/spec.md, section 3).
+    /// session (docs/internals/spec.md, section 3).
     pub fn is_for_session(&self) -> bool {
         match self {
             Self::SessionUnknown

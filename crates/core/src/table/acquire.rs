@@ -23,7 +23,7 @@ pub(super) struct AcquireInput<'a> {
 impl LockTable {
     /// Handles an acquire request: grants the locks, queues the request, or refuses it.
     ///
-    /// A repeated request gets the same result again (docs/spec.md, section 6). A request can name several
+    /// A repeated request gets the same result again (docs/internals/spec.md, section 6). A request can name several
     /// locks, and several slots of a semaphore. It waits in the queues of all its locks, which are ordered by
     /// the log index of the requests. It holds nothing until it gets everything.
     pub(super) fn acquire(&mut self, ctx: &mut ApplyContext, request: &Acquire) -> Reply {

@@ -13,7 +13,7 @@ impl LockTable {
     /// Takes a slot away from all holders that have this token. They keep their other locks.
     ///
     /// A holder may not learn of the break, and keep working until its lease ends. So the default lock-delay is its TTL
-    /// plus its normal lock-delay (docs/spec.md, section 4). The delay can still end early if all resources confirm
+    /// plus its normal lock-delay (docs/internals/spec.md, section 4). The delay can still end early if all resources confirm
     /// that they reject the old token.
     pub(super) fn break_lock(&mut self, ctx: &mut ApplyContext, request: &BreakLock) -> Reply {
         let BreakLock { lock, slot, token, lock_delay, by } = request;

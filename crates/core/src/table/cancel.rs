@@ -7,7 +7,7 @@ use crate::session::{AcquisitionState, OutcomeKind, RequestOutcome};
 
 impl LockTable {
     /// Ends an acquisition in any state, so that nothing is granted to a client that no longer wants it
-    /// (docs/spec.md, section 4).
+    /// (docs/internals/spec.md, section 4).
     pub(super) fn cancel(&mut self, ctx: &mut ApplyContext, id: AcquisitionId) -> Reply {
         let Some(session) = self.sessions.get(&id.session) else {
             return Reply::Refused(self.session_error(id.session));

@@ -9,7 +9,7 @@ use crate::lock::{ActiveDelay, SlotState};
 use crate::reply::{BadArgument, Refusal, Reply};
 
 impl LockTable {
-    /// Records that a resource rejects all tokens below a floor (early fencing, docs/spec.md, section 5).
+    /// Records that a resource rejects all tokens below a floor (early fencing, docs/internals/spec.md, section 5).
     ///
     /// The holder or an admin has named the resources that the lock protects. When all of them have
     /// confirmed, the previous holder can't cause any damage, and the lock-delay ends early.

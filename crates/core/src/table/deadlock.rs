@@ -1,4 +1,4 @@
-//! Finds deadlocks: tasks that wait for each other's locks (docs/spec.md, section 4).
+//! Finds deadlocks: tasks that wait for each other's locks (docs/internals/spec.md, section 4).
 //!
 //! A task is identified by its session and its name. So if two processes both have a task `main`, these are
 //! different tasks. Deadlocks that involve other systems, or one task with two sessions, aren't found.

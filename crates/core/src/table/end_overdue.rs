@@ -8,7 +8,7 @@ use crate::session::AcquisitionState;
 
 impl LockTable {
     /// Ends a hold whose holder missed a deadline that it had set itself. A lock-delay follows, and the session
-    /// continues (docs/spec.md, section 4).
+    /// continues (docs/internals/spec.md, section 4).
     ///
     /// Does nothing if another leader has taken over since the command was proposed, or if the hold has already ended.
     /// For a missed progress timeout, it also does nothing if a progress report has arrived since the leader checked.

@@ -11,7 +11,7 @@ impl LockTable {
     /// Ends a session on behalf of an admin, with a lock-delay for each of its slots.
     ///
     /// The client may keep working until its lease ends. So the default delay is the TTL plus the normal
-    /// lock-delay (docs/spec.md, section 4).
+    /// lock-delay (docs/internals/spec.md, section 4).
     pub(super) fn end_session_by_admin(
         &mut self,
         ctx: &mut ApplyContext,

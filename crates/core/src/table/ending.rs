@@ -31,6 +31,13 @@ struct Owner {
     ttl: Millis,
 }
 
+/// The details of an acquisition that the history needs.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    at: WallTime,
+    metadata: &'a [u8],
+}
+
 impl LockTable {
     /// Ends a session, including all its holds and waits.
     ///
@@ -67,7 +74,7 @@ impl LockTable {
         if let Some((content, requested_at, part)) = session.acquisitions.remove_compact(id.number) {
             self.usages.subtract(&owner.principal, slot_usage(&part.lock, &[]));
             session.remember_end(&mut self.usages, id.number, content, std::slice::from_ref(&part), ended);
-            return self.end_hold(ctx, id, &part, requested_at, &owner, ended);
+            return self.end_hold(ctx, id, &part, Request { at: requested_at, metadata: &[] }, &owner, ended);
         }
         let Some(acquisition) = session.acquisitions.remove(id.number) else { return };
         self.usages.subtract(&owner.principal, acquisition.usage());
@@ -94,9 +101,10 @@ impl LockTable {
             return self.end_acquisition(ctx, id, ended);
         }
         held.retain(|part| !ends(part));
-        let requested_at = acquisition.arrived_at;
+        let metadata = acquisition.options.metadata.clone();
+        let request = Request { at: acquisition.arrived_at, metadata: metadata.as_bytes() };
         for part in parts {
-            self.end_hold(ctx, id, part, requested_at, &owner, ended);
+            self.end_hold(ctx, id, part, request, &owner, ended);
         }
     }
 
@@ -112,8 +120,10 @@ impl LockTable {
         match &acquisition.state {
             AcquisitionState::Waiting => self.leave_queues(ctx, id, acquisition, ended, None),
             AcquisitionState::Holding { held, .. } => {
+                let request =
+                    Request { at: acquisition.arrived_at, metadata: acquisition.options.metadata.as_bytes() };
                 for part in held {
-                    self.end_hold(ctx, id, part, acquisition.arrived_at, owner, ended);
+                    self.end_hold(ctx, id, part, request, owner, ended);
                 }
             }
         }
@@ -125,7 +135,7 @@ impl LockTable {
         ctx: &mut ApplyContext,
         id: AcquisitionId,
         part: &HeldPart,
-        requested_at: WallTime,
+        request: Request<'_>,
         owner: &Owner,
         ended: EndReason,
     ) {
@@ -145,7 +155,7 @@ impl LockTable {
             acquisition: id,
             client: owner.client.clone(),
             token: tenure.token,
-            requested_at,
+            requested_at: request.at,
             grant: holder.grant,
             granted_at: holder.granted_at,
             ended,
@@ -207,6 +217,7 @@ impl LockTable {
                 }
             }
         }
+        self.remember_run(&hold, part, request.metadata);
         self.history.remember(hold);
         let predecessor = Predecessor {
             slot: part.slot,

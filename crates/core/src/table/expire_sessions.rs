@@ -13,7 +13,7 @@ impl LockTable {
     ///
     /// All sessions end before any lock is granted. Otherwise a lock could go from one expired session to a second one
     /// that this entry also ends, and then to a third session. Both grants would have the same token, because the token
-    /// follows from the index of the entry (docs/spec.md, section 2).
+    /// follows from the index of the entry (docs/internals/spec.md, section 2).
     pub(super) fn expire_sessions(&mut self, ctx: &mut ApplyContext, expire: &ExpireSessions) -> Reply {
         if !self.is_current_epoch(expire.epoch) {
             return Reply::Done;

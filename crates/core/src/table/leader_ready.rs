@@ -7,7 +7,7 @@ use crate::reply::Reply;
 
 impl LockTable {
     /// Starts the lease epoch of a new leader. Expiries and timeouts that earlier leaders measured have no effect from
-    /// now on (docs/spec.md, section 3).
+    /// now on (docs/internals/spec.md, section 3).
     ///
     /// A repeated command from the same term and process (`nonce` identifies the process) changes nothing, so a leader
     /// can retry it. A late copy from an older term changes nothing either.

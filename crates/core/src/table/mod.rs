@@ -39,6 +39,7 @@ mod remembered;
 mod report_progress;
 mod restore;
 mod retire_key;
+mod runs;
 mod set_capacity;
 mod set_checkpoint;
 mod set_delay_rule;
@@ -83,6 +84,7 @@ use crate::limits::Limits;
 use crate::lock::{DelayRule, Lock};
 use crate::reply::{Applied, EntryMeta, Refusal, Reply};
 use crate::reports::Reports;
+use crate::runs::Runs;
 use crate::session::Session;
 use crate::token::TokenBase;
 use crate::usage::Usages;
@@ -91,6 +93,7 @@ pub use crate::aliases::table::*;
 
 /// The complete replicated state of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct LockTable {
     header: Header,
     sessions: Sharded<SessionId, Session>,
@@ -113,10 +116,13 @@ pub struct LockTable {
     changes: Arc<Changes>,
     /// Statistics of the writes that resources have accepted and rejected.
     reports: Arc<Reports>,
+    /// Only some versions store this field (`runs.rs`).
+    #[serde(skip)]
+    runs: Arc<Runs>,
 }
 
 /// A count of minutes: the leader writes a `Tick` command once a minute. A new leader uses the count to find out how
-/// much of a lease with a TTL above 1 min has passed (docs/spec.md, section 3).
+/// much of a lease with a TTL above 1 min has passed (docs/internals/spec.md, section 3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticks {
     pub count: u64,
@@ -239,6 +245,7 @@ impl LockTable {
             ticks: Ticks::default(),
             changes: Arc::default(),
             reports: Arc::default(),
+            runs: Arc::default(),
         }
     }
 
@@ -255,7 +262,7 @@ impl LockTable {
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         let mut ctx = ApplyContext::new(at, &self.header.limits);
         let reply = self.run(&mut ctx, envelope);
-        // Grant locks only after the entry has ended everything that it ends (docs/spec.md, section 2).
+        // Grant locks only after the entry has ended everything that it ends (docs/internals/spec.md, section 2).
         self.grant_waiters(&mut ctx);
         // A command of a session renews its lease even if it is refused, unless the session itself was the reason.
         let renewed = match &reply {

@@ -10,7 +10,7 @@ use crate::reply::{BadArgument, EndReason, Refusal, Reply};
 impl LockTable {
     /// Records keepalives of sessions with a TTL above 1 min. Other keepalives don't go through the log.
     ///
-    /// The leader answers these keepalives only after this entry is applied. The record has two purposes (docs/spec.md,
+    /// The leader answers these keepalives only after this entry is applied. The record has two purposes (docs/internals/spec.md,
     /// section 3):
     ///
     /// - It changes the session's `last_command`. A command that expires a session contains the `last_command` that the

@@ -13,7 +13,7 @@ impl LockTable {
     /// Releases locks that the acquisition holds under this token.
     ///
     /// A repeated release returns the first result. A release by a stale holder has no effect. If it names a
-    /// lock, the error says which client holds that lock now (docs/spec.md, section 4).
+    /// lock, the error says which client holds that lock now (docs/internals/spec.md, section 4).
     pub(super) fn release(&mut self, ctx: &mut ApplyContext, release: &Release) -> Reply {
         let id = release.acquisition;
         let Some(session) = self.sessions.get(&id.session) else {

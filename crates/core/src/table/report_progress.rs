@@ -8,7 +8,7 @@ use crate::reply::{Refusal, Reply};
 use crate::session::AcquisitionState;
 
 impl LockTable {
-    /// Accepts a progress report, which postpones the holder's progress timeout (docs/spec.md, section 4).
+    /// Accepts a progress report, which postpones the holder's progress timeout (docs/internals/spec.md, section 4).
     ///
     /// The first report also starts the maximum hold time. Reports are numbered, and a report has no effect unless its
     /// number is higher than that of the last one. So a repeated or delayed report can't postpone the timeout.

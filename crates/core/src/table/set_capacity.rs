@@ -9,7 +9,7 @@ use crate::reply::{BadArgument, EndReason, Refusal, Reply};
 use crate::session::OutcomeKind;
 
 impl LockTable {
-    /// Sets the capacity of a lock that is in use (docs/spec.md, section 4). The capacity applies as long as
+    /// Sets the capacity of a lock that is in use (docs/internals/spec.md, section 4). The capacity applies as long as
     /// the lock is held, waited for, or in lock-delay.
     ///
     /// Slots beyond a smaller capacity aren't granted again once their holds and delays have ended.

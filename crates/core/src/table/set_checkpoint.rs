@@ -8,7 +8,7 @@ use crate::reply::{Refusal, Reply};
 use crate::session::{AcquisitionState, HeldPart};
 
 impl LockTable {
-    /// Replaces the checkpoint that the next holder of a slot gets. An empty one deletes it (docs/spec.md,
+    /// Replaces the checkpoint that the next holder of a slot gets. An empty one deletes it (docs/internals/spec.md,
     /// section 4).
     pub(super) fn set_checkpoint(&mut self, set: &SetCheckpoint) -> Reply {
         let slot = Some((&set.lock, set.slot));

@@ -12,7 +12,7 @@ use crate::reply::{BadArgument, LimitName, Refusal, Reply};
 
 impl LockTable {
     /// Sets the allowed lock-delays for all locks with a prefix, and the resources that check their tokens
-    /// (docs/spec.md, section 5).
+    /// (docs/internals/spec.md, section 5).
     ///
     /// A command without a rule removes the rule of the prefix. Existing waiters and holders aren't affected. `changed`
     /// becomes the version of the rule, so that a restore can tell whether a backup has a newer one (`backup.rs`).

@@ -13,7 +13,7 @@ impl LockTable {
     ///
     /// A lower limit ends no session and no hold, but new requests are refused until the usage is below it. Ended
     /// sessions, ended holds and last holders that exceed the new limits are forgotten immediately, starting with the
-    /// oldest. Checkpoints stay, except in cluster version 1.
+    /// oldest. Checkpoints stay, except below cluster version 3.
     pub(super) fn set_limits(&mut self, set: &SetLimits, changed: Change) -> Reply {
         if !are_valid(&set.limits) {
             return Reply::Refused(Refusal::BadArgument(BadArgument::Limits));

@@ -9,7 +9,7 @@ use crate::session::AcquisitionState;
 use crate::usage::Usage;
 
 impl LockTable {
-    /// Replaces the metadata of a holder, which others can read (docs/spec.md, section 4).
+    /// Replaces the metadata of a holder, which others can read (docs/internals/spec.md, section 4).
     pub(super) fn set_metadata(&mut self, ctx: &mut ApplyContext, set: &SetMetadata) -> Reply {
         let id = set.acquisition;
         if let Err(refusal) = self.check_token(&TokenClaim { acquisition: id, token: set.token, slot: None })

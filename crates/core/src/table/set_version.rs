@@ -6,7 +6,7 @@ use crate::event::{ClusterEvent, Event};
 use crate::reply::{Refusal, Reply};
 
 impl LockTable {
-    /// Raises the cluster version for all entries from here on (docs/spec.md, section 11).
+    /// Raises the cluster version for all entries from here on (docs/internals/spec.md, section 11).
     ///
     /// It can't be lowered, because an earlier version couldn't read what a later one wrote.
     ///

@@ -4,7 +4,7 @@
 //! Beyond its limit, `SlotMemories` forgets the least recently changed slots without a checkpoint. Checkpoints have their own
 //! limits, at which new ones are refused.
 //!
-//! In cluster version 1, all slots share one limit, and the oldest one is forgotten even if it has a checkpoint.
+//! Below cluster version 3, all slots share one limit, and the oldest one is forgotten even if it has a checkpoint.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) struct SlotMemories {
 pub(super) struct SlotMemoryLimits {
     pub(super) slots_max: u32,
     pub(super) checkpoint_bytes_max: u64,
-    /// False in cluster version 1.
+    /// False below cluster version 3.
     pub(super) keeps_checkpoints: bool,
 }
 

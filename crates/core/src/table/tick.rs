@@ -13,7 +13,7 @@ use crate::reply::Reply;
 impl LockTable {
     /// Counts one minute of the leader's time.
     ///
-    /// Each tick names the previous one, so a repeated command doesn't count twice (docs/spec.md, section 3).
+    /// Each tick names the previous one, so a repeated command doesn't count twice (docs/internals/spec.md, section 3).
     pub(super) fn tick(&mut self, ctx: &mut ApplyContext, tick: &Tick) -> Reply {
         if !self.is_current_epoch(tick.epoch) || tick.previous != self.ticks.last {
             return Reply::Done;

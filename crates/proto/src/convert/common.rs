@@ -14,6 +14,7 @@ use palisade_core::ids::{
 use palisade_core::mode::Mode;
 use palisade_core::payload::Payload;
 use palisade_core::reply::{EndReason, Grant, GrantedPart, HolderView, PreviousHolder};
+use palisade_core::runs::Label;
 use palisade_core::token::Token;
 
 use super::BadArgument;
@@ -120,6 +121,11 @@ const BYTES_PREFIX: &str = "data:application/x-palisade-bytes;base64,";
 /// Converts metadata or a checkpoint to text.
 pub fn text(payload: &Payload) -> String {
     bytes_to_text(payload.as_bytes())
+}
+
+/// Converts metadata to the text that its holder has published, without the label of a job.
+pub(crate) fn metadata(payload: &Payload) -> String {
+    bytes_to_text(Label::split(payload.as_bytes()).0)
 }
 
 pub fn text_from(text: &str) -> Result<Payload, BadArgument> {

@@ -177,7 +177,7 @@ fn waiter_view(view: &WaiterView, base: TokenBase) -> v1::Waiter {
 
 fn hold_view(view: &HoldView, base: TokenBase) -> v1::Holder {
     v1::Holder {
-        metadata: common::text(&view.options.metadata),
+        metadata: common::metadata(&view.options.metadata),
         hold_max_ms: common::millis(view.options.hold_max),
         progress_timeout_ms: common::millis(view.options.progress_timeout),
         progress_index: view.reports.last.map_or(0, |last| base.at(last)),

@@ -154,7 +154,7 @@ pub fn event(event: &LockEvent) -> v1::LockEvent {
         LockEventKind::Granted { who: holder, slot, token, mode, capacity, metadata } => {
             wire.capacity = *capacity;
             who = Some(holder);
-            wire.metadata = common::text(metadata);
+            wire.metadata = common::metadata(metadata);
             (wire.slot, wire.token, wire.mode) = (slot.0, token.get(), common::mode(*mode).into());
             Kind::Granted
         }
@@ -165,7 +165,7 @@ pub fn event(event: &LockEvent) -> v1::LockEvent {
         }
         LockEventKind::Metadata { who: holder, metadata } => {
             who = Some(holder);
-            wire.metadata = common::text(metadata);
+            wire.metadata = common::metadata(metadata);
             Kind::MetadataSet
         }
         LockEventKind::Broken { slot, token, by } => {

@@ -4,7 +4,7 @@
 //! disk. Some of them take a callback, `done`. When `done` is called with `Ok`, that operation and all earlier ones are
 //! durable.
 //!
-//! After the first write error, an engine fails all further writes (docs/spec.md, section 11). It never retries,
+//! After the first write error, an engine fails all further writes (docs/internals/spec.md, section 11). It never retries,
 //! because the operating system may discard the data of a failed fsync. A second fsync would then succeed, although the
 //! data is lost. A full disk is no such error: the engine waits for room (`room`).
 //!

@@ -1,4 +1,4 @@
-//! Checks that calls between nodes reach the right node of the right cluster (docs/spec.md, section 11).
+//! Checks that calls between nodes reach the right node of the right cluster (docs/internals/spec.md, section 11).
 //!
 //! The gRPC metadata of each call names the caller, its cluster and the intended receiver. `Credentials::stamp` adds
 //! this metadata, and `Credentials::admit` checks it on the receiver. This detects wrong addresses, mixed clusters and

@@ -9,7 +9,7 @@
 //! them as long as they get messages from the leader.
 //!
 //! If this node is wrong about the leader, the worst result is a needless change of leader. Safety doesn't depend on
-//! the leader lease (docs/spec.md, section 3).
+//! the leader lease (docs/internals/spec.md, section 3).
 
 use std::cmp::Reverse;
 use std::io::ErrorKind;

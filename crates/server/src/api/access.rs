@@ -40,7 +40,8 @@ pub(crate) enum Locks<'a> {
     NewSession,
     /// All locks that a session holds or waits for.
     OfSession(u64),
-    /// The locks for which a resource reports writes.
+    /// The locks for which a resource reports writes. The right to acquire a lock is enough for its rejected writes, because a
+    /// holder with a fence in its own process reports them itself.
     Reported(&'a v1::ReportRejectionsRequest),
     /// The locks of those check items that name a lock and a token instead of a signed sequencer. A sequencer can't be guessed,
     /// so checking one needs no right. But anybody could guess plain values, to learn who holds a lock.
@@ -99,11 +100,13 @@ impl Locks<'_> {
             Self::Filtered(text) => denied_every_lock_in(text),
             Self::Prefix(text) => rights.for_all(verb, text).is_none().then(|| prefix(text)),
             Self::Parts(parts) => parts.iter().find_map(|part| denied_lock(&part.lock)),
-            // Even a report that names no lock changes the metrics, so the caller needs the right for at least one lock.
             Self::Reported(report) => {
                 let stale = report.stale.iter().map(|stale| stale.lock.as_str());
+                let foreign = stale.filter(|lock| rights.for_lock(Verb::Acquire, lock).is_none());
                 let accepted = report.accepted.iter().map(|accepted| accepted.lock.as_str());
-                stale.chain(accepted).find_map(denied_lock).or_else(|| denied_every_lock_in(""))
+                // Even a report that names no lock changes the metrics, so the caller needs the right for at least one lock.
+                let denied_unnamed = || report.stale.is_empty().then(|| denied_every_lock_in("")).flatten();
+                foreign.chain(accepted).find_map(denied_lock).or_else(denied_unnamed)
             }
             Self::Unsigned(items) => {
                 items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| denied_lock(&item.lock))

@@ -19,7 +19,7 @@ pub(super) const WAIT_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct CallResponse<T> {
     pub(super) result: T,
-    /// True if the call renewed the lease. The new lease starts when the caller sent the call (`docs/spec.md`, section 3).
+    /// True if the call renewed the lease. The new lease starts when the caller sent the call (`docs/internals/spec.md`, section 3).
     pub(super) renewed: bool,
 }
 

@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
+use palisade_core::ids::WallTime;
 use palisade_proto::convert::error_code;
 use palisade_proto::{json as proto_json, v1};
 use serde::Serialize;
@@ -233,7 +234,8 @@ async fn readyz(State(api): State<Api>) -> Response {
 async fn show_metrics(State(api): State<Api>) -> Response {
     api.count_problems().await;
     let (streams, watches) = (api.router.stream_count(), api.coordinator.watches.stream_count());
-    let text = api.coordinator.metrics.render(&api.coordinator.replica, streams, watches);
+    let now = WallTime(api.coordinator.host.clock.wall_micros());
+    let text = api.coordinator.metrics.render(&api.coordinator.replica, now, streams, watches);
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
 }
 

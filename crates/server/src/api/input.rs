@@ -83,11 +83,15 @@ impl Input<'_> {
 
 /// Also accepts a byte order mark, UTF-16, `null` for a missing field, and `5000.0` for `5000`. This is slower.
 fn read_tolerantly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let text = decode_text(bytes.to_vec()).map_err(|why| format!("could not read the body: {why}"))?;
-    let mut value: Value =
-        serde_json::from_str(&text).map_err(|why| format!("the body is not JSON: {why}"))?;
+    let mut value = parse_json(bytes)?;
     simplify(&mut value);
     with_field_names(value)
+}
+
+/// Parses JSON in UTF-8 or UTF-16, and keeps each `null`.
+pub(super) fn parse_json(bytes: &[u8]) -> Result<Value, String> {
+    let text = decode_text(bytes.to_vec()).map_err(|why| format!("could not read the body: {why}"))?;
+    serde_json::from_str(&text).map_err(|why| format!("the body is not JSON: {why}"))
 }
 
 fn simplify(value: &mut Value) {

@@ -132,6 +132,10 @@ operations! {
             access: To(Observe, Filtered(&m.prefix)), load: Always, limit: Calls, stalled: Refused, large_read: true,
             run: call.list_incidents(m),
         }
+        list_runs: ListRuns(call, m: ListRunsRequest) -> ListRunsResponse {
+            access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_runs(m),
+        }
         // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
         check_at_leader: Check(call, m: CheckRequest) => CheckResponse {
             access: To(Observe, Unsigned(&m.items)), load: Always, limit: Calls, stalled: Refused, large_read: false,

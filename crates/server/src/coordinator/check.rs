@@ -1,4 +1,4 @@
-//! Implements `check`, with which a resource asks whether a sequencer or a token is still current (`docs/spec.md`, section 7).
+//! Implements `check`, with which a resource asks whether a sequencer or a token is still current (`docs/internals/spec.md`, section 7).
 //!
 //! A hold that has ended stays ended, so any node that has applied the end can report it. Results such as "current" and
 //! "unknown key" could be outdated on a follower. They need the leader, which first confirms its leadership.

@@ -1,4 +1,4 @@
-//! Signs token floors for resources. The floor of a slot is the lowest token that can still be valid (`docs/spec.md`, section
+//! Signs token floors for resources. The floor of a slot is the lowest token that can still be valid (`docs/internals/spec.md`, section
 //! 8).
 //!
 //! Any node can do this without the leader. A floor never falls, so a node that lags behind signs one that is too low at worst.

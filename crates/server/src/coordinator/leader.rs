@@ -88,7 +88,7 @@ impl Coordinator {
     ///
     /// A node that has just lost the leadership can still serve for a moment, while it already applies entries of the next
     /// leader. It must not tell its clients about grants in these entries. The next leader skips the lock-delay for a grant
-    /// that it has sent to nobody, which is only safe if no other node has sent it (`docs/spec.md`, section 5).
+    /// that it has sent to nobody, which is only safe if no other node has sent it (`docs/internals/spec.md`, section 5).
     pub(crate) fn leads(&self, table: &LockTable) -> bool {
         let epoch = table.header().lease.map(|lease| lease.epoch);
         self.serving().is_some_and(|serving| Some(serving.epoch) == epoch)

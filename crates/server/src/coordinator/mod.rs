@@ -26,6 +26,7 @@ mod reads;
 mod rejections;
 mod renew;
 mod requests;
+mod runs;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -228,7 +228,7 @@ impl Call<'_> {
     }
 
     /// Proposes a command, and delays the session's expiry until the command has a result, for at most 10 s. Responds with an
-    /// error instead if the expiry has already been proposed (`docs/spec.md`, section 3).
+    /// error instead if the expiry has already been proposed (`docs/internals/spec.md`, section 3).
     fn propose_for_session(
         &self,
         command: Result<Command, BadArgument>,

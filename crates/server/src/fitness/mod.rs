@@ -1,4 +1,4 @@
-//! Notices that this node is unfit to lead, and gives the leadership to another node (docs/spec.md, section 3).
+//! Notices that this node is unfit to lead, and gives the leadership to another node (docs/internals/spec.md, section 3).
 //!
 //! `stall` and `pauses` only measure. They name a reason, and `hand_over` decides whether the leadership moves, and to which node.
 

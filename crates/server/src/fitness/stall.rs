@@ -1,4 +1,4 @@
-//! Notices that the log makes no progress although heartbeats pass (docs/spec.md, section 3).
+//! Notices that the log makes no progress although heartbeats pass (docs/internals/spec.md, section 3).
 //!
 //! Heartbeats are small and need no disk. So they can pass while entries don't, for example with a wrong MTU or a hung disk. This
 //! module looks at the entries instead. A leader that commits none is *stalled*, and a follower that doesn't get them is *behind*.

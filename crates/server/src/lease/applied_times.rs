@@ -1,7 +1,7 @@
 //! Remembers when this node applied each log entry, so that a new leader continues the timers of its predecessor.
 //!
 //! A node applies an entry only after the entry was committed. So a timer that started with an entry has run for at least the
-//! time that has passed since this node applied it, by this node's own clock (`docs/spec.md`, section 3).
+//! time that has passed since this node applied it, by this node's own clock (`docs/internals/spec.md`, section 3).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -262,7 +262,7 @@ impl LeaseClock {
     }
 
     /// Extends all leases after this node was paused for `gap`, because it could not receive keepalives meanwhile. A lease ends
-    /// at most one TTL from now, and gains at most one TTL between two renewals (`docs/spec.md`, section 3). Returns the longest
+    /// at most one TTL from now, and gains at most one TTL between two renewals (`docs/internals/spec.md`, section 3). Returns the longest
     /// extension. Call it before `due`.
     pub(crate) fn paused(&mut self, now: Moment, gap: Duration) -> Duration {
         self.extend_reports(now, gap);

@@ -1,4 +1,4 @@
-//! Deadlines that holders set themselves (`docs/spec.md`, section 4): the maximum hold time (`hold_max`) and the progress
+//! Deadlines that holders set themselves (`docs/internals/spec.md`, section 4): the maximum hold time (`hold_max`) and the progress
 //! timeout.
 //!
 //! The client sends a first progress report as soon as it has the grant. `hold_max` starts when the leader receives this report.

@@ -1,4 +1,4 @@
-//! Measures time on the leader, and proposes the end of sessions, lock-delays, waits and overdue holds (`docs/spec.md`, section
+//! Measures time on the leader, and proposes the end of sessions, lock-delays, waits and overdue holds (`docs/internals/spec.md`, section
 //! 3).
 //!
 //! The lock table has no clock, so that all nodes compute the same state. Instead, the leader keeps timers in a [`LeaseClock`],

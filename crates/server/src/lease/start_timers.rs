@@ -14,12 +14,12 @@ use super::LeaseClock;
 use super::leader_minutes::MINUTE;
 use super::timers::{Deadline, Lease, PendingCount};
 
-/// Largest drift between two clocks: 1 % (`docs/spec.md`, section 3).
+/// Largest drift between two clocks: 1 % (`docs/internals/spec.md`, section 3).
 const DRIFT_PER_MILLE: u32 = 10;
 
 impl LeaseClock {
     /// Starts all timers when this node begins to lead. A timer may end late, but never early. So each one is shortened only by
-    /// time that has certainly passed (`docs/spec.md`, section 3):
+    /// time that has certainly passed (`docs/internals/spec.md`, section 3):
     ///
     /// - Lock-delays, waits with a timeout and maximum hold times (`hold_max`) count from the time at which this node applied the
     ///   entry that started them.

@@ -1,4 +1,4 @@
-//! Remembers grants that the client can't know of, so that they leave no lock-delay (`docs/spec.md`, section 5).
+//! Remembers grants that the client can't know of, so that they leave no lock-delay (`docs/internals/spec.md`, section 5).
 //!
 //! A client can die while it waits for a lock. Its session lives until the lease ends, so it can still be granted the lock. When
 //! the session then expires, a lock-delay would normally block the lock. But if the leader could not send the grant, and has

@@ -1,4 +1,4 @@
-//! Decides which side stops if nodes of two incarnations of a cluster meet (docs/spec.md, section 11).
+//! Decides which side stops if nodes of two incarnations of a cluster meet (docs/internals/spec.md, section 11).
 //!
 //! A later incarnation is either a recovery, and then the nodes of the earlier one must stop. Or it is the mistake of one node that
 //! has lost its data, and then the earlier one has the only good data.

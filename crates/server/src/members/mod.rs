@@ -1,4 +1,4 @@
-//! Creates the cluster, and adds, replaces and removes its nodes (`docs/spec.md`, section 11).
+//! Creates the cluster, and adds, replaces and removes its nodes (`docs/internals/spec.md`, section 11).
 //!
 //! - `join` runs on every node. It finds the leader and asks to become a member.
 //! - `bootstrap` creates the cluster if there is none yet.

@@ -1,15 +1,17 @@
-//! The metrics of a node. [`Metrics`] declares each one; `docs/reference/metrics.md` explains them to users.
+//! The metrics of a node. [`Metrics`] declares each one; the table in `docs/reference/metrics.md` is generated from them.
 //!
 //! Every node applies every log entry, but only the leader counts the entry's events, such as grants. So the sum over all nodes
 //! counts each event once. A restarted node applies old entries again, but it doesn't lead at that time, so it counts nothing
 //! twice.
 
+mod groups;
 mod labeled;
 mod observations;
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use palisade_core::ids::WallTime;
 use palisade_core::rejections::Reason;
 use palisade_proto::v1;
 use palisade_raft::{Replica, Role};
@@ -23,6 +25,7 @@ use prometheus_client::registry::{Metric, Registry};
 use crate::api::operations;
 use crate::health::Code;
 
+use self::groups::Groups;
 use self::labeled::{Counters, Labeled};
 use self::observations::{check_result, failure, hold_end};
 
@@ -40,6 +43,7 @@ macro_rules! metrics {
         #[derive(Debug)]
         pub struct Metrics {
             registry: Registry,
+            pub(crate) groups: Groups,
             $(pub(crate) $field: $type,)+
         }
 
@@ -52,7 +56,7 @@ macro_rules! metrics {
                 )+
                 let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
                 register(&mut registry, "palisade_build_info", "Version of the running build", build);
-                Self { registry, $($field,)+ }
+                Self { registry, groups: Groups::default(), $($field,)+ }
             }
         }
     };
@@ -82,21 +86,21 @@ metrics! {
         => holds_ended: Counters = Labeled::new("reason", hold_end::VALUES.iter().copied());
     "palisade_deadlocks_total", "Deadlocks prevented while this node led"
         => deadlocks: Counters = Labeled::new("detected_by", ["acquire", "waiter"]);
-    "palisade_deadlock_searches_aborted_total", "Deadlock searches that reached their limit while this node led"
+    "palisade_deadlock_searches_aborted_total", "Deadlock searches that reached deadlock_search_max while this node led"
         => deadlock_searches_aborted: Counter;
     "palisade_session_expirations_total", "Sessions that expired while this node led"
         => session_expirations: Counter;
     "palisade_session_expirations_with_locks_total", "Expired sessions whose client last reported working with locks"
         => session_expirations_with_locks: Counter;
-    "palisade_unknown_session_keys_total", "Requests with a key that belongs to no session"
+    "palisade_unknown_session_keys_total", "Requests with a key that belongs to no session; a high rate means guessing"
         => unknown_session_keys: Counter;
-    "palisade_holder_pause_seconds", "Longest pause of a holder's process between two keepalives"
+    "palisade_holder_pause_seconds", "Longest pause of a holder's process between two keepalives, from 10 ms on"
         => holder_pause: Histogram = pause_histogram();
     "palisade_holder_pause_ttl_ratio", "Longest pause between two keepalives, as a part of the session's TTL"
         => holder_pause_ratio: Histogram = ttl_ratio_histogram();
-    "palisade_holder_lease_remaining_ratio", "Local lease that a holder had left at a keepalive, as a part of the TTL"
+    "palisade_holder_lease_remaining_ratio", "Local lease that a holder had left at a keepalive, as a part of the TTL; about 0.6 is normal"
         => holder_lease_remaining_ratio: Histogram = ttl_ratio_histogram();
-    "palisade_holder_throttled_seconds_total", "Time for which CPU quotas kept holders from running"
+    "palisade_holder_throttled_seconds_total", "Time for which CPU quotas kept holders from running, counted once for each process"
         => holder_throttled: SecondsCounter;
     "palisade_holder_stolen_seconds_total", "CPU time that hypervisors took from the machines of holders"
         => holder_stolen: SecondsCounter;
@@ -108,14 +112,16 @@ metrics! {
         => waiters: Gauge;
     "palisade_slots_in_lock_delay", "Slots that nobody can acquire during their lock-delay"
         => slots_in_lock_delay: Gauge;
-    "palisade_checkpoint_bytes", "Size of all checkpoints saved for next holders"
+    "palisade_shards_without_owner", "Shards of all groups that no member holds"
+        => shards_without_owner: Gauge;
+    "palisade_checkpoint_bytes", "Size of all checkpoints; at checkpoint_bytes_max, new ones are refused"
         => checkpoint_bytes: Gauge;
-    "palisade_checkpoints", "Number of checkpoints saved for next holders"
+    "palisade_checkpoints", "Number of checkpoints; at slot_memories_max, new ones are refused"
         => checkpoints: Gauge;
     "palisade_leadership_check_seconds", "Time in which a majority confirmed to the leader that it still leads"
         // 0.5 ms to 8 s
         => leadership_check: Histogram = Histogram::new(exponential_buckets(0.000_5, 2.0, 15));
-    "palisade_leader_pause_seconds", "Pauses of this process"
+    "palisade_leader_pause_seconds", "Pauses of this process, from 100 ms on; a slow fsync isn't a pause"
         => leader_pause: Histogram = pause_histogram();
     "palisade_lease_extension_seconds_total", "Time by which the leader extended leases after its own pauses"
         => lease_extension: SecondsCounter;
@@ -123,7 +129,7 @@ metrics! {
         => problems: Labeled<Gauge> = Labeled::new("code", Code::NAMES.iter().copied());
     "palisade_raft_term", "Raft term"
         => term: Gauge;
-    "palisade_raft_is_leader", "1 if this node leads, otherwise 0"
+    "palisade_raft_is_leader", "1 if this node leads, otherwise 0; the sum should be 1"
         => is_leader: Gauge;
     "palisade_raft_committed_index", "Index of the last log entry known to be committed"
         => committed: Gauge;
@@ -131,9 +137,9 @@ metrics! {
         => applied_index: Gauge;
     "palisade_proposals_pending_bytes", "Memory used by commands of this node that aren't committed yet"
         => pending_bytes: Gauge;
-    "palisade_raft_leader_changes_total", "Changes of the leader seen by this node"
+    "palisade_raft_leader_changes_total", "Changes of the leader seen by this node, without the first leader"
         => leader_changes: Counter;
-    "palisade_snapshots_installed_total", "Snapshots that this node received from a leader"
+    "palisade_snapshots_installed_total", "Snapshots received because the leader no longer had the missing log entries"
         => snapshots_installed: Counter;
     "palisade_log_restarts_total", "Restarts of the node within this process after the replicated log panicked"
         => log_restarts: Counter;
@@ -201,7 +207,13 @@ impl Metrics {
     }
 
     /// Updates the gauges and returns all metrics in the text format of OpenMetrics.
-    pub(crate) fn render(&self, replica: &Replica, streams: usize, watch_streams: usize) -> String {
+    pub(crate) fn render(
+        &self,
+        replica: &Replica,
+        now: WallTime,
+        streams: usize,
+        watch_streams: usize,
+    ) -> String {
         let (status, flush) = (replica.status(), replica.flush_times());
         self.pending_bytes.set(replica.pending_bytes() as u64);
         self.is_leader.set((status.role == Role::Leader).into());
@@ -219,6 +231,7 @@ impl Metrics {
             self.slots_held.set(counts.held);
             self.waiters.set(counts.waiting);
             self.slots_in_lock_delay.set(counts.delayed);
+            self.shards_without_owner.set(self.groups.shards_without_owner(table, now));
             self.checkpoint_bytes.set(table.checkpoint_bytes());
             self.checkpoints.set(table.checkpoints() as u64);
         });

@@ -1,4 +1,4 @@
-//! Signs sequencers and token floors as JWTs, so that a resource can verify them offline (`docs/spec.md`, sections 7, 8 and 13).
+//! Signs sequencers and token floors as JWTs, so that a resource can verify them offline (`docs/internals/spec.md`, sections 7, 8 and 13).
 //!
 //! All nodes derive the same signing key from the cluster key. The key is never in the log or in a snapshot.
 

@@ -1,4 +1,4 @@
-//! Watches: streams of lock events, in log order and without gaps (`docs/spec.md`, section 10).
+//! Watches: streams of lock events, in log order and without gaps (`docs/internals/spec.md`, section 10).
 //!
 //! The apply loop appends events to the *event log* ([`log`]), which keeps recent events in memory and is separate from Raft's
 //! log. Each watch has a *watcher*, which is its filter and a buffer. One task distributes new events to the watchers

@@ -62,7 +62,7 @@ pub(crate) trait StreamFormat: Send + 'static {
     fn snapshot_message(states: Vec<Self::State>, position: v1::LogPosition, last: bool) -> Self::Message;
 }
 
-/// Watches of locks: all events of a lock or prefix (`docs/spec.md`, section 10).
+/// Watches of locks: all events of a lock or prefix (`docs/internals/spec.md`, section 10).
 pub(crate) struct WatchFormat;
 
 impl StreamFormat for WatchFormat {
@@ -124,8 +124,8 @@ fn watch_message(message: watch_response::Event) -> v1::WatchResponse {
     v1::WatchResponse { event: Some(message) }
 }
 
-/// Watches of token floors (`docs/spec.md`, section 7). They also report lock-delays that wait for early fencing, so that a
-/// resource can confirm the floor and end the lock-delay (`docs/spec.md`, section 5).
+/// Watches of token floors (`docs/internals/spec.md`, section 7). They also report lock-delays that wait for early fencing, so that a
+/// resource can confirm the floor and end the lock-delay (`docs/internals/spec.md`, section 5).
 pub(crate) struct FloorFormat;
 
 impl StreamFormat for FloorFormat {

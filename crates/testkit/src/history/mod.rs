@@ -8,7 +8,7 @@
 //! 2. `replies` compares what each client was told with the timeline, between the start and the end of its call.
 //! 3. `safety` checks leases, lock-delays and writes.
 //!
-//! Comments such as "invariant 9" refer to the numbers in section 15 of docs/spec.md.
+//! Comments such as "invariant 9" refer to the numbers in section 15 of docs/internals/spec.md.
 
 mod call;
 mod files;

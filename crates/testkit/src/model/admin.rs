@@ -1,4 +1,4 @@
-//! Applies the commands of admins and resources (`docs/spec.md`, sections 4 and 5) to the reference implementation, a simple
+//! Applies the commands of admins and resources (`docs/internals/spec.md`, sections 4 and 5) to the reference implementation, a simple
 //! model with which the tests compare the real lock table.
 
 use palisade_core::command::{

@@ -1,4 +1,4 @@
-//! Deadlocks in the reference implementation (`docs/spec.md`, section 4). A set of tasks is *stuck* if each of them is blocked by
+//! Deadlocks in the reference implementation (`docs/internals/spec.md`, section 4). A set of tasks is *stuck* if each of them is blocked by
 //! a task of the set. A stuck task is in a deadlock if it also waits for itself, directly or through other tasks.
 
 use palisade_core::command::AcquirePart;

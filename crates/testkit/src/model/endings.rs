@@ -1,4 +1,4 @@
-//! Ends of holds, waits and sessions in the reference implementation, and the lock-delays that follow (`docs/spec.md`, sections 4
+//! Ends of holds, waits and sessions in the reference implementation, and the lock-delays that follow (`docs/internals/spec.md`, sections 4
 //! and 5).
 
 use std::collections::{BTreeMap, BTreeSet};

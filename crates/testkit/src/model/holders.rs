@@ -1,4 +1,4 @@
-//! Metadata, checkpoints and progress reports in the reference implementation (`docs/spec.md`, section 4).
+//! Metadata, checkpoints and progress reports in the reference implementation (`docs/internals/spec.md`, section 4).
 
 use palisade_core::command::{ReportProgress, SetCheckpoint, SetMetadata};
 use palisade_core::ids::{AcquisitionId, LockName, Slot};

@@ -1,4 +1,4 @@
-//! The *reference*, a second, simple implementation of the lock table in `docs/spec.md`. The code also calls it `model`.
+//! The *reference*, a second, simple implementation of the lock table in `docs/internals/spec.md`. The code also calls it `model`.
 //!
 //! It uses only lists and linear searches, so it is slow but easy to check against the specification. For most limits, it has
 //! its own numbers instead of the lock table's constants. So a test notices a wrong constant.

@@ -1,4 +1,4 @@
-//! Queues and grants in the reference implementation (`docs/spec.md`, section 4).
+//! Queues and grants in the reference implementation (`docs/internals/spec.md`, section 4).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The state of the *reference*, a simple implementation of `docs/spec.md` that the test compares with the real lock table.
+//! The state of the *reference*, a simple implementation of `docs/internals/spec.md` that the test compares with the real lock table.
 //!
 //! The reference keeps all sessions and requests, unless `forget.rs` is used. Each request keeps all slots that it ever held,
 //! and how each hold ended. The real table does forget, so look-ups such as `find_remembered` skip what it has dropped. Rights are

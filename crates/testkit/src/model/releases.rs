@@ -1,4 +1,4 @@
-//! Releases and cancellations in the reference implementation (`docs/spec.md`, sections 4 and 6).
+//! Releases and cancellations in the reference implementation (`docs/internals/spec.md`, sections 4 and 6).
 
 use palisade_core::command::Release;
 use palisade_core::ids::{AcquisitionId, LockName, LogIndex, RequestNumber, Slot};

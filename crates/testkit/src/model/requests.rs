@@ -1,4 +1,4 @@
-//! Acquire requests in the reference implementation (`docs/spec.md`, sections 4 and 6).
+//! Acquire requests in the reference implementation (`docs/internals/spec.md`, sections 4 and 6).
 
 use palisade_core::command::{Acquire, AcquirePart, LockDelay, Wait};
 use palisade_core::ids::{AcquisitionId, LockName, LockPrefix, LogIndex, Millis, RequestNumber, SessionId};

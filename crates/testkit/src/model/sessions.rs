@@ -1,4 +1,4 @@
-//! Sessions in the reference implementation (`docs/spec.md`, section 3).
+//! Sessions in the reference implementation (`docs/internals/spec.md`, section 3).
 //!
 //! A client opens a session with a random key, so that a repeated request finds the same session. The key is
 //! *retired* when the session gets a lock, or by `RetireKey`. After that, it can't open another session.

@@ -1,4 +1,4 @@
-//! Computes the expected answer of the lock table to the question "is this hold still current?" (`docs/spec.md`, section 7).
+//! Computes the expected answer of the lock table to the question "is this hold still current?" (`docs/internals/spec.md`, section 7).
 //!
 //! The hold is *claimed*: the caller describes it, but it may never have existed. The reference implementation remembers
 //! all holds. The lock table under test forgets some, and the functions below say when it may.

@@ -72,7 +72,7 @@ impl LastingSchedule {
                 self.begin(sim, nodes, Fault::LostDisk { node: 0 }, down);
                 self.next = Some(now + down);
             }
-            // An empty founder that hears from nobody can't know that its cluster exists (docs/spec.md, section 11).
+            // An empty founder that hears from nobody can't know that its cluster exists (docs/internals/spec.md, section 11).
             Some(_) if scenario.grows && !nodes.has_been_called(0) && self.injected == 1 => {}
             None => self.next = Some(now + Duration::from_secs(1)),
             Some(next) if now >= next => {

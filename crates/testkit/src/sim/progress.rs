@@ -26,7 +26,7 @@ const GRANT_WAIT: Duration = Duration::from_secs(10);
 const STATUS_WAIT: Duration = Duration::from_secs(10);
 /// `wait_ms` of the unary acquire.
 const ACQUIRE_WAIT: Duration = Duration::from_secs(1);
-/// The deadlines of an acquire with this wait and of other calls (docs/spec.md, section 6), plus a second for the network.
+/// The deadlines of an acquire with this wait and of other calls (docs/internals/spec.md, section 6), plus a second for the network.
 const ACQUIRE_DEADLINE: Duration = Duration::from_secs(7);
 const CALL_DEADLINE: Duration = Duration::from_secs(31);
 const POLL: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
 //! Checks each Raft configuration (the voters and learners) that a leader writes during a simulation against the rules
-//! for voters (`docs/spec.md`, section 11).
+//! for voters (`docs/internals/spec.md`, section 11).
 
 use std::collections::BTreeSet;
 

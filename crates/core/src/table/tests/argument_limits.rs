@@ -1,4 +1,4 @@
-//! Tests of the limits for acquire requests (docs/spec.md, section 12).
+//! Tests of the limits for acquire requests (docs/internals/spec.md, section 12).
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
 //! a lock.

@@ -1,4 +1,4 @@
-//! Tests of deadlock detection (docs/spec.md, section 4).
+//! Tests of deadlock detection (docs/internals/spec.md, section 4).
 //!
 //! `task("x")` names the task that makes a request. Only requests with a task name can be part of a deadlock.
 //! `semaphore(4, 3)` requests three slots of a lock with four.

@@ -1,4 +1,4 @@
-//! Tests of repeated, late and reused requests (docs/spec.md, section 6).
+//! Tests of repeated, late and reused requests (docs/internals/spec.md, section 6).
 //!
 //! A session remembers the result of each request number. With `first_incomplete(5)`, the client promises not to repeat
 //! requests below 5, so the session forgets their results.

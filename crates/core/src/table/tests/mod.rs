@@ -30,6 +30,7 @@ mod release;
 mod report_progress;
 mod restore;
 mod retire_key;
+mod runs;
 mod semaphores;
 mod set_capacity;
 mod set_checkpoint;

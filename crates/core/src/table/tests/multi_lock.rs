@@ -1,4 +1,4 @@
-//! Tests of requests for several locks (docs/spec.md, section 4). `and` adds a lock to a request.
+//! Tests of requests for several locks (docs/internals/spec.md, section 4). `and` adds a lock to a request.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
 //! a lock.

@@ -1,4 +1,4 @@
-//! Tests of commands that affect only some of the holders or slots (docs/spec.md, sections 3 to 5).
+//! Tests of commands that affect only some of the holders or slots (docs/internals/spec.md, sections 3 to 5).
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and
 //! a lock.

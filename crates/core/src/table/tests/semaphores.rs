@@ -1,4 +1,4 @@
-//! Tests of locks with more than one slot (docs/spec.md, section 4). `semaphore(4, 3)` requests three slots of a lock
+//! Tests of locks with more than one slot (docs/internals/spec.md, section 4). `semaphore(4, 3)` requests three slots of a lock
 //! with four.
 //!
 //! `test_table.rs` has the helpers. In calls like `request(a, 1, "l")`, the arguments are a session, a request number

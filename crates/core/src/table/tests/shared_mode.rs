@@ -1,4 +1,4 @@
-//! Tests of shared mode (docs/spec.md, sections 4 and 5). Shared holds that overlap form one *tenure*, and have the
+//! Tests of shared mode (docs/internals/spec.md, sections 4 and 5). Shared holds that overlap form one *tenure*, and have the
 //! same token.
 //!
 //! `test_table.rs` has the helpers. In calls like `hold(a, 1, "l")`, the arguments are a session, a request number and

@@ -1,4 +1,4 @@
-//! The errors that clients get (docs/spec.md, section 12).
+//! The errors that clients get (docs/internals/spec.md, section 12).
 //!
 //! [`ErrorName`] lists their names, `table.rs` has their codes and explanations, and `details.rs` converts
 //! them to gRPC statuses.
@@ -89,7 +89,7 @@ pub fn no_quorum(retry_after_ms: u64) -> v1::Error {
     }
 }
 
-/// Returns the error for a request that may have been committed, or may be committed later (docs/spec.md, section 6).
+/// Returns the error for a request that may have been committed, or may be committed later (docs/internals/spec.md, section 6).
 pub fn outcome_unknown() -> v1::Error {
     ErrorName::OutcomeUnknown.error(
         "it is unknown whether the request took effect; repeat it with the same number to get its result",

@@ -1,4 +1,4 @@
-//! The table of errors: name, gRPC code, HTTP status, exit code, meaning and advice (`docs/spec.md`, section 12).
+//! The table of errors: name, gRPC code, HTTP status, exit code, meaning and advice (`docs/internals/spec.md`, section 12).
 //!
 //! In the texts, words such as `ended`, `holder` and `limit` name fields of the error message `v1::Error`.
 
@@ -20,7 +20,7 @@ pub struct Row {
 }
 
 impl ErrorName {
-    /// Returns the row of an error. `docs/reference/errors.md` has the same rows.
+    /// Returns the row of an error. The table in `docs/reference/errors.md` is generated from these rows.
     pub const fn row(self) -> Row {
         match self {
             Self::SessionUnknown => Row {

@@ -1,4 +1,4 @@
-//! Implements `batch`, which acquires and releases many locks of one session (docs/reference/batches.md).
+//! Implements `batch`, which acquires and releases many locks of one session (docs/internals/batches.md).
 //!
 //! The call becomes one frame on an internal stream, so its requests share their way through the log. Each of them can be
 //! repeated. So if the leader changes or the session ends, the whole call fails, and the client sends it again or gives up.

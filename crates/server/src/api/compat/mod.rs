@@ -1,4 +1,4 @@
-//! Serves the HTTP routes and the metrics of the release 6f68d71 (docs/operate/upgrade.md).
+//! Serves the HTTP routes and the metrics of the release 6f68d71 (crates/migrate/README.md).
 //!
 //! Each route becomes one of today's operations, so credentials, rights and limits apply to it as well. The rest of the node only
 //! installs this module, with [`add_calls`] and [`adapt`]. `palisade_proto::compat` writes the responses.

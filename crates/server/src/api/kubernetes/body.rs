@@ -89,6 +89,10 @@ impl WantedLease {
         self.spec.as_ref().map_or("", Spec::holder_identity)
     }
 
+    pub(super) fn has_identity_field(&self) -> bool {
+        self.spec.as_ref().is_some_and(|spec| spec.holder_identity.is_some())
+    }
+
     pub(in crate::api) fn seconds(&self) -> i32 {
         self.spec.as_ref().map_or(0, Spec::lease_duration_seconds)
     }

@@ -59,6 +59,11 @@ fn check_name(what: &str, text: &str, max: usize) -> Result<(), Status> {
 pub(super) struct Notes {
     pub(super) key: String,
     pub(super) seconds: u32,
+    /// The process and the connection that have acquired the Lease, as far as they are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) process: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) connection: Option<u64>,
 }
 
 pub(super) enum State {
@@ -111,6 +116,13 @@ impl Lease {
         matches!(self.state, State::Held { .. }).then_some(self.version)
     }
 
+    pub(super) fn notes(&self) -> Option<&Notes> {
+        match &self.state {
+            State::Held { notes, .. } => notes.as_ref(),
+            State::InLockDelay { .. } | State::Free => None,
+        }
+    }
+
     pub(super) fn identity(&self) -> &str {
         match &self.state {
             State::Held { identity, .. } => identity,
@@ -127,14 +139,23 @@ impl Lease {
             State::InLockDelay { seconds } => (*seconds, self.now_us),
             State::Free => (1, self.since_us),
         };
-        let spec = json!({
-            "holderIdentity": self.identity(),
+        let mut spec = json!({
             "leaseDurationSeconds": seconds.clamp(1, i32::MAX as u32),
             "acquireTime": timestamp(self.since_us),
             "renewTime": timestamp(renewed_us),
             "leaseTransitions": 0,
         });
+        if !self.identity().is_empty() {
+            spec["holderIdentity"] = self.identity().into();
+        }
         json!({ "apiVersion": VERSION, "kind": "Lease", "metadata": self.metadata(), "spec": spec })
+    }
+
+    /// Like `to_json`, but a free Lease has an empty holder instead of none.
+    pub(super) fn to_json_with_holder(&self) -> Value {
+        let mut document = self.to_json();
+        document["spec"]["holderIdentity"] = self.identity().into();
+        document
     }
 
     fn metadata(&self) -> Value {

@@ -1,17 +1,20 @@
-//! Serves the Lease API of Kubernetes, so that its leader election can use locks (docs/reference/leases.md).
+//! Serves the Lease API of Kubernetes, so that its leader election can use locks (docs/internals/leases.md).
 //!
 //! The Lease `NAMESPACE/NAME` is the lock `kube/NAMESPACE/NAME`, and the node keeps no other state. This file routes a request.
-//! `lease.rs` shows a lock as a Lease, `write.rs` turns a write into a call, and `body.rs` reads the body of a write.
+//! `lease.rs` shows a lock as a Lease, `write.rs` turns a write into a call, and `body.rs` and `patch.rs` read the body of a
+//! write. `sender.rs` tells the holder's process from others.
 
 pub(super) mod body;
 mod lease;
+pub(super) mod patch;
+mod sender;
 mod status;
 mod write;
 
 use axum::Router as Routes;
 use axum::extract::{Extension, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use palisade_core::access::Caller;
@@ -21,8 +24,10 @@ use serde_json::{Value, json};
 pub(super) use self::status::Status;
 
 use self::lease::{GROUP, Lease, LeaseName, VERSION};
-use super::Api;
+use self::patch::{Patch, PatchType};
+use self::sender::Sender;
 use super::document::{JSON, document};
+use super::{Api, input};
 use crate::coordinator::Authenticated;
 use crate::error;
 
@@ -61,7 +66,8 @@ async fn route(api: &Api, caller: &Caller, request: Request) -> Result<Response,
         }
     };
     let page = read_query(&head)?;
-    let leases = Leases { api, caller, headers: &head.headers };
+    let sender = Sender::of(&head, &api.coordinator.config.name)?;
+    let leases = Leases { api, caller, headers: &head.headers, sender };
     match (&head.method, namespace, name) {
         (_, _, None) if is_read => leases.list(namespace, page).await,
         (_, Some(namespace), Some(name)) if is_read => leases.get(&LeaseName::new(namespace, name)?).await,
@@ -74,7 +80,11 @@ async fn route(api: &Api, caller: &Caller, request: Request) -> Result<Response,
                 leases.create(&target, &wanted).await
             }
         }
-        // A patch needn't name the holder or the version, so the node couldn't know whose lease it renews.
+        (&Method::PATCH, Some(namespace), Some(name)) => {
+            let patch_type = PatchType::of(input::media_type(&head.headers))?;
+            let patch = Patch::decode(patch_type, &input::read_body(api, &head.headers, body).await?)?;
+            leases.patch(&LeaseName::new(namespace, name)?, patch_type, &patch).await
+        }
         (method, ..) => Err(Status::unsupported(&format!("{method} at this path"))),
     }
 }
@@ -91,7 +101,7 @@ fn discovery(path: &[&str]) -> Option<Value> {
     });
     let leases = json!({
         "name": "leases", "singularName": "lease", "namespaced": true, "kind": "Lease",
-        "verbs": ["create", "get", "list", "update"],
+        "verbs": ["create", "get", "list", "patch", "update"],
     });
     Some(match path {
         ["api"] => json!({ "kind": "APIVersions", "versions": [], "serverAddressByClientCIDRs": [] }),
@@ -131,12 +141,22 @@ struct Leases<'a> {
     api: &'a Api,
     caller: &'a Caller,
     headers: &'a HeaderMap,
+    sender: Sender,
 }
 
 impl Leases<'_> {
     async fn get(&self, name: &LeaseName) -> Result<Response, Status> {
         let lease = self.read_own(name).await?.ok_or_else(|| Status::no_lease(name))?;
-        Ok(ok(&if self.wants_table() { lease::table(&[lease], &json!({})) } else { lease.to_json() }))
+        if self.wants_table() {
+            return Ok(ok(&lease::table(&[lease], &json!({}))));
+        }
+        // kube-leader-election fails without a holder. The official Java elector waits for a whole lease if it finds an empty one.
+        let document = if self.sender.is_kube_rs { lease.to_json_with_holder() } else { lease.to_json() };
+        let mut response = ok(&document);
+        if lease.notes().is_some_and(|notes| notes.process.is_some() && self.sender.has_acquired(notes)) {
+            response.headers_mut().insert("palisade-own", HeaderValue::from_static("true"));
+        }
+        Ok(response)
     }
 
     async fn list(&self, namespace: Option<&str>, page: v1::ListLocksRequest) -> Result<Response, Status> {
@@ -166,12 +186,8 @@ impl Leases<'_> {
     /// Like `read`, but fails if the request names the token of a hold that has ended. So a leader that was frozen can't take the
     /// Lease again without noticing the gap.
     async fn read_own(&self, name: &LeaseName) -> Result<Option<Lease>, Status> {
-        let token =
-            self.headers.get(write::TOKEN_HEADER).map(|value| value.to_str().ok()?.parse::<u64>().ok());
-        let token =
-            token.map(|token| token.ok_or_else(|| Status::bad_request("Palisade-Token must be a number")));
-        let (token, lease) = (token.transpose()?, self.read(name).await?);
-        match token {
+        let lease = self.read(name).await?;
+        match self.sender.token {
             Some(token) if lease.as_ref().and_then(Lease::token) != Some(token) => Err(Status::lost(name)),
             Some(_) | None => Ok(lease),
         }

@@ -58,7 +58,7 @@ impl Status {
     }
 
     pub(super) fn unsupported(what: &str) -> Self {
-        let message = format!("Palisade doesn't support {what}; use get, list, create or update");
+        let message = format!("Palisade doesn't support {what}; use get, list, create, update or patch");
         Self::new(StatusCode::METHOD_NOT_ALLOWED, message)
     }
 

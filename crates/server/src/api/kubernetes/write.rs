@@ -3,7 +3,7 @@
 //! The lock can change between the read and the call. That is safe, because each call only succeeds for a free lock, or for the
 //! session of the hold that was read.
 
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use palisade_core::ids::ClientName;
 use palisade_core::limits::{TTL_MAX, TTL_MIN};
@@ -14,16 +14,25 @@ use serde_json::json;
 
 use super::body::WantedLease;
 use super::lease::{Lease, LeaseName, Notes, State};
+use super::patch::{Patch, PatchType};
+use super::sender::TOKEN_HEADER;
 use super::{Leases, Status, ok};
 use crate::api::{Access, Locks, simple};
 
-pub(super) const TOKEN_HEADER: &str = "palisade-token";
+/// The duration with which client-go releases a Lease.
+const RELEASE_SECONDS: i32 = 1;
+const DEFERRED_RELEASE: &str =
+    "299 - \"this release may come from an earlier leader, so the Lease stays held until it expires\"";
 
 impl Leases<'_> {
     pub(super) async fn create(&self, name: &LeaseName, wanted: &WantedLease) -> Result<Response, Status> {
         if self.read_for_write(name).await?.is_some() {
             return Err(Status::exists(name));
         }
+        self.acquire_new(name, wanted).await
+    }
+
+    async fn acquire_new(&self, name: &LeaseName, wanted: &WantedLease) -> Result<Response, Status> {
         if wanted.identity().is_empty() {
             return Err(Status::invalid(
                 "a new Lease needs a holderIdentity, because a free lock isn't stored",
@@ -38,15 +47,77 @@ impl Leases<'_> {
 
     pub(super) async fn update(&self, name: &LeaseName, wanted: &WantedLease) -> Result<Response, Status> {
         let lease = self.read_for_write(name).await?.ok_or_else(|| Status::no_lease(name))?;
+        if self.may_be_stale_release(&lease, wanted).await? {
+            // After a conflict, client-go would repeat its release for several seconds, and only then stop its work.
+            let mut response = ok(&lease.to_json());
+            response.headers_mut().insert(header::WARNING, HeaderValue::from_static(DEFERRED_RELEASE));
+            return Ok(response);
+        }
+        self.write(&lease, wanted).await
+    }
+
+    pub(super) async fn patch(
+        &self,
+        name: &LeaseName,
+        patch_type: PatchType,
+        patch: &Patch,
+    ) -> Result<Response, Status> {
+        let lease = self.read_for_write(name).await?;
+        let current = match &lease {
+            Some(lease) => lease.to_json(),
+            None if patch_type == PatchType::Apply => json!({ "metadata": { "name": name.name } }),
+            None => return Err(Status::no_lease(name)),
+        };
+        let has_acquired =
+            lease.as_ref().and_then(Lease::notes).is_some_and(|it| self.sender.has_acquired(it));
+        let wanted =
+            patch.apply(&current, |holder| has_acquired || self.sender.manager.as_deref() == Some(holder))?;
+        wanted.name_in(&name.namespace, Some(&name.name))?;
+        match &lease {
+            Some(lease) => self.write(lease, &wanted).await,
+            None if wanted.version().is_empty() => self.acquire_new(name, &wanted).await,
+            None => Err(Status::no_lease(name)),
+        }
+    }
+
+    /// Returns whether a release could come from an earlier leader that doesn't know of its loss.
+    ///
+    /// Since version 0.34, client-go reads the current version for its release, and ignores the holder that it finds. So the
+    /// request of a woken leader equals that of its successor, and only the connection differs.
+    async fn may_be_stale_release(&self, lease: &Lease, wanted: &WantedLease) -> Result<bool, Status> {
+        let Some(notes) = lease.notes() else { return Ok(false) };
+        let is_release = wanted.identity().is_empty() && wanted.seconds() == RELEASE_SECONDS;
+        if !is_release || wanted.version() != lease.version.to_string() || self.sender.has_acquired(notes) {
+            return Ok(false);
+        }
+        if self.sender.is_other_process(notes) {
+            return Ok(true);
+        }
+        if self.sender.uses_connection_of(notes) {
+            return Ok(false);
+        }
+        let request = v1::GetHistoryRequest { lock: lease.name.lock(), ..v1::GetHistoryRequest::default() };
+        let history = self.api.call(self.caller, request).await?;
+        // Only a lost hold has a TTL in the history.
+        Ok(history.holds.iter().any(|hold| hold.ttl_ms > 0))
+    }
+
+    async fn write(&self, lease: &Lease, wanted: &WantedLease) -> Result<Response, Status> {
+        let name = &lease.name;
         if wanted.version() != lease.version.to_string() {
             return Err(Status::conflict("the Lease has another resourceVersion; read it again"));
         }
         match (&lease.state, wanted.identity()) {
-            (State::Free, "") => Ok(ok(&lease.to_json())),
+            (State::Free, "") => Ok(released(lease, wanted)),
             (State::Free, _) => self.acquire(name, wanted).await,
-            (State::Held { notes: Some(notes), .. }, "") => self.release(name, notes).await,
+            (State::Held { notes: Some(notes), identity }, _) if self.sender.is_other_process(notes) => {
+                Err(Status::conflict(format!("the Lease is held by another process, as {identity:?}")))
+            }
+            (State::Held { notes: Some(notes), .. }, "") => {
+                Ok(released(&self.release(name, notes).await?, wanted))
+            }
             (State::Held { notes: Some(notes), identity }, wanted_by) if identity == wanted_by => {
-                self.renew(&lease, notes, wanted).await
+                self.renew(lease, notes, wanted).await
             }
             (State::Held { .. } | State::InLockDelay { .. }, _) => {
                 Err(Status::conflict(format!("the Lease is held by {:?}", lease.identity())))
@@ -66,8 +137,12 @@ impl Leases<'_> {
         ClientName::new(&identity).map_err(|why| Status::invalid(format!("holderIdentity: {why}")))?;
         let mut random = [0; 16];
         self.api.coordinator.host.entropy.fill(&mut random);
-        let notes =
-            Notes { key: format!("{:032x}", u128::from_le_bytes(random)), seconds: seconds_of(wanted)? };
+        let notes = Notes {
+            key: format!("{:032x}", u128::from_le_bytes(random)),
+            seconds: seconds_of(wanted)?,
+            process: self.sender.process.clone(),
+            connection: self.sender.connection,
+        };
         let request = v1::LockRequest {
             key: notes.key.clone(),
             lock: name.lock(),
@@ -111,12 +186,17 @@ impl Leases<'_> {
         }
     }
 
-    async fn release(&self, name: &LeaseName, notes: &Notes) -> Result<Response, Status> {
+    async fn release(&self, name: &LeaseName, notes: &Notes) -> Result<Lease, Status> {
         self.sequencer(name, notes).await?;
         let unlocked = self.api.call(self.caller, v1::UnlockRequest { key: notes.key.clone() }).await;
         unlocked.map_err(|error| session_error(name, error))?;
-        Ok(ok(&self.read(name).await?.ok_or_else(|| Status::no_lease(name))?.to_json()))
+        self.read(name).await?.ok_or_else(|| Status::no_lease(name))
     }
+}
+
+/// Returns the response to a release. A writer that has sent an empty holder gets it back, as from Kubernetes.
+fn released(lease: &Lease, wanted: &WantedLease) -> Response {
+    ok(&if wanted.has_identity_field() { lease.to_json_with_holder() } else { lease.to_json() })
 }
 
 fn seconds_of(wanted: &WantedLease) -> Result<u32, Status> {

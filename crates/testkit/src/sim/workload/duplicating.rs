@@ -1,7 +1,7 @@
 //! A client that sends each request several times, as if the network delivered delayed copies.
 //!
 //! It acquires a lock and repeats the request while it holds the lock, which must return the same token. Then it
-//! releases the lock and repeats the acquire request again. This copy must never be granted (docs/spec.md, section 6).
+//! releases the lock and repeats the acquire request again. This copy must never be granted (docs/internals/spec.md, section 6).
 //! After a leader change or a lost connection, it continues with the same request numbers. It uses the protocol
 //! directly, and not the client library.
 

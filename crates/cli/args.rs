@@ -35,13 +35,13 @@ pub(crate) struct Globals {
         help_heading = "Global options"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Output format
+    /// Output format; many commands print the JSON of the HTTP API
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, help_heading = "Global options")]
     pub(crate) output: Format,
     /// Give up if no node responds within this time; waiting for a lock doesn't count
     #[arg(long, global = true, value_parser = duration, default_value = "10s", hide_short_help = true, help_heading = "Global options")]
     pub(crate) timeout: Duration,
-    /// When to use colors; auto respects NO_COLOR
+    /// When to use colors; auto means on a terminal, unless NO_COLOR is set
     #[arg(long, global = true, value_enum, default_value_t = Color::Auto, hide_short_help = true, help_heading = "Global options")]
     pub(crate) color: Color,
     /// Hide progress messages; results and errors are still printed

@@ -20,6 +20,8 @@ mod help;
 mod log_limit;
 mod logging;
 mod postgres;
+#[cfg(test)]
+mod references;
 mod stderr;
 mod svg;
 mod topics;
@@ -80,9 +82,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(
     name = "palisade",
     version,
-    max_term_width = 100,
+    max_term_width = help::WIDTH,
     arg_required_else_help = true,
-    after_help = "Topics: palisade help fencing, palisade help exit-codes, palisade help environment,\n        palisade help lost-quorum\n\nTry it: palisade dev, then in another terminal: palisade lock nightly ./report.sh"
+    after_help = "Topics: palisade help fencing | exit-codes | environment | lost-quorum"
 )]
 struct Cli {
     #[command(flatten)]
@@ -100,13 +102,13 @@ enum Command {
     Key(KeyCommand),
     /// Start a three-node test cluster in this process
     Dev(DevArgs),
-    /// Show how a frozen lock holder corrupts data, and how tokens prevent it
+    /// Show how a frozen holder corrupts data, and how tokens prevent it
     Demo(DemoArgs),
     /// Run a command while holding one or more locks
     Lock(LockArgs),
     /// Run a command as the elected leader, or show the current leader
     Elect(ElectArgs),
-    /// Share shards with other machines, and run a command for each of yours
+    /// Share shards among machines, and run a command for each shard
     Shards(ShardsArgs),
     /// Protect tables in PostgreSQL, or print the SQL or Lua of a store
     Fence(FenceArgs),
@@ -136,7 +138,7 @@ enum Command {
     /// Show the current settings and their sources
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Create, select and show contexts (files with connection settings)
+    /// Create, select and show contexts (connection settings)
     Context(ContextArgs),
     /// Generate man pages
     Man(ManArgs),
@@ -148,7 +150,7 @@ enum Command {
     Bench(BenchArgs),
     /// Test whether a service rejects stale and forged tokens
     Conform(ConformArgs),
-    /// Freeze a command past its lease and check that its late write is rejected
+    /// Freeze a command, and check that its late write is rejected
     Drill(DrillArgs),
     /// Manage principals, their access tokens and their rights
     Access(AccessArgs),
@@ -157,19 +159,19 @@ enum Command {
     Admin(AdminCommand),
     /// Save settings, principals, checkpoints and history to a file
     Backup(BackupArgs),
-    /// Restore settings, principals and checkpoints into a running cluster
+    /// Restore a backup into a running cluster
     Restore(RestoreArgs),
     /// What to do if most nodes have lost their disks
-    #[command(hide = true, help_template = "{about}", long_about = topics::LOST_QUORUM)]
+    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::LOST_QUORUM)]
     LostQuorum,
     /// What a fencing token is for
-    #[command(hide = true, help_template = "{about}", long_about = topics::FENCING)]
+    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::FENCING)]
     Fencing,
     /// Exit codes of every command
-    #[command(hide = true, help_template = "{about}", long_about = topics::EXIT_CODES)]
+    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::EXIT_CODES)]
     ExitCodes,
     /// Environment variables that the program reads and sets
-    #[command(hide = true, help_template = "{about}", long_about = topics::ENVIRONMENT)]
+    #[command(hide = true, term_width = 0, help_template = "{about}", long_about = topics::ENVIRONMENT)]
     Environment,
     /// Run a worker of the demo
     #[command(hide = true)]
@@ -251,7 +253,7 @@ fn main() -> ExitCode {
 
 /// Parses the command line. The syntax of `palisade lock` depends on whether it contains `--`.
 fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut program = compat::add_names(help::with_groups(Cli::command()));
+    let mut program = compat::add_names(help::for_terminal(Cli::command()));
     if !words.iter().any(|word| word == "--") {
         program = program.mut_subcommand("lock", commands::lock::without_separator);
     }
@@ -301,7 +303,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
                 commands::config::run(&cli.globals, command, compat::add_names(Cli::command()))
             }
             Command::Context(arguments) => commands::context::run(&cli.globals, arguments),
-            Command::Man(arguments) => commands::man::run(arguments, Cli::command()),
+            Command::Man(arguments) => commands::man::run(arguments, help::for_man_pages(Cli::command())),
             Command::Completions(arguments) => commands::completions::run(arguments, Cli::command()),
             Command::Backup(arguments) => commands::backup::run(&cli.globals, arguments).await,
             Command::Restore(arguments) => commands::restore::run(&cli.globals, arguments).await,

@@ -1,5 +1,6 @@
 //! Parses the values of options as people type them (docs/reference/input.md). All commands use these functions.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use palisade_core::rights::{Right, RightError};
@@ -44,6 +45,19 @@ pub(crate) fn count<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     fitting(number.ok_or_else(|| format!("{text:?} is not a whole number"))?)
 }
 
+/// Returns a parser like [`count`] that accepts only the numbers of a range.
+pub(crate) fn count_in<T: TryFrom<u64>>(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| {
+        let number: u64 = count(text)?;
+        if !range.contains(&number) {
+            return Err(format!("it must be between {} and {}", range.start(), range.end()));
+        }
+        fitting(number)
+    }
+}
+
 /// Parses a number of bytes such as 4096, 32MiB or 1.5 GB.
 pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
@@ -85,6 +99,9 @@ pub(crate) fn right(text: &str) -> Result<Right, RightError> {
     let (verb, pattern) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
     format!("{} {}", verb.to_lowercase(), pattern.trim()).parse()
 }
+
+#[cfg(test)]
+mod all_arguments;
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,8 @@
 //! It asks the kernel to kill it when `palisade lock` dies, and then replaces itself with the command. Only a process itself can
 //! set this parent-death signal, and the standard library has no safe way to run code between fork and exec.
 //!
-//! The setting survives exec, except for set-user-ID programs. Processes that the command starts don't inherit it.
+//! The setting survives exec, except for set-user-ID programs. Processes that the command starts don't inherit it, so usually a
+//! guard stands between the two (`guard.rs`). That is this command too, with `--guard`.
 
 use std::ffi::OsString;
 use std::io;
@@ -12,6 +13,7 @@ use std::process::Command;
 
 use clap::Args;
 
+use super::reports::{Report, Reporter};
 use crate::exit::Exit;
 
 #[derive(Debug, Args)]
@@ -19,24 +21,49 @@ pub(crate) struct ExecChildArgs {
     /// ID of the process that must be the parent
     #[arg(long)]
     pub(crate) parent: u32,
+    /// Descriptor of the pipe for reports about the command
+    #[arg(long)]
+    pub(crate) reports: Option<i32>,
+    /// Start the command as a child, and kill all its processes when the parent dies
+    #[arg(long, requires = "reports")]
+    pub(crate) guard: bool,
+    /// Move the guard into the process group of the command, where it notices Ctrl-C
+    #[arg(long, requires = "guard")]
+    pub(crate) join_group: bool,
     /// Command to run and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
 }
 
-/// Replaces this process with the command. Returns only if that fails.
+/// Replaces this process with the command. Returns only if that fails, or if this process is a guard.
 pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
     // The lock stays held until this process has ended, so a blocked stderr must not keep it alive.
     let report = |message: String| {
         crate::stderr::start_queue();
         say!("palisade: {message}");
     };
-    if let Err(error) = die_with_parent(arguments.parent) {
-        report(error.to_string());
-        return Exit::FAILED;
+    #[cfg(target_os = "linux")]
+    if let (true, Some(reports)) = (arguments.guard, arguments.reports) {
+        return super::guard::run(arguments, reports).unwrap_or_else(|error| {
+            report(format!("the guard of the command has failed: {error}"));
+            Exit::FAILED
+        });
     }
+    let prepared =
+        die_with_parent(arguments.parent).and_then(|()| arguments.reports.map(Reporter::take).transpose());
+    let reporter = match prepared {
+        Ok(reporter) => reporter,
+        Err(error) => {
+            report(error.to_string());
+            return Exit::FAILED;
+        }
+    };
     let Some((program, rest)) = arguments.command.split_first() else { return Exit::FAILED };
     let error = Command::new(program).args(rest).exec();
+    // The exit code can't say this, because a script also exits with 127 if it calls a missing program.
+    if let Some(reporter) = reporter {
+        reporter.send(&[Report::NotExecuted]);
+    }
     report(format!("could not run {}: {error}", program.display()));
     if error.kind() == io::ErrorKind::NotFound { Exit::NO_SUCH_COMMAND } else { Exit::NOT_RUNNABLE }
 }

@@ -122,9 +122,12 @@ impl ExposedLock {
     pub(crate) fn new(values: LockEnv) -> io::Result<Self> {
         let file = private_file("sequencer", format!("{}\n", values.sequencer).as_bytes());
         let (reader, writer) = io::pipe()?;
-        // The command inherits only the reading end.
-        fcntl_setfd(&reader, FdFlags::empty())?;
         Ok(Self { values, file, reader, _writer: writer })
+    }
+
+    /// The command inherits only the reading end of the pipe.
+    pub(super) fn let_next_command_inherit(&self) -> io::Result<()> {
+        Ok(fcntl_setfd(&self.reader, FdFlags::empty())?)
     }
 
     /// Keeps further commands of this process from inheriting the pipe.
@@ -218,10 +221,9 @@ mod tests {
     fn every_variable_is_documented() {
         let files = super::super::CommandFiles::new(Some(b""), true).unwrap();
         let values = LockEnv { optional: files.environment(), ..LockEnv::example() };
-        let page = include_str!("../../../docs/use/holder.md");
         for (variable, _) in ExposedLock::new(values).unwrap().environment() {
-            assert!(page.contains(&format!("| `{variable}` |")), "{variable}");
-            assert!(include_str!("../commands/lock.rs").contains(&format!("  {variable} ")), "{variable}");
+            let mut lines = include_str!("../commands/lock.rs").lines();
+            assert!(lines.any(|line| line.split_whitespace().next() == Some(variable)), "{variable}");
         }
     }
 

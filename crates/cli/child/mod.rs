@@ -5,35 +5,41 @@
 //! returns when all processes of the group have ended, so the lock isn't released while the command still works. With
 //! `--foreground`, the command has no group of its own, and only its first process is terminated.
 //!
-//! A process that left the group (`setsid`) or works on another machine isn't terminated. Only the resource can reject
-//! its writes, by their token.
+//! A guard process finds the processes that left the group (`setsid`), and kills everything if this process is killed. Work on
+//! another machine isn't terminated. Only the resource can reject its writes, by their token.
 
 mod command_files;
 mod exec;
 mod group;
+#[cfg(target_os = "linux")]
+mod guard;
+mod launch;
 mod lock_env;
 mod private_file;
+mod processes;
+mod reports;
 mod signals;
 mod terminal;
 
 use std::ffi::OsString;
 use std::future::Future;
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal};
-use tokio::signal::unix::{SignalKind, signal};
+use rustix::process::Signal;
 
-use self::group::{Group, LeaderState, StopReason};
+use self::group::{LeaderState, StopReason};
 use crate::exit::Exit;
 
 pub(crate) use self::command_files::CommandFiles;
 pub(crate) use self::exec::{ExecChildArgs, die_of_sigint, exec};
-pub(crate) use self::group::all_stopped;
+pub(crate) use self::group::Group;
+pub(crate) use self::launch::{Launch, own_path};
 pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, cluster_variables, inherited_locks};
+pub(crate) use self::processes::all_stopped;
 pub(crate) use self::signals::{Signals, asks_to_end, stop_self};
 pub(crate) use self::terminal::Terminal;
 
@@ -65,9 +71,16 @@ pub(crate) struct Ended {
     pub(crate) survivors: usize,
     /// Somebody asked this process or the command to end, for example with Ctrl-C.
     pub(crate) interrupted: bool,
+    /// The program is missing, or can't be executed.
+    pub(crate) has_failed_to_execute: bool,
 }
 
 impl Ended {
+    /// Returns an end that leaves no processes, and that nobody has asked for.
+    pub(crate) fn with(exit: Exit) -> Self {
+        Self { exit, survivors: 0, interrupted: false, has_failed_to_execute: false }
+    }
+
     /// Returns whether all processes have ended while the lock was held.
     pub(crate) fn is_within_hold(&self) -> bool {
         self.survivors == 0 && self.exit != Exit::LOST
@@ -95,7 +108,7 @@ pub(crate) struct Hold<Lost, IsHeld, Stop> {
 
 /// Waits until the command has ended, or the lock is lost. Then it ends all processes of the command.
 pub(crate) async fn watch(
-    mut child: Child,
+    mut group: Group,
     program: &Program<'_>,
     exposed: ExposedLock,
     signals: &mut Signals,
@@ -103,8 +116,6 @@ pub(crate) async fn watch(
     hold: Hold<impl Future<Output = String>, impl Fn() -> bool, impl Future<Output = ()>>,
 ) -> io::Result<Ended> {
     let Hold { lost, is_held: held, stop } = hold;
-    let mut child_changed = signal(SignalKind::child())?;
-    let mut group = Group::new(pid(&child)?, program.process_group);
     let (mut lost, mut stop) = (pin!(lost), pin!(stop));
     let mut kill = pin!(tokio::time::sleep(Duration::ZERO));
     let (mut interrupted, mut is_stopping) = (false, false);
@@ -113,9 +124,13 @@ pub(crate) async fn watch(
     }
 
     let reason = loop {
-        // Check before each wait, because the command may have ended before `child_changed` existed.
+        // Check before each wait, because the command may have ended already.
         match group.leader_state()? {
-            LeaderState::Ended => break (!held()).then(|| "its lease had ended".to_owned()),
+            LeaderState::Ended => {
+                let reason = (!held()).then(|| "its lease had ended".to_owned());
+                interrupted |= group.was_interrupted() || signals.has_pending_ending().await;
+                break reason;
+            }
             LeaderState::Running => {}
             LeaderState::Stopped(reason) => {
                 handle_stopped_command(program, &group, terminal.as_mut(), reason);
@@ -142,10 +157,10 @@ pub(crate) async fn watch(
                 kill.set(tokio::time::sleep(program.kill_after));
             }
             () = &mut kill, if is_stopping => {
-                group.send(Signal::KILL);
+                group.kill();
                 break (!held()).then(|| "its lease had ended".to_owned());
             }
-            _ = child_changed.recv() => {}
+            () = group.changed() => {}
         }
     };
     // Remove the sequencer file and close the pipe before sending SIGTERM. The command's signal handler can then see that
@@ -155,16 +170,19 @@ pub(crate) async fn watch(
         say!("palisade: lost {}: {reason}; sending SIGTERM to {group}", program.lock);
     }
     let survivors = group.end(program.kill_after, signals).await?;
-    // If the first process survived SIGKILL, `child.wait()` would block.
-    if group.leader_state()? != LeaderState::Ended {
-        return Ok(Ended { exit: Exit::FAILED, survivors, interrupted });
+    let mut ended = Ended { survivors, interrupted, ..Ended::with(Exit::FAILED) };
+    // If the first process survived SIGKILL, it has no status.
+    if !group.has_leader_ended()? {
+        return Ok(ended);
     }
-    let status = child.wait()?;
+    let status = group.finish().await?;
     if let (Some(signal), Some(terminal)) = (status.signal(), &mut terminal) {
         terminal.take_back_after(signal);
     }
-    interrupted |= status.signal() == Some(Signal::INT.as_raw());
-    Ok(Ended { exit: if reason.is_some() { Exit::LOST } else { Exit::of(status) }, survivors, interrupted })
+    ended.interrupted |= status.signal() == Some(Signal::INT.as_raw());
+    ended.has_failed_to_execute = group.has_failed_to_execute();
+    ended.exit = if reason.is_some() { Exit::LOST } else { Exit::of(status) };
+    Ok(ended)
 }
 
 /// Reacts to a command that was stopped (suspended). The first of these cases applies:
@@ -207,55 +225,31 @@ fn handle_stopped_command(
     );
 }
 
-/// Starts the command.
-///
-/// It starts this program again as `palisade exec-child`. That process asks the kernel to kill it when its parent dies, and
-/// then becomes the command. Call this on the main thread, because the kernel kills the command when the calling thread ends.
-pub(crate) fn spawn(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Child> {
-    build_command(program, exposed)?.spawn()
+/// Starts the command. Call this on the main thread, because the command is killed when the calling thread ends.
+pub(crate) async fn spawn(mut launch: Launch, exposed: &ExposedLock) -> io::Result<Group> {
+    exposed.tell(&mut launch.command);
+    exposed.let_next_command_inherit()?;
+    let starting = launch.start();
+    exposed.hide_from_later_commands();
+    starting?.await
 }
 
 /// Like [`spawn`], for a command that must leave the standard input to others.
-pub(crate) fn spawn_without_input(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Child> {
-    let child = build_command(program, exposed)?.stdin(Stdio::null()).spawn()?;
-    exposed.hide_from_later_commands();
-    Ok(child)
-}
-
-fn build_command(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Command> {
-    let mut command = dependent_command(program.command, program.process_group)?;
-    exposed.tell(&mut command);
-    Ok(command)
-}
-
-/// Returns a command that is killed when this process ends.
-pub(crate) fn dependent_command(words: &[OsString], process_group: ProcessGroup) -> io::Result<Command> {
-    let mut command = Command::new(own_path()?);
-    command.arg("exec-child").arg("--parent").arg(std::process::id().to_string()).arg("--").args(words);
-    if process_group == ProcessGroup::OwnGroup {
-        command.process_group(0);
-    }
-    Ok(command)
-}
-
-/// Returns a path to this program that works even if its file was replaced.
-pub(crate) fn own_path() -> io::Result<std::path::PathBuf> {
-    let link = std::path::Path::new("/proc/self/exe");
-    if link.is_symlink() {
-        return Ok(link.into());
-    }
-    // A chroot may have no `/proc`. Then only the name with which this program was started is left.
-    std::env::current_exe().or_else(|error| std::env::args_os().next().map(Into::into).ok_or(error))
-}
-
-fn pid(child: &Child) -> io::Result<Pid> {
-    let raw = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-    raw.ok_or_else(|| io::Error::other("the system returned an invalid process ID"))
+pub(crate) async fn spawn_without_input(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Group> {
+    let mut launch = Launch::new(program.command, program.process_group)?;
+    launch.command.stdin(Stdio::null());
+    spawn(launch, exposed).await
 }
 
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+
+    use rustix::process::Pid;
+    use tokio::process::Child;
+    use tokio::signal::unix::{SignalKind, signal};
 
     use super::*;
 
@@ -269,11 +263,12 @@ mod tests {
         let exposed = ExposedLock::new(LockEnv { token: 813, ..LockEnv::example() }).unwrap();
         let mut command = Command::new("/bin/sh");
         exposed.tell(command.args(["-c", script]).process_group(0));
-        Script { child: command.spawn().unwrap(), exposed }
+        exposed.let_next_command_inherit().unwrap();
+        Script { child: tokio::process::Command::from(command).spawn().unwrap(), exposed }
     }
 
     fn ended(exit: Exit) -> Ended {
-        Ended { exit, survivors: 0, interrupted: false }
+        Ended::with(exit)
     }
 
     async fn run(script: Script, grace_ms: u64, lost: impl Future<Output = String>, held: bool) -> Ended {
@@ -285,7 +280,9 @@ mod tests {
         };
         let mut signals = Signals::catch().unwrap();
         let hold = Hold { lost, is_held: || held, stop: pending() };
-        watch(script.child, &program, script.exposed, &mut signals, None, hold).await.unwrap()
+        let changed = signal(SignalKind::child()).unwrap();
+        let group = Group::new(script.child, changed, None, ProcessGroup::OwnGroup).await.unwrap();
+        watch(group, &program, script.exposed, &mut signals, None, hold).await.unwrap()
     }
 
     #[tokio::test]
@@ -307,7 +304,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let ready = folder.path().join("ready");
         let script = start(&format!("trap '' TERM; : > {}; while :; do sleep 1000; done", ready.display()));
-        let group = pid(&script.child).unwrap();
+        let group = Pid::from_raw(script.child.id().unwrap().try_into().unwrap()).unwrap();
         let lost = async {
             while !ready.exists() {
                 tokio::task::yield_now().await;
@@ -316,7 +313,7 @@ mod tests {
         };
         let result = run(script, 50, lost, false).await;
         assert_eq!(result, ended(Exit::LOST));
-        assert_eq!(group::alive_in(group), Some(0));
+        assert_eq!(processes::alive_in(group), Some(0));
     }
 
     #[tokio::test]

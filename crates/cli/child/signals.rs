@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 
 /// The signals that shells, terminals and supervisors send.
-const FORWARDED: [Signal; 10] = [
+pub(super) const FORWARDED: [Signal; 10] = [
     Signal::TERM,
     Signal::INT,
     Signal::HUP,
@@ -63,6 +63,14 @@ impl Signals {
             Poll::Pending
         })
         .await
+    }
+
+    /// Returns whether a signal that asks this process to end has just arrived. A supervisor sends its signal to all processes at
+    /// once, so the command can end before this process has looked at its own.
+    pub(crate) async fn has_pending_ending(&mut self) -> bool {
+        let ending = async { while !asks_to_end(self.next().await) {} };
+        // The runtime delivers signals only while it waits.
+        tokio::time::timeout(std::time::Duration::from_millis(1), ending).await.is_ok()
     }
 
     /// Waits for the next signal that asks this process to end. If Ctrl-Z arrives meanwhile, this process is suspended as usual.

@@ -11,7 +11,8 @@ use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_process_group};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-use super::group::{Group, parent_of};
+use super::group::Group;
+use super::processes::parent_of;
 
 /// The controlling terminal of this process.
 ///

@@ -25,11 +25,6 @@ use crate::output::Output;
 The file has the settings, lock-delay rules, principals, checkpoints and ended holds. It has no sessions, no keys and no \
 access tokens, so keep a copy of cluster.key, too.
 
-Examples:
-  palisade backup palisade-$(date +%F).jsonl
-  palisade backup - | gzip > saved.jsonl.gz
-  palisade backup --data-dir /var/lib/palisade saved.jsonl
-
 Exit codes: 0 saved, 1 node still running or disk error, 2 wrong file or directory, 3 no response in time, 4 not an admin.")]
 pub(crate) struct BackupArgs {
     /// File to write, or - for stdout

@@ -40,7 +40,7 @@ pub(crate) struct BenchArgs {
     #[arg(value_enum)]
     workload: Workload,
     /// Numbers of concurrent tasks, separated by commas; one measurement for each
-    #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, value_delimiter = ',', default_value = "1,64,256", value_parser = crate::values::count_in::<u32>(1..=10_000))]
     tasks: Vec<u32>,
     /// Duration of each measurement, for example 10s
     #[arg(long, value_parser = duration, default_value = "3s")]

@@ -1,6 +1,7 @@
-//! Reads the errors that only the client libraries report from their table, for `palisade explain`.
+//! Reads the errors that only client libraries and resources report from their tables, for `palisade explain`.
 
-const PAGE: &str = include_str!("../topics/client-errors.md");
+const OF_CLIENTS: &str = include_str!("../topics/client-errors.md");
+const OF_RESOURCES: &str = include_str!("../topics/resource-errors.md");
 
 /// The texts are Markdown.
 pub(super) struct ClientError {
@@ -9,8 +10,16 @@ pub(super) struct ClientError {
     pub(super) advice: &'static str,
 }
 
-pub(super) fn all() -> impl Iterator<Item = ClientError> {
-    PAGE.lines().filter_map(|line| {
+pub(super) fn of_clients() -> Vec<ClientError> {
+    rows(OF_CLIENTS).collect()
+}
+
+pub(super) fn of_resources() -> Vec<ClientError> {
+    rows(OF_RESOURCES).collect()
+}
+
+fn rows(page: &'static str) -> impl Iterator<Item = ClientError> {
+    page.lines().filter_map(|line| {
         let (name, texts) = line.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")?;
         let (meaning, advice) = texts.split_once(" | ")?;
         Some(ClientError { name, meaning, advice })

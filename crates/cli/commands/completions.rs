@@ -10,7 +10,6 @@ use crate::exit::Exit;
 
 /// `palisade completions`
 #[derive(Debug, Args)]
-#[command(after_help = "Example: palisade completions bash > /etc/bash_completion.d/palisade")]
 pub(crate) struct CompletionsArgs {
     /// Shell that the script is for
     #[arg(value_enum)]

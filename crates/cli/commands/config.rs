@@ -15,15 +15,13 @@ use crate::output::{Output, table};
 /// `palisade config`
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Show the options that a command would use. Flags override environment variables, which override defaults
+    /// Show the options that a command would use
     Show(ShowArgs),
 }
 
 /// `palisade config show`
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  palisade config show --origin                                options that all commands have
-  palisade config show --origin -- serve --name n1             also the options of serve
+#[command(after_help = "Flags override environment variables, which override defaults.
 
 Exit codes: 0 shown, 2 invalid command line.")]
 pub(crate) struct ShowArgs {

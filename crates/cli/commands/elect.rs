@@ -32,7 +32,7 @@ pub(crate) struct ElectArgs {
     #[arg(long, conflicts_with_all = ["value", "command"])]
     pub(crate) observe: bool,
     /// With --observe, exit after showing this number of leaders
-    #[arg(long, value_name = "LEADERS", requires = "observe")]
+    #[arg(long, value_name = "LEADERS", requires = "observe", value_parser = crate::values::count::<u64>)]
     pub(crate) count: Option<u64>,
     /// Campaign again and restart the command after losing the leadership [default: exit with 123]
     #[arg(long, conflicts_with = "observe")]
@@ -50,17 +50,10 @@ pub(crate) struct ElectArgs {
 }
 
 const ELECT_HELP: &str = "\
-Examples:
-  palisade elect scheduler --value 10.0.0.7:8080 ./scheduler
-  palisade elect scheduler --restart ./scheduler
-  palisade elect primary --client-name \"$(hostname)\" --fence-command ./power-off.sh ./serve
-  palisade elect scheduler --observe
-  palisade elect scheduler --observe -o json
-
-The leader runs the command, and the others wait. Environment, signals and exit codes are those of `palisade lock`. The
+The leader runs the command, and the others wait. Environment, signals and exit codes are those of `palisade lock`. The \
 leader resigns when the command and all processes that it started have ended.
 
-If the leader loses the leadership, it stops the command and exits with code 123. With --restart, it campaigns again and
+If the leader loses the leadership, it stops the command and exits with code 123. With --restart, it campaigns again and \
 starts the command again when it is elected. If the command ends on its own, palisade exits in both cases.
 
 Send PALISADE_TOKEN to every resource with each write. A leader that was paused notices too late that there is a new one.

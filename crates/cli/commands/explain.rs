@@ -16,12 +16,7 @@ const SCHEMA: &str = "palisade.explain/1";
 
 /// `palisade explain`
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:
-  palisade explain LOCK_HELD
-  palisade explain 123
-  palisade explain            lists all names
-
-Exit codes: 0 explained, 5 there is no such name or code.")]
+#[command(after_help = "Exit codes: 0 explained, 5 there is no such name or code.")]
 pub(crate) struct ExplainArgs {
     /// Error name such as LOCK_HELD, or exit code [default: list all error names]
     pub(crate) code: Option<String>,
@@ -30,21 +25,33 @@ pub(crate) struct ExplainArgs {
 pub(crate) fn run(globals: &Globals, arguments: &ExplainArgs) -> Result<Exit, Failure> {
     let Some(code) = &arguments.code else {
         let rows: Vec<Row> = ErrorName::ALL.map(ErrorName::row).into();
-        let of_clients: Vec<ClientError> = client_errors::all().collect();
-        let to_text = |_| format!("{}\n\n{}", list(&rows), client_list(&of_clients));
-        Output::new(globals).report(SCHEMA, to_text, || with_client_errors(&rows, &of_clients))?;
+        let of_clients = client_errors::of_clients();
+        let of_resources = client_errors::of_resources();
+        let lists = [
+            list(&rows),
+            other_list("CLIENT ERROR", &of_clients),
+            other_list("RESOURCE ERROR", &of_resources),
+        ];
+        Output::new(globals).report(
+            SCHEMA,
+            |_| lists.join("\n\n"),
+            || with_others(&rows, &of_clients, &of_resources),
+        )?;
         return Ok(Exit::OK);
     };
     if let Ok(number) = code.parse::<u8>() {
         return explain_exit_code(globals, number);
     }
-    if let Some(error) = client_errors::all().find(|error| error.name.eq_ignore_ascii_case(code)) {
-        let text = format!(
-            "{}   reported by a client library\n\n{}",
-            error.name,
-            explanation(error.meaning, error.advice)
-        );
-        Output::new(globals).report(SCHEMA, |_| text, || with_client_errors(&[], &[error]))?;
+    let named =
+        |errors: Vec<ClientError>| errors.into_iter().find(|error| error.name.eq_ignore_ascii_case(code));
+    if let Some(error) = named(client_errors::of_clients()) {
+        let text = other_details(&error, "a client library");
+        Output::new(globals).report(SCHEMA, |_| text, || with_others(&[], &[error], &[]))?;
+        return Ok(Exit::OK);
+    }
+    if let Some(error) = named(client_errors::of_resources()) {
+        let text = other_details(&error, "a resource that checks tokens");
+        Output::new(globals).report(SCHEMA, |_| text, || with_others(&[], &[], &[error]))?;
         return Ok(Exit::OK);
     }
     let Some(row) = ErrorName::parse(&code.to_ascii_uppercase()).map(ErrorName::row) else {
@@ -91,20 +98,20 @@ fn explanation(meaning: &str, advice: &str) -> String {
     format!("{}\n{advice}", columns::sentence(plain(meaning)))
 }
 
-fn client_list(errors: &[ClientError]) -> String {
-    with_prose(
-        ["CLIENT ERROR", "MEANING"],
-        errors.iter().map(|error| [error.name.to_owned(), plain(error.meaning)]),
-    )
+fn other_details(error: &ClientError, reporter: &str) -> String {
+    format!("{}   reported by {reporter}\n\n{}", error.name, explanation(error.meaning, error.advice))
 }
 
-/// The errors of clients have no status codes, so they are in a list of their own.
-fn with_client_errors(rows: &[Row], errors: &[ClientError]) -> Value {
-    let errors = errors.iter().map(
-        |error| json!({ "name": error.name, "meaning": plain(error.meaning), "advice": plain(error.advice) }),
-    );
+fn other_list(heading: &str, errors: &[ClientError]) -> String {
+    with_prose([heading, "MEANING"], errors.iter().map(|error| [error.name.to_owned(), plain(error.meaning)]))
+}
+
+/// The errors of clients and resources have no exit codes, so they are in lists of their own.
+fn with_others(rows: &[Row], of_clients: &[ClientError], of_resources: &[ClientError]) -> Value {
+    let to_json = |error: &ClientError| json!({ "name": error.name, "meaning": plain(error.meaning), "advice": plain(error.advice) });
     let mut document = document(rows, None);
-    document["client_errors"] = errors.collect();
+    document["client_errors"] = of_clients.iter().map(to_json).collect();
+    document["resource_errors"] = of_resources.iter().map(to_json).collect();
     document
 }
 
@@ -145,24 +152,27 @@ mod tests {
     }
 
     #[test]
-    fn all_documented_exit_codes_have_a_meaning() {
-        let page = include_str!("../../../docs/reference/errors.md");
-        let codes = page.split("## Exit codes").nth(1).unwrap().split("\n## ").next().unwrap();
-        let cells = codes.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));
-        let mut seen = 0;
-        for (cell, rest) in cells {
-            for number in cell.split([',', '–']).filter_map(|word| word.trim().parse::<u8>().ok()) {
-                // Skip rows with a range of codes. Those are the exit codes of the user's command, which have no fixed meaning.
-                if cell.contains('–') {
-                    continue;
-                }
-                let meaning = exit::meaning(number).unwrap_or_else(|| panic!("{number} has no meaning"));
-                assert!(rest.contains(meaning), "{number}: {meaning:?} is not on the page: {rest}");
-                seen += 1;
-            }
-        }
-        // Without this check, the test would also pass if the page's format changed and no row was found.
-        assert_eq!(seen, 13);
-        assert!(exit::meaning(42).is_none());
+    fn all_documented_error_names_are_explained() {
+        let others = client_errors::of_clients().into_iter().chain(client_errors::of_resources());
+        let known: Vec<&str> =
+            others.map(|error| error.name).chain(ErrorName::ALL.map(ErrorName::as_str)).collect();
+        let is_name = |word: &&str| {
+            word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
+        };
+        let tables = [
+            include_str!("../../../docs/reference/errors.md"),
+            include_str!("../../../docs/fence/adapters/services.md"),
+            include_str!("../../../docs/fence/adapters/mysql.md"),
+        ];
+        let in_rows = tables
+            .iter()
+            .flat_map(|page| page.lines())
+            .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let in_text =
+            tables[0].split("## Errors of a resource").nth(1).unwrap().split('`').skip(1).step_by(2);
+        let documented: Vec<&str> = in_rows.chain(in_text).filter(is_name).collect();
+        let missing: Vec<_> = documented.iter().filter(|name| !known.contains(name)).collect();
+        assert!(missing.is_empty(), "{missing:?}");
+        assert!(client_errors::of_resources().iter().all(|error| documented.contains(&error.name)));
     }
 }

@@ -1,5 +1,7 @@
 //! `palisade history`: how the last holds of a lock ended.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,10 +10,11 @@ use palisade_core::ids::{LockName, WallTime};
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::convert::watch;
 use palisade_proto::v1;
+use serde::Serialize;
 
 use super::columns::Columns;
 use super::endpoints::connect;
-use super::{Failure, backup_queries, view};
+use super::{Failure, backup_queries, runs, view};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, span};
@@ -22,10 +25,10 @@ pub(crate) struct HistoryArgs {
     /// Name of the lock
     pub(crate) name: String,
     /// Maximum number of holds to show, the latest first
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only holds before this ID, which the previous page printed
-    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
+    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the history from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]
@@ -38,26 +41,65 @@ const COLUMNS: Columns = Columns {
     optional: &["MODE", "HELD", "BEGAN"],
 };
 
+const JOB_COLUMNS: Columns = Columns {
+    header: &["KEY", "RESULT", "TOKEN", "HOLDER", "BEGAN", "HELD", "ENDED"],
+    names: &["KEY", "HOLDER"],
+    optional: &["TOKEN", "ENDED", "HELD"],
+};
+
+/// The JSON output.
+#[derive(Serialize)]
+struct Document {
+    #[serde(flatten)]
+    page: v1::GetHistoryResponse,
+    /// The runs of `--once`. A backup has none.
+    job: v1::ListRunsResponse,
+}
+
 pub(crate) async fn run(globals: &Globals, arguments: &HistoryArgs) -> Result<Exit, Failure> {
     let name = LockName::new(&arguments.name).map_err(|error| Failure::new(Exit::USAGE, error))?;
     let (limit, before) = (arguments.limit, arguments.before);
-    let page = if let Some(path) = &arguments.backup {
+    let document = if let Some(path) = &arguments.backup {
         let query = watch::get_history(&v1::GetHistoryRequest { lock: name.to_string(), limit, before });
-        backup_queries::history(path, &query.map_err(|error| Failure::new(Exit::USAGE, error))?)?
+        let page = backup_queries::history(path, &query.map_err(|error| Failure::new(Exit::USAGE, error))?)?;
+        Document { page, job: v1::ListRunsResponse::default() }
     } else {
-        connect(globals).await?.history(&name, limit, before).await?
+        let client = connect(globals).await?;
+        let page = client.history(&name, limit, before).await?;
+        Document { page, job: runs::read(&client, &name, limit, before).await? }
     };
+    let Document { page, job } = &document;
     let to_text = |_: Output| {
-        let mut text = COLUMNS.table(page.holds.iter().map(row));
-        text.push_str(&next_page(page.more, page.holds.last()));
+        let mut text = match job.runs.is_empty() {
+            true => COLUMNS.table(page.holds.iter().map(row)) + &next_page(page.more, page.holds.last()),
+            false => job_table(page, job),
+        };
         // The cluster keeps only a limited number of ended holds. Holds that were lost (incidents) have a limit of their own, so
         // the two kinds are deleted at different times.
         text.push_str(&deleted_note("lost holds", page.lost_known_after));
         text.push_str(&deleted_note("other holds", page.others_known_after));
         text
     };
-    Output::new(globals).print(to_text, &page)?;
+    Output::new(globals).print(to_text, &document)?;
     Ok(Exit::OK)
+}
+
+/// Returns the holds with their keys. The cluster can remember a run for longer than its hold, or the other way around.
+fn job_table(page: &v1::GetHistoryResponse, job: &v1::ListRunsResponse) -> String {
+    let holds = page.holds.iter().map(|hold| (hold, None));
+    let of_runs = job.runs.iter().filter_map(|run| Some((run.hold.as_ref()?, Some(run))));
+    // Beyond the end of a list that continues, the table would have gaps.
+    let last_run = job.runs.last().and_then(|run| run.hold.as_ref());
+    let ends = [page.holds.last().filter(|_| page.more), last_run.filter(|_| job.more)];
+    let last = ends.into_iter().flatten().max_by_key(|hold| hold.id);
+    let shown = holds.chain(of_runs).filter(|(hold, _)| last.is_none_or(|last| hold.id >= last.id));
+    let by_id: BTreeMap<_, _> = shown.map(|(hold, run)| (Reverse(hold.id), (hold, run))).collect();
+    let rows = by_id.into_values().map(|(hold, run)| {
+        let [token, _mode, holder, began, held, ended] = row(hold);
+        let key = run.map_or_else(|| "–".to_owned(), |run| runs::shown_key(&run.key));
+        [key, run.map_or_else(|| "–".to_owned(), runs::outcome), token, holder, began, held, ended]
+    });
+    JOB_COLUMNS.table(rows) + &next_page(true, last)
 }
 
 fn row(hold: &v1::EndedHold) -> [String; 6] {

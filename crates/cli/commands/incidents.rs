@@ -1,9 +1,11 @@
 //! `palisade incidents`: holds that were lost instead of released, and late writes that resources rejected.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use palisade_client::{CallError, Client};
 use palisade_core::ids::WallTime;
 use palisade_host::{Clock, SystemClock};
 use palisade_proto::convert::common::wall_time;
@@ -13,9 +15,11 @@ use serde::Serialize;
 
 use super::columns::Columns;
 use super::endpoints::connect;
+use super::group::{group_of, shard_list};
 use super::history::{deleted_note, next_page};
+use super::names::shown;
 use super::{Failure, backup_queries, view};
-use crate::args::Globals;
+use crate::args::{Format, Globals};
 use crate::exit::Exit;
 use crate::output::{Output, span};
 
@@ -23,11 +27,7 @@ use crate::output::{Output, span};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 An incident means that a holder lost its lock instead of releasing it, so it may have continued to work. If the \
-resource does not check tokens, late writes of this holder can overwrite those of the next one.
-
-Examples:
-  palisade incidents --since 2h
-  palisade incidents orders/ --since 2026-11-29T22:00:00Z -o json")]
+resource does not check tokens, late writes of this holder can overwrite those of the next one.")]
 pub(crate) struct IncidentsArgs {
     /// Show only locks with this prefix
     #[arg(default_value = "", hide_default_value = true)]
@@ -36,10 +36,10 @@ pub(crate) struct IncidentsArgs {
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Since>,
     /// Maximum number of incidents to show, the latest first
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only incidents before this ID, which the previous page printed
-    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true)]
+    #[arg(long, value_name = "ID", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) before: u64,
     /// Read the incidents from this backup file [default: ask the running cluster]
     #[arg(long, value_name = "FILE")]
@@ -56,6 +56,9 @@ const REJECTIONS: Columns = Columns {
     names: &["LOCK", "LATE WRITER", "REJECTED BY"],
     optional: &["LOWEST ACCEPTED", "TOKEN", "REJECTED BY", "TIMES"],
 };
+
+/// Maximum number of further pages that are read to complete the incidents of members. Each has up to 1,000 holds.
+const FURTHER_PAGES_MAX: usize = 20;
 
 /// Everything that the command prints. This is also its JSON output.
 #[derive(Serialize)]
@@ -76,7 +79,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
         Document { page: backup_queries::incidents(path, &query)?, rejections: None }
     } else {
         let client = connect(globals).await?;
-        let page = client.list_incidents(request).await?;
+        let page = match globals.output {
+            Format::Table => read_whole_incidents(&client, request).await?,
+            Format::Json => client.list_incidents(request).await?,
+        };
         let rejections = if before == 0 {
             Some(client.list_rejections(v1::ListRejectionsRequest { prefix, since_us, limit }).await?)
         } else {
@@ -88,9 +94,62 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
     Ok(Exit::OK)
 }
 
+/// Returns whether two lost holds are the shards or the seat of one member, which it lost together.
+fn is_same_loss(a: &v1::Incident, b: &v1::Incident) -> bool {
+    let (Some(a), Some(b)) = (&a.lost, &b.lost) else { return false };
+    let group = group_of(&a.lock);
+    group.is_some() && (group, a.session, a.end_index) == (group_of(&b.lock), b.session, b.end_index)
+}
+
+/// Reads a page in which all holds of one member count as one incident.
+async fn read_whole_incidents(
+    client: &Client,
+    request: v1::ListIncidentsRequest,
+) -> Result<v1::ListIncidentsResponse, CallError> {
+    let mut page = client.list_incidents(request.clone()).await?;
+    let limit = if request.limit == 0 { page.incidents.len() } else { request.limit as usize };
+    for _ in 0..FURTHER_PAGES_MAX {
+        let lost = || page.incidents.iter().filter_map(|incident| incident.lost.as_ref());
+        let has_members = lost().any(|hold| group_of(&hold.lock).is_some());
+        if !page.more || !has_members || page.incidents.chunk_by(is_same_loss).count() > limit {
+            break;
+        }
+        let before = lost().next_back().map_or(0, |hold| hold.id);
+        let next = client
+            .list_incidents(v1::ListIncidentsRequest { before, limit: 1_000, ..request.clone() })
+            .await?;
+        page.incidents.extend(next.incidents);
+        page.more = next.more;
+    }
+    let kept = page.incidents.chunk_by(is_same_loss).take(limit).map(<[_]>::len).sum();
+    page.more |= kept < page.incidents.len();
+    page.incidents.truncate(kept);
+    Ok(page)
+}
+
+/// Returns one row for holds that were lost together.
+fn joint_row(incidents: &[v1::Incident]) -> Option<[String; 7]> {
+    let is_shard =
+        |incident: &&v1::Incident| incident.lost.as_ref().is_some_and(|hold| hold.lock.ends_with("/shards"));
+    let shards: Vec<&v1::Incident> = incidents.iter().filter(is_shard).collect();
+    let [first, _, ..] = shards[..] else { return row(shards.first().copied().or(incidents.first())?) };
+    let mut slots: Vec<u32> = shards.iter().filter_map(|shard| Some(shard.lost.as_ref()?.slot)).collect();
+    slots.sort_unstable();
+    let lock = format!("{}: {}", shown(&first.lost.as_ref()?.lock), shard_list(&slots));
+    let next: BTreeSet<&str> =
+        shards.iter().filter_map(|shard| Some(view::client(&shard.next.as_ref()?.client))).collect();
+    let next = match next.len() {
+        0 => "–".to_owned(),
+        1..=3 => Vec::from_iter(next).join(", "),
+        count => format!("{count} members"),
+    };
+    let [_, _, holder, ended, at, ..] = row(first)?;
+    Some([lock, "several".to_owned(), holder, ended, at, "–".to_owned(), next])
+}
+
 fn lines(document: &Document) -> String {
     let page = &document.page;
-    let mut text = INCIDENTS.table(page.incidents.iter().filter_map(row));
+    let mut text = INCIDENTS.table(page.incidents.chunk_by(is_same_loss).filter_map(joint_row));
     text.push_str(&next_page(page.more, page.incidents.last().and_then(|incident| incident.lost.as_ref())));
     text.push_str(&deleted_note("lost holds", page.known_after));
     text.push_str(&document.rejections.as_ref().map(rejections).unwrap_or_default());

@@ -36,7 +36,7 @@ pub(crate) enum KeyCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Show which nodes and access tokens still depend on an old key; exit with 1 if there are any
+    /// Show the nodes and access tokens that need an old key; exit with 1 if any do
     Status {
         /// Key file to compare with the keys that the cluster uses
         file: PathBuf,

@@ -25,7 +25,7 @@ use crate::exit::Exit;
     after_long_help = LOCK_HELP
 )]
 pub(crate) struct LockArgs {
-    /// Name of the lock; if you name several locks, write -- between them and the command
+    /// Name of the lock; write -- after several names
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     /// Acquire the lock in shared mode
@@ -36,11 +36,11 @@ pub(crate) struct LockArgs {
     /// Acquire the lock in exclusive mode, which is the default
     #[arg(short = 'x', short_alias = 'e', long, conflicts_with = "shared", hide_short_help = true)]
     exclusive: bool,
-    /// Number of slots of the semaphore; must be the same for all its users
-    #[arg(long, value_name = "SLOTS", hide_short_help = true)]
+    /// Make the lock a semaphore with this many slots, each with its own tokens; must be the same for all its users
+    #[arg(long, value_name = "SLOTS", hide_short_help = true, value_parser = crate::values::count::<u32>)]
     pub(crate) capacity: Option<u32>,
     /// Number of slots to acquire [default: 1]
-    #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true)]
+    #[arg(long, value_name = "SLOTS", requires = "capacity", hide_short_help = true, value_parser = crate::values::count::<u32>)]
     pub(crate) slots: Option<u32>,
     /// Give the command the previous holder's checkpoint, and save its new checkpoint for the next holder (up to 4 KiB)
     #[arg(
@@ -84,57 +84,34 @@ pub(crate) struct LockArgs {
 }
 
 const LOCK_HELP: &str = "\
-Examples:
-  palisade lock nightly ./report.sh
-  palisade lock nightly --nonblock ./report.sh
-  palisade lock nightly --once \"$(date -u +%F)\" ./report.sh
-  palisade lock billing --fence postgres -- python manage.py bill
-  palisade lock orders/shard-7 --wait 30s --ttl 5s ./compact --shard 7
-  palisade lock catalog --shared ./read-all.sh
-  palisade lock gpu --capacity 4 ./train.sh
-  palisade lock accounts/7 accounts/9 -- ./transfer.sh
-  palisade lock nightly --checkpoint --hold-max 2h ./continue-from-checkpoint.sh
-  palisade lock nightly
+Everything before -- belongs to palisade, so write -- before a command that contains one. Several locks are acquired together \
+or not at all. If stderr isn't a terminal, palisade prints only errors and warnings.
 
-Without a command, palisade holds the lock until you press Ctrl-C.
-
-Like flock, palisade prints only errors and warnings if stderr isn't a terminal, so cron sends no mail. To see grants and
-busy locks in a log, add --announce.
-
-If -- appears anywhere, everything before it belongs to palisade. So write -- before a command that has a -- itself:
-palisade lock nightly -- git log -- README.md
-
-Several locks are acquired together or not at all. While palisade waits for them, it holds none. With --capacity, the
-lock is a semaphore with this number of slots. Each slot has its own tokens.
-
-The command runs without a shell in its own process group. It gets the terminal, and palisade forwards signals such as
-SIGTERM and SIGINT to it. When the lock is lost, the group gets SIGTERM and, after --kill-after, SIGKILL. Processes that
-the command leaves behind in its group are stopped before the lock is released. Stopping the command can't stop writes that
-were already on their way. Send PALISADE_TOKEN or the sequencer to the resource with each write, so that it can reject them.
-
-If palisade can't reach the cluster, it sends SIGTERM when its local lease ends. The command can run on for --kill-after,
-while the next holder only waits for the lock-delay. So --lock-delay should be at least --kill-after.
+The command gets its own process group, the terminal, and the signals sent to palisade. When the lock is lost or the local lease \
+ends, the group gets SIGTERM and, after --kill-after, SIGKILL. Processes left in the group are stopped before the release. Only \
+the token stops writes that are already on their way.
 
 Environment of the command:
-  PALISADE_LOCK                    name of the lock
-  PALISADE_TOKEN                   its fencing token
-  PALISADE_SLOT                    number of the slot, from 0
-  PALISADE_HELD                    all held slots as JSON: lock, slot, token, sequencer
-  PALISADE_SEQUENCER               signed proof of the hold, a JWT; empty if the cluster has no key
-  PALISADE_SEQUENCER_FILE          private file with the sequencer; it is removed when the lock is lost
-  PALISADE_SESSION                 ID of the session that holds the lock
-  PALISADE_CONTEXT                 path of the context, if one is in use
-  PALISADE_ENDPOINTS               addresses of the nodes
-  PALISADE_SAFE_UNTIL_BOOTTIME_NS  end of the local lease, by CLOCK_BOOTTIME; set once, when the command starts
-  PALISADE_PREVIOUS_TOKEN          token of the previous holder, if the cluster remembers it
-  PALISADE_PREVIOUS_ENDED          how the previous hold ended: released, expired, ...
-  PALISADE_CHECKPOINT_FILE         with --checkpoint: the previous holder's checkpoint; write a new one to this file
-  PALISADE_PROGRESS_FILE           with --progress-timeout: touch this file to report progress
-  PALISADE_IDEMPOTENCY_KEY         with --once: NAME:KEY, which is the same if the job has to be repeated
-  PALISADE_FENCE_CLIENT            for the --fence-command: the earlier holder to stop, or empty if it is unknown
-  PALISADE_POSTGRES_HOLD           with --fence postgres: the value of the setting palisade.hold, which is also in PGOPTIONS
-  PALISADE_LOST_FD                 descriptor of a pipe that closes when the lock is lost;
-                                   in a shell: cat /dev/fd/$PALISADE_LOST_FD
+  PALISADE_LOCK             name of the lock
+  PALISADE_TOKEN            its fencing token
+  PALISADE_SLOT             number of the slot, from 0
+  PALISADE_HELD             all slots as JSON: lock, slot, token, sequencer
+  PALISADE_SEQUENCER        signed proof (a JWT); empty without a cluster key
+  PALISADE_SEQUENCER_FILE   private file with it; removed when the lock is lost
+  PALISADE_SESSION          ID of the session
+  PALISADE_CONTEXT          path of the context, if any
+  PALISADE_ENDPOINTS        addresses of the nodes
+  PALISADE_PREVIOUS_TOKEN   token of the previous holder, if remembered
+  PALISADE_PREVIOUS_ENDED   how its hold ended: released, expired, ...
+  PALISADE_CHECKPOINT_FILE  --checkpoint: read it, and write the new one here
+  PALISADE_PROGRESS_FILE    see --progress-timeout
+  PALISADE_IDEMPOTENCY_KEY  --once: NAME:KEY, the same in a repeated job
+  PALISADE_FENCE_CLIENT     see --fence-command; empty if unknown
+  PALISADE_POSTGRES_HOLD    --fence postgres: palisade.hold, also in PGOPTIONS
+  PALISADE_LOST_FD          pipe that closes when the lock is lost:
+                            cat /dev/fd/$PALISADE_LOST_FD
+  PALISADE_SAFE_UNTIL_BOOTTIME_NS
+                            end of the local lease by CLOCK_BOOTTIME; set once
 
 Exit codes:
   the code of the command, or 128+n if signal n ended it

@@ -16,7 +16,7 @@ pub(crate) struct LocksArgs {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Maximum number of locks to list, from 1 to 1000
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only locks whose names sort after NAME, to get the next page
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]

@@ -11,7 +11,6 @@ use crate::exit::Exit;
 
 /// `palisade man`
 #[derive(Debug, Args)]
-#[command(after_help = "Example: palisade man --dir /usr/local/share/man/man1")]
 pub(crate) struct ManArgs {
     /// Directory for the pages of all commands [default: print only the main page]
     #[arg(long)]

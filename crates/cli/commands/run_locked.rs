@@ -7,6 +7,7 @@ mod fencing;
 mod nested;
 mod once;
 mod options;
+mod saving;
 mod waiting;
 mod work;
 
@@ -215,7 +216,7 @@ async fn acquire(
         let part = part.clone().fenced_by(resources.clone());
         if let Some(delay) = options.lock_delay { part.lock_delay(delay) } else { part }
     });
-    let mut acquire = session.lock_all(parts).with_sequencer().task(task).metadata(plan.metadata);
+    let mut acquire = session.lock_all(parts).with_sequencer().task(task).metadata(once::metadata(plan, ""));
     if !waits {
         acquire = acquire.try_now();
     } else if let Some(wait) = options.wait {

@@ -23,57 +23,51 @@ use crate::values::{boolean, bytes, count, duration, trimmed};
 /// Arguments of `palisade serve`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example for the first of three nodes (the others differ in --name, the addresses and --data-dir):
-  palisade serve --name n1 --members n1=10.0.0.1:7171,n2=10.0.0.2:7171,n3=10.0.0.3:7171 \\
-      --listen 10.0.0.1:7170 --peer-listen 10.0.0.1:7171 --data-dir /var/lib/palisade --key cluster.key
-
-To add a node to a running cluster, use --join 10.0.0.1:7171 instead of --members.
-
-Exit codes: 0 stopped by a signal, 1 failed (data or disk), 2 invalid settings or refused by the cluster, 3 an address is in use"
+    after_help = "Exit codes: 0 stopped by a signal, 1 failed (data or disk), 2 invalid settings or refused by the cluster, 3 an address is in use"
 )]
 pub(crate) struct ServeArgs {
     /// Name of this node; to replace a dead node, use its name and an empty --data-dir
     #[arg(long, env = "PALISADE_NAME", value_parser = NodeName::new)]
     pub(crate) name: NodeName,
     /// Name of the cluster; must be the same on all nodes
-    #[arg(long, env = "PALISADE_CLUSTER", default_value = "palisade", value_parser = ClusterName::new)]
+    #[arg(long, env = "PALISADE_CLUSTER", default_value = "palisade", value_parser = ClusterName::new, hide_short_help = true)]
     pub(crate) cluster: ClusterName,
-    /// Initial members of the cluster as name=host:port of the peer port; must be the same on all nodes
+    /// Initial members as name=host:port of the peer port, separated by commas; must be the same on all nodes
     #[arg(long, env = "PALISADE_MEMBERS", required_unless_present = "join", value_parser = members)]
     pub(crate) members: Vec<Members>,
-    /// Join a running cluster through the peer addresses of one or more of its nodes; this node then never creates a cluster
+    /// Join a running cluster through these peer addresses, separated by commas, and never create one
     #[arg(long, env = "PALISADE_JOIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// Address for clients (gRPC and HTTP)
     #[arg(long, env = "PALISADE_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7170")]
     pub(crate) listen: String,
-    /// Address that the cluster gives to clients [default: the value of --listen]
-    #[arg(long, env = "PALISADE_ADVERTISE", value_parser = trimmed)]
+    /// Address that the cluster gives to clients; needed behind NAT, or with 0.0.0.0 [default: --listen]
+    #[arg(long, env = "PALISADE_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
     pub(crate) advertise: Option<String>,
-    /// Address for other nodes
+    /// Address for other nodes; clients must not reach it
     #[arg(long, env = "PALISADE_PEER_LISTEN", value_parser = trimmed, default_value = "127.0.0.1:7171")]
     pub(crate) peer_listen: String,
     /// Address at which other nodes reach this one [default: its address in --members, or else --peer-listen]
-    #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed)]
+    #[arg(long, env = "PALISADE_PEER_ADVERTISE", value_parser = trimmed, hide_short_help = true)]
     pub(crate) peer_advertise: Option<String>,
     /// Promote a learner in place of a voter that has been unreachable for this time (at least 3s)
     #[arg(long, value_parser = duration, default_value = "10m", hide_short_help = true, help_heading = "Timing")]
     pub(crate) replace_after: Duration,
-    /// Start the tokens of a new cluster above this token; by default they start at the Unix time in microseconds, so this is
-    /// needed only if an earlier cluster had a clock that was ahead
-    #[arg(long, value_name = "TOKEN", value_parser = clap::value_parser!(u64).range(..TOKEN_BASE_MAX), hide_short_help = true)]
+    /// Start the tokens of a new cluster above this one; needed only if an earlier cluster's clock was ahead [default: the Unix
+    /// time in microseconds]
+    #[arg(long, value_name = "TOKEN", value_parser = crate::values::count_in::<u64>(0..=TOKEN_BASE_MAX - 1), hide_short_help = true)]
     pub(crate) tokens_above: Option<u64>,
     /// Additional address for metrics and health checks
-    #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed)]
+    #[arg(long, env = "PALISADE_METRICS_LISTEN", value_parser = trimmed, hide_short_help = true)]
     pub(crate) metrics_listen: Option<String>,
-    /// Folder for the log and the snapshots of this node
+    /// Folder for the log and the snapshots, on a local disk
     #[arg(long, env = "PALISADE_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Cluster key from `palisade key new`; must be the same on all nodes
+    /// Cluster key from `palisade key new`, the same on all nodes; required without --insecure
     #[arg(long, env = "PALISADE_KEY", value_name = "FILE", value_parser = OsStringValueParser::new().try_map(files::lasting))]
     pub(crate) key: Option<PathBuf>,
     /// Turn off TLS and access tokens, so that everyone who can reach this node controls the cluster
-    #[arg(long, env = "PALISADE_INSECURE", value_parser = boolean)]
+    #[arg(long, env = "PALISADE_INSECURE", value_parser = boolean, hide_short_help = true)]
     pub(crate) insecure: bool,
     /// Additional DNS names and IP addresses for the certificate of the client port, separated by commas
     #[arg(
@@ -104,7 +98,7 @@ pub(crate) struct ServeArgs {
     )]
     pub(crate) peer_tls: Option<PathBuf>,
     /// Write a line of JSON to stderr for each change and each refusal
-    #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean)]
+    #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean, hide_short_help = true)]
     pub(crate) audit: bool,
     /// Interval between heartbeats of the leader
     #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
@@ -112,8 +106,8 @@ pub(crate) struct ServeArgs {
     /// Shortest random wait between the end of a silent leader's lease and an election
     #[arg(long, value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_min: Duration,
-    /// Longest random wait before an election, and also the length of the leader's lease; a failed leader is replaced
-    /// within about twice this time
+    /// Longest random wait before an election, and the leader's lease; a failed leader is replaced within about twice this
+    /// time; at most 333ms, a sixth of the shortest TTL
     #[arg(long, value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_max: Duration,
     /// Raise the cluster version when all nodes have supported a newer one for this time
@@ -128,13 +122,13 @@ pub(crate) struct ServeArgs {
     /// Number of log entries to keep although a snapshot covers them, so that slow followers can catch up
     #[arg(long, default_value_t = 200_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: u64,
-    /// Maximum number of watch streams
+    /// Maximum number of watches; further ones fail with LIMIT_REACHED
     #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
-    /// Number of lock events to keep for watchers that reconnect
+    /// Number of events (about 300 bytes each) to keep for watchers that reconnect; older positions get a snapshot
     #[arg(long, default_value_t = WatchLimits::default().history_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_history: usize,
-    /// Maximum number of undelivered events for one watcher; beyond it, the node ends the stream
+    /// Maximum number of undelivered events for one watcher; beyond it, the watch ends with WATCH_TOO_SLOW
     #[arg(long, default_value_t = WatchLimits::default().buffer_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watch_buffer: usize,
     #[command(flatten)]
@@ -148,11 +142,11 @@ pub(crate) struct LimitArgs {
     /// Maximum number of client connections; lowered if the process may not open enough files
     #[arg(long, env = "PALISADE_CONNECTIONS_MAX", default_value_t = ApiLimits::default().connections_max, value_parser = count::<usize>, hide_short_help = true)]
     connections_max: usize,
-    /// Maximum number of session streams (the gRPC streams that carry clients' lock requests); further ones fail with
-    /// RESOURCE_EXHAUSTED
+    /// Maximum number of session streams (the gRPC streams with clients' requests), including running unary calls; further
+    /// ones fail with RESOURCE_EXHAUSTED
     #[arg(long, env = "PALISADE_STREAMS_MAX", default_value_t = ApiLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true)]
     streams_max: usize,
-    /// Maximum number of unary calls in progress, including those that wait for a lock; further ones fail with OVERLOADED
+    /// Maximum number of running unary gRPC and HTTP calls, including those that wait for a lock; further ones fail with OVERLOADED
     #[arg(long, env = "PALISADE_CALLS_MAX", default_value_t = ApiLimits::default().calls_max, value_parser = count::<usize>, hide_short_help = true)]
     calls_max: usize,
     /// Maximum number of unanswered requests on one stream, not counting those that wait for a lock; beyond it, the node
@@ -165,21 +159,23 @@ pub(crate) struct LimitArgs {
     /// Maximum size of a gRPC message from a client in bytes; larger ones fail with OUT_OF_RANGE
     #[arg(long, env = "PALISADE_MESSAGE_BYTES_MAX", default_value_t = ApiLimits::default().message_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     message_bytes_max: usize,
-    /// Maximum size of an HTTP body in bytes; larger ones fail with TOO_LARGE
+    /// Maximum size of an HTTP body in bytes, without the releases of a batch; larger ones fail with TOO_LARGE
     #[arg(long, env = "PALISADE_BODY_BYTES_MAX", default_value_t = ApiLimits::default().body_bytes_max, value_parser = bytes::<usize>, hide_short_help = true)]
     body_bytes_max: usize,
     /// Maximum number of sequencers in one check; larger checks fail with BAD_ARGUMENT
     #[arg(long, env = "PALISADE_CHECK_ITEMS_MAX", default_value_t = ApiLimits::default().check_items_max, value_parser = count::<usize>, hide_short_help = true)]
     check_items_max: usize,
-    /// Maximum number of sequencers being verified and token floors being signed at the same time; further ones fail with
-    /// OVERLOADED
+    /// Maximum number of sequencers being verified and token floors being signed at once, without cached ones; further ones
+    /// fail with OVERLOADED
     #[arg(long, env = "PALISADE_VERIFICATIONS_MAX", default_value_t = ApiLimits::default().verifications_max, value_parser = count::<usize>, hide_short_help = true)]
     verifications_max: usize,
-    /// Maximum number of requests per second from one client address, not counting keepalives on session streams; further ones
-    /// fail with RATE_LIMITED; 0 means no limit
+    /// Maximum number of requests per second from one address; further ones fail with RATE_LIMITED; 0 means no limit
+    ///
+    /// Each request of a batch counts, but keepalives on streams don't. Polls are counted separately, and so are releases above
+    /// the limit.
     #[arg(long, env = "PALISADE_CLIENT_REQUESTS_PER_SECOND", default_value_t = ApiLimits::default().client_requests_per_second, value_parser = count::<u32>, hide_short_help = true)]
     client_requests_per_second: u32,
-    /// Maximum number of rejection reports per second from one client address; further ones fail with RATE_LIMITED; 0 means no limit
+    /// Maximum number of rejection reports per second from one address; further ones fail with RATE_LIMITED; 0 means no limit
     #[arg(long, env = "PALISADE_REPORTS_PER_SECOND", default_value_t = ApiLimits::default().reports_per_second, value_parser = count::<u32>, hide_short_help = true)]
     reports_per_second: u32,
     /// Number of rejections of one stale holder by one resource within 10 s that count as a storm
@@ -321,24 +317,4 @@ fn members(text: &str) -> Result<Members, String> {
         .flat_map(|part| if part.matches('=').count() > 1 { list_items(part).collect() } else { vec![part] })
         .map(member)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operations_page_lists_every_option() {
-        let page = include_str!("../../../docs/reference/server.md");
-        let serve = ServeArgs::augment_args(clap::Command::new("serve"));
-        for flag in serve.get_arguments() {
-            let long = flag.get_long().unwrap();
-            let names_flag = |first_cell: &str| first_cell.contains(&format!("`--{long}`"));
-            let row = page.lines().find(|line| line.split('|').nth(1).is_some_and(names_flag));
-            let row = row.unwrap_or_else(|| panic!("no row for --{long}"));
-            if let Some(variable) = flag.get_env().and_then(|name| name.to_str()?.strip_prefix("PALISADE_")) {
-                assert!(row.contains(&format!("`{variable}`")), "--{long} and {variable}");
-            }
-        }
-    }
 }

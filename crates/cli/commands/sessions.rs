@@ -27,10 +27,10 @@ pub(crate) struct SessionsArgs {
     #[arg(default_value = "", hide_default_value = true)]
     pub(crate) client: String,
     /// Maximum number of sessions to list
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, default_value_t = 1_000, value_parser = crate::values::count::<u32>)]
     pub(crate) limit: u32,
     /// Show only sessions after this ID, which the previous page printed
-    #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true)]
+    #[arg(long, value_name = "SESSION", default_value_t = 0, hide_default_value = true, value_parser = crate::values::count::<u64>)]
     pub(crate) after: u64,
     #[command(flatten)]
     pub(crate) repeat: RepeatArgs,

@@ -1,25 +1,33 @@
 //! `palisade shards`: joins a group, and runs a command for each shard of this member.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
 use palisade_client::{Client, ContextInUse, Shard, Shards};
-use palisade_core::limits::CAPACITY_MAX;
+use palisade_core::limits::{CAPACITY_MAX, DEADLINE_MAX, DEADLINE_MIN};
 use palisade_host::{Clock, SystemClock};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, LocalSet};
+use tokio::time::Instant;
 
 use super::endpoints::check_reachable;
 use super::{Failure, client_config};
 use crate::args::{Globals, duration};
-use crate::child::{self, Ended, ExposedLock, Hold, LockEnv, ProcessGroup, Program, Signals, asks_to_end};
+use crate::child::{
+    self, CommandFiles, Ended, ExposedLock, Group, Hold, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
+};
 use crate::exit::Exit;
+use crate::output::span;
 use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
 
 /// A handover may take this much longer than the signals need to end the processes of a command.
 const HANDOVER_SPARE: Duration = Duration::from_secs(30);
+
+/// Longest time between two checks of a progress file.
+const PROGRESS_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// Arguments of `palisade shards`.
 #[derive(Debug, Args)]
@@ -31,7 +39,7 @@ pub(crate) struct ShardsArgs {
     /// Name of the group; it uses the locks GROUP/members and GROUP/shards
     group: String,
     /// Number of shards (1 to 10000); must be the same for all members
-    #[arg(long, value_name = "SHARDS", value_parser = clap::value_parser!(u32).range(1..=i64::from(CAPACITY_MAX)))]
+    #[arg(long, value_name = "SHARDS", value_parser = crate::values::count_in::<u32>(1..=u64::from(CAPACITY_MAX)))]
     count: u32,
     /// Lose all shards if the cluster can't reach this process for this time (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
@@ -44,6 +52,9 @@ pub(crate) struct ShardsArgs {
     /// Time between SIGTERM and SIGKILL when a command must give up its shard
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
     kill_after: Duration,
+    /// Stop a command if it doesn't touch $PALISADE_PROGRESS_FILE for this time (1s to 30d) [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = progress_timeout)]
+    progress_timeout: Option<Duration>,
     /// Name shown as the owner [default: host name and process ID]
     #[arg(long, value_name = "NAME", env = "PALISADE_CLIENT_NAME")]
     client_name: Option<String>,
@@ -52,25 +63,29 @@ pub(crate) struct ShardsArgs {
     command: Vec<OsString>,
 }
 
-const HELP: &str = "\
-Examples:
-  palisade shards orders --count 16 -- ./worker.sh
-  palisade who orders
+fn progress_timeout(text: &str) -> Result<Duration, String> {
+    let limit = duration(text)?;
+    let allowed = Duration::from_millis(DEADLINE_MIN.0)..=Duration::from_millis(DEADLINE_MAX.0);
+    if allowed.contains(&limit) { Ok(limit) } else { Err("it must be between 1s and 30d".to_owned()) }
+}
 
-Start the same command on several machines. The members share the shards evenly, and each runs one process for each of its
-shards. If a shard moves or is lost, its processes get SIGTERM and, after --kill-after, SIGKILL. If a command ends on its
-own, its shard is released, and the member acquires one again after 1 s. A member that has lost its lease joins again.
+const HELP: &str = "\
+Start the same command on several machines. The members share the shards evenly, and each runs one process for each of its \
+shards. If a shard moves or is lost, its processes get SIGTERM and, after --kill-after, SIGKILL. If a command ends on its \
+own, its shard is released, and the member acquires one again after 1 s. A member that has lost its lease joins again. \
+If all commands of a member keep failing, it leaves its shards to the others for 30 s to 5 min.
 
 SIGTERM and Ctrl-C hand all shards over, without a lock-delay.
 
 The command gets the variables of `palisade lock`, and no standard input:
-  PALISADE_SLOT         number of the shard, from 0
-  PALISADE_TOKEN        fencing token; compare it only with tokens of the same shard
-  PALISADE_SHARD_COUNT  value of --count
+  PALISADE_SLOT           number of the shard, from 0
+  PALISADE_TOKEN          fencing token; compare it only within one shard
+  PALISADE_SHARD_COUNT    value of --count
+  PALISADE_PROGRESS_FILE  with --progress-timeout: touch it to report progress
 
 Exit codes:
   0    the member has left after a signal
-  125  palisade itself failed, for example because the group has another count
+  125  palisade itself failed, for example if the group has another count
   126  the command could not be executed
   127  the command was not found";
 
@@ -80,10 +95,18 @@ struct Workers {
     count: u32,
     command: Vec<OsString>,
     kill_after: Duration,
+    progress_timeout: Option<Duration>,
     context: ContextInUse,
     client: Client,
     database: Option<Fencing>,
     is_quiet: bool,
+}
+
+/// When a command has stopped making progress.
+#[derive(Clone, Copy)]
+enum Stall {
+    FromTheStart,
+    AfterProgress,
 }
 
 /// Runs `palisade shards`.
@@ -102,6 +125,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
         count: *count,
         command: command.clone(),
         kill_after: *kill_after,
+        progress_timeout: arguments.progress_timeout,
         context,
         client: client.clone(),
         database: arguments.database.prepare()?,
@@ -156,29 +180,30 @@ impl Workers {
         }
         let (command, kill_after) = (&self.command, self.kill_after);
         let program = Program { lock: &name, command, kill_after, process_group: ProcessGroup::OwnGroup };
-        let (child, exposed, mut signals) = match self.start(&program, &shard).await {
+        let (child, exposed, files, mut signals) = match self.start(&program, &shard).await {
             Ok(started) => started,
             Err(error) => {
                 say!("palisade: could not start the command for {name}: {error:#}");
                 // A wrong password or a missing right would fail for each shard, until an admin has acted.
                 let is_lasting =
                     error.downcast_ref::<DatabaseError>().is_some_and(|error| !error.is_temporary());
+                shard.fail();
                 return is_lasting.then_some(Exit::FAILED);
             }
         };
-        let hold =
-            Hold { lost: until_lost(&shard), is_held: || shard.check().is_ok(), stop: shard.leaving() };
+        let stall = Cell::new(None);
+        let stop = async {
+            tokio::select! {
+                () = shard.leaving() => {}
+                stalled = self.until_stalled(&name, &files) => stall.set(Some(stalled)),
+            }
+        };
+        let hold = Hold { lost: until_lost(&shard), is_held: || shard.check().is_ok(), stop };
         match child::watch(child, &program, exposed, &mut signals, None, hold).await {
-            Ok(Ended { exit: Exit::LOST, survivors: 0, .. }) => {}
-            Ok(Ended { survivors: 0, interrupted: true, .. }) if self.is_quiet => {}
-            Ok(Ended { survivors: 0, interrupted: true, .. }) => say!("palisade: handing over {name}"),
-            Ok(Ended { exit: exit @ (Exit::NOT_RUNNABLE | Exit::NO_SUCH_COMMAND), survivors: 0, .. }) => {
-                return Some(exit);
+            Ok(ended) if ended.has_failed_to_execute => {
+                return Some(ended.exit).filter(|exit| *exit != Exit::LOST);
             }
-            Ok(Ended { exit: Exit::OK, survivors: 0, .. }) if self.is_quiet => {}
-            Ok(Ended { exit, survivors: 0, .. }) => {
-                say!("palisade: the command for {name} exited with {}; releasing the shard", exit.code());
-            }
+            Ok(ended) if ended.survivors == 0 => self.release(&name, shard, &ended, stall.get()),
             Ok(_) | Err(_) => {
                 say!(
                     "palisade: could not stop all processes for {name}, so it stays locked until its lease and lock-delay have passed"
@@ -191,11 +216,57 @@ impl Workers {
         None
     }
 
+    /// Tells the member how the work has ended, so that it notices if it gets nothing done.
+    fn release(&self, name: &str, shard: Shard, ended: &Ended, stall: Option<Stall>) {
+        match stall {
+            _ if ended.exit == Exit::LOST => {}
+            Some(Stall::FromTheStart) => shard.fail_without_progress(),
+            Some(Stall::AfterProgress) => shard.fail(),
+            None if ended.interrupted && shard.is_leaving() => {
+                if !self.is_quiet {
+                    say!("palisade: handing over {name}");
+                }
+            }
+            None => {
+                if ended.exit != Exit::OK || !self.is_quiet {
+                    say!(
+                        "palisade: the command for {name} exited with {}; releasing the shard",
+                        ended.exit.code()
+                    );
+                }
+                if ended.exit == Exit::OK { shard.succeed() } else { shard.fail() }
+            }
+        }
+    }
+
+    /// Waits until a command hasn't touched its file for `--progress-timeout`.
+    async fn until_stalled(&self, name: &str, files: &CommandFiles) -> Stall {
+        let Some(limit) = self.progress_timeout else { return std::future::pending().await };
+        let mut stall = Stall::FromTheStart;
+        let mut seen = files.progress();
+        let mut deadline = Instant::now() + limit;
+        loop {
+            tokio::time::sleep((limit / 4).min(PROGRESS_CHECK_MAX)).await;
+            let touched = files.progress();
+            if touched != seen {
+                seen = touched;
+                stall = Stall::AfterProgress;
+                deadline = Instant::now() + limit;
+            } else if Instant::now() >= deadline {
+                say!(
+                    "palisade: the command for {name} has made no progress for {}; stopping it",
+                    span(limit)
+                );
+                return stall;
+            }
+        }
+    }
+
     async fn start(
         &self,
         program: &Program<'_>,
         shard: &Shard,
-    ) -> anyhow::Result<(std::process::Child, ExposedLock, Signals)> {
+    ) -> anyhow::Result<(Group, ExposedLock, CommandFiles, Signals)> {
         let database_variables = self.claim(shard).await?;
         let safe_until = SystemClock.now() + shard.remaining().unwrap_or_default();
         let guards = std::iter::once(shard.guard());
@@ -203,8 +274,10 @@ impl Workers {
             LockEnv::of(guards, shard.acquisition().session, &self.context, safe_until).await?;
         environment.optional.push(("PALISADE_SHARD_COUNT", self.count.to_string().into()));
         environment.optional.extend(database_variables);
+        let files = CommandFiles::new(None, self.progress_timeout.is_some())?;
+        environment.optional.extend(files.environment());
         let (signals, exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
-        Ok((child::spawn_without_input(program, &exposed)?, exposed, signals))
+        Ok((child::spawn_without_input(program, &exposed).await?, exposed, files, signals))
     }
 
     /// Claims for `--fence`, and returns the variables that give the command its token.

@@ -23,7 +23,7 @@ use crate::output::{Output, Tone, span};
 #[command(after_help = "\
 `palisade doctor` also checks disks, clocks and limits.
 
-Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time.
+Exit codes: 0 healthy or degraded, 1 no quorum or starting, 3 no response in time. \
 With --wait-ready, a degraded cluster also gives exit code 1.")]
 pub(crate) struct StatusArgs {
     /// Show only what the contacted node knows itself; works without a quorum

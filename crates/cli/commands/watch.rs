@@ -19,12 +19,7 @@ use crate::exit::Exit;
 
 /// `palisade watch`
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  palisade watch nightly
-  palisade watch --prefix orders/ --snapshot
-  palisade watch --prefix orders/ --from 52 -o json
-
+#[command(after_long_help = "\
 Each line is an event. With -o json, each line is a message of the API's `watch`.
 
 To resume a watch, pass the last log index that you saw to --from. The index is the second column of each line. If you \
@@ -49,7 +44,7 @@ pub(crate) struct WatchArgs {
     #[arg(long)]
     pub(crate) snapshot: bool,
     /// Exit after this number of events
-    #[arg(long, value_name = "EVENTS")]
+    #[arg(long, value_name = "EVENTS", value_parser = crate::values::count::<u64>)]
     pub(crate) count: Option<u64>,
 }
 
@@ -65,7 +60,7 @@ impl FromStr for FromPosition {
             Some((incarnation, index)) => (Some(incarnation.parse::<Incarnation>()?), index),
             None => (None, text),
         };
-        let index = index.parse().map_err(|_| format!("{index:?} is not a log index"))?;
+        let index = crate::values::count(index).map_err(|_| format!("{index:?} is not a log index"))?;
         Ok(Self(Position { incarnation, index }))
     }
 }

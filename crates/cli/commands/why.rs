@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use palisade_client::Client;
 use palisade_core::ids::{LockName, WallTime};
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1;
 use serde_json::json;
 
 use super::endpoints::connect;
-use super::{Failure, columns, view};
+use super::group::{Group, Subject};
+use super::{Failure, columns, runs, view};
 use crate::args::Globals;
 use crate::commands::names::shown;
 use crate::exit::Exit;
@@ -19,7 +21,7 @@ use crate::output::{Output, span};
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes: 0 held, 1 not held, 3 no response in time.")]
 pub(crate) struct WhyArgs {
-    /// Name of the lock
+    /// Name of the lock, or of a group of `palisade shards`
     pub(crate) name: String,
 }
 
@@ -30,19 +32,52 @@ const HOLDS: u32 = 5;
 pub(crate) async fn run(globals: &Globals, arguments: &WhyArgs) -> Result<Exit, Failure> {
     let name = LockName::new(&arguments.name).map_err(|error| Failure::new(Exit::USAGE, error))?;
     let client = connect(globals).await?;
-    let lock = client.get_lock(&name).await?;
-    let history = client.history(&name, HOLDS, 0).await?;
-    let why = sentences(&lock);
-    let to_text = |_: Output| {
-        let mut lines: Vec<String> = why.iter().cloned().map(columns::sentence).collect();
-        if !history.holds.is_empty() {
-            lines.push("Last holds:".to_owned());
-            lines.extend(history.holds.iter().map(hold_line));
+    match Subject::read(&client, &name).await? {
+        Subject::Lock(lock, group) => explain_lock(globals, &client, &name, &lock, group.as_ref()).await,
+        Subject::Group(group, lock) => {
+            let history = match lock {
+                Some(_) => client.history(&name, HOLDS, 0).await?,
+                None => v1::GetHistoryResponse::default(),
+            };
+            let why = group.sentences();
+            let lock = lock.unwrap_or_else(|| group.shards.clone());
+            let document = json!({ "why": why, "lock": lock, "history": history, "group": group });
+            Output::new(globals).print(|_| text(why, group.details()), &document)?;
+            Ok(exit(&group.shards))
         }
-        lines.join("\n")
+    }
+}
+
+async fn explain_lock(
+    globals: &Globals,
+    client: &Client,
+    name: &LockName,
+    lock: &v1::Lock,
+    group: Option<&Group>,
+) -> Result<Exit, Failure> {
+    let history = client.history(name, HOLDS, 0).await?;
+    let job = runs::of_lock(client, name, lock).await?;
+    let mut why = sentences(lock);
+    why.extend(runs::sentence(&job));
+    why.extend(group.map(Group::sentences).unwrap_or_default());
+    let (title, mut details) = match runs::lines(&job) {
+        lines if lines.is_empty() => ("Last holds:", history.holds.iter().map(hold_line).collect()),
+        lines => ("Last keys:", lines),
     };
-    Output::new(globals).print(to_text, &json!({ "why": why, "lock": lock, "history": history }))?;
-    Ok(if view::is_held(&lock) { Exit::OK } else { Exit::NO })
+    if !details.is_empty() {
+        details.insert(0, title.to_owned());
+    }
+    let document = json!({ "why": why, "lock": lock, "history": history, "group": group, "job": job });
+    Output::new(globals).print(|_| text(why, details), &document)?;
+    Ok(exit(lock))
+}
+
+fn text(sentences: Vec<String>, details: Vec<String>) -> String {
+    sentences.into_iter().map(columns::sentence).chain(details).collect::<Vec<_>>().join("\n")
+}
+
+fn exit(lock: &v1::Lock) -> Exit {
+    if view::is_held(lock) { Exit::OK } else { Exit::NO }
 }
 
 /// Returns the current state, with one fact in each sentence.

@@ -56,7 +56,10 @@ impl Selected {
             "locks" => compat::locks(&read(&new)?),
             "sessions" => compat::sessions(&read(&new)?),
             "who" => compat::lock(&read(&new["lock"])?),
-            "history" => compat::history(self.text("name"), &read(&new)?),
+            "history" => {
+                new.as_object_mut().and_then(|fields| fields.remove("job"));
+                compat::history(self.text("name"), &read(&new)?)
+            }
             "check" => compat::verdict(&read(&new["results"][0])?),
             "why" => why(&new)?,
             "top" => top(&new)?,

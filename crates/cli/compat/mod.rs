@@ -1,4 +1,4 @@
-//! Keeps the command lines of the release 6f68d71 working (docs/operate/upgrade.md).
+//! Keeps the command lines of the release 6f68d71 working (crates/migrate/README.md).
 //!
 //! The earlier names are added to the parser here, so the commands and the help know only today's names.
 

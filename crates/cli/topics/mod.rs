@@ -1,4 +1,6 @@
 //! Help pages about topics instead of commands, such as `palisade help fencing`.
+//!
+//! The pages are wrapped at 80 columns, so their commands have `term_width = 0`, with which clap doesn't wrap them again.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! Converts the data directories of a stopped cluster of the release 6f68d71 (docs/operate/upgrade.md).
+//! Converts the data directories of a stopped cluster of the release 6f68d71 (crates/migrate/README.md).
 //!
 //! `read` finds the newest lock table with the code of that release, `convert` turns it into today's table, and `write` gives each
 //! node a new directory that starts from it. The old directories are only copied, and the result appears in one step. So an

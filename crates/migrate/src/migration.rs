@@ -14,6 +14,9 @@ use crate::{convert, read, write};
 /// Convert the data directories of a stopped cluster of the release 6f68d71
 #[derive(Debug, Parser)]
 #[command(
+    max_term_width = 80,
+    help_template = "{about}\n\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}",
+    before_help = "Example:\n  palisade-migrate --out converted old/n1 old/n2 old/n3",
     after_help = "The old directories stay unchanged. Never start the old nodes again after a new one has run."
 )]
 struct Arguments {
@@ -98,4 +101,20 @@ fn start_folder(path: &Path) -> Result<File> {
         }?;
     }
     Ok(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn help_fits_a_screen_and_starts_with_a_valid_example() {
+        let help = Arguments::command().render_help().to_string();
+        let lines: Vec<&str> = help.lines().collect();
+        assert!(lines.len() <= 40 && lines.iter().all(|line| line.len() <= 80), "{help}");
+        assert_eq!(lines[2], "Example:");
+        Arguments::try_parse_from(lines[3].split_whitespace()).unwrap();
+    }
 }

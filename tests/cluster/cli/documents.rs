@@ -35,7 +35,8 @@ const LEFT_OUT: [&str; 19] = [
 /// Returns the commands that `palisade --help` lists.
 fn commands() -> BTreeSet<String> {
     let help = String::from_utf8(palisade().arg("--help").output().unwrap().stdout).unwrap();
-    let section = help.split("\nGlobal options:\n").next().unwrap().replace("\n\n", "\n");
+    let after_examples = help.split_once("Usage:").unwrap().1;
+    let section = after_examples.split("\nGlobal options:\n").next().unwrap().replace("\n\n", "\n");
     let lines = section.lines().take_while(|line| !line.is_empty());
     // Continued lines of a description are indented further.
     let first = lines.filter_map(|line| line.strip_prefix("  ").filter(|line| !line.starts_with(' ')));

@@ -111,6 +111,18 @@ async fn drill_reports_both_writes_to_the_cluster() {
     assert_eq!(writes["writes"][0]["accepted"]["token"], report["second_token"]);
 }
 
+/// On a slow machine, the drill freezes a command before the command has reached its own `kill -STOP`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_run_that_stops_itself_too_late_is_continued() {
+    let live = Live::start(1).await;
+    let folder = tempfile::tempdir().unwrap();
+    let ran = folder.path().join("ran");
+    let script = "[ $PALISADE_DRILL = first ] || { : > $0; exit; }; until [ -e $0 ]; do sleep 0.05; done; kill -STOP 0; exit 4";
+    let output =
+        drill(&live, &["--rejected-exit-code", "4"], &["sh", "-c", script, ran.to_str().unwrap()]).await;
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drills_without_a_late_write_are_inconclusive() {
     let live = Live::start(1).await;
@@ -175,4 +187,19 @@ async fn an_interrupted_drill_kills_its_command() {
         (count_processes(|_, process_group| process_group == group) == 0).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_program_is_neither_a_rejection_nor_damage() {
+    let live = Live::start(1).await;
+    for (flags, late_write) in
+        [(&[STOP_LATE][..], "no-such-program"), (&[STOP_LATE, "--verify", "no-such-program"], "false")]
+    {
+        let script = format!("[ $PALISADE_DRILL = second ] || {{ kill -STOP 0; {late_write}; }}");
+        let output = drill(&live, flags, &["sh", "-c", &script]).await;
+        assert!(
+            output.status.code() == Some(2) && String::from_utf8_lossy(&output.stdout).contains("127"),
+            "{output:?}"
+        );
+    }
 }

@@ -115,3 +115,26 @@ async fn fencing_that_is_cut_short_never_starts_the_command() {
         assert!(code == Some(125) && text.contains(message), "{arguments:?}: {text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn error_names_a_command_that_confirms_only_this_holder() {
+    let live = Live::start(1).await;
+    let hostile = r#"a'; echo "$(echo injected)"#;
+    let mut crashing = start(&live, "elect", hostile, "true", RUN_FOREVER);
+    until_run(&mut crashing).await;
+    crashing.kill().await;
+    let (code, message) =
+        code_and_stderr(&live, &["elect", "elect", "--fence-command", "false", "--", "true"]).await;
+    assert_eq!(code, Some(125));
+    let advice = message.split_once("confirm it with: ").expect("advice").1.lines().next().unwrap();
+    let confirm = async |advice: &str| {
+        let mut shell = std::process::Command::new("sh");
+        let program = format!(" '{}' lock", env!("CARGO_BIN_EXE_palisade"));
+        shell.args(["-c", &advice.replace(" palisade lock", &program)]);
+        shell.env("PALISADE_CONTEXT", live.root_context_file());
+        outcome(Wrapper::from_command(shell)).await
+    };
+    assert_eq!(confirm(&advice.replace("STOPPED=", "STOPPED=other")).await, expected(&[], 125));
+    assert_eq!(confirm(advice).await, expected(&[], 0));
+    assert_eq!(outcome(start(&live, "elect", "b", "false", "echo run")).await, expected(&["run"], 0));
+}

@@ -1,6 +1,8 @@
 //! Tests `palisade lock --once`.
 
-use palisade_testkit::live::{Live, eventually, name};
+use palisade_testkit::live::{Live, eventually, name, soon};
+use rustix::process::{Signal, kill_process};
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::wrapper::{Wrapper, code_and_stderr};
 
@@ -73,4 +75,94 @@ async fn job_does_not_start_if_its_run_cannot_be_recorded() {
             code_and_stderr(&live, &[&["lock"], arguments, &["--", "false"]].concat()).await;
         assert!(code == Some(125) && message.contains(expected), "{arguments:?}: {message}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_that_exits_with_0_after_a_signal_is_repeated() {
+    let live = Live::start(1).await;
+    let script = "trap 'exit 0' TERM INT HUP QUIT; echo $$; while :; do sleep 0.05; done";
+    for signal in [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT] {
+        let mut job = start(&live, "monday", script);
+        job.read_pid().await;
+        job.signal(signal);
+        assert_eq!(job.code().await, Some(125), "{signal:?}");
+    }
+    assert_eq!(start(&live, "monday", "kill $PPID; exit 0").code().await, Some(125));
+    assert_eq!(runs([start(&live, "monday", PRINT_KEY)]).await, ["nightly:monday"]);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_that_exits_with_0_after_ctrl_c_is_repeated() {
+    let live = Live::start(1).await;
+    let script = "trap 'exit 0' INT; read line; echo \"<$line>\"; while :; do sleep 0.05; done";
+    let arguments = ["lock", "nightly", "--once", "monday", "-c", script];
+    let mut terminal = super::terminal::Terminal::palisade(&live, &arguments);
+    terminal.type_text("ready\n");
+    terminal.shows("<ready>").await;
+    terminal.type_text("\x03");
+    assert_eq!(terminal.code().await, Some(125));
+    assert_eq!(runs([start(&live, "monday", PRINT_KEY)]).await, ["nightly:monday"]);
+}
+
+/// Ends with 0 after SIGUSR1.
+const UNTIL_USR1: &str = "trap 'exit 0' USR1; echo $$; while :; do sleep 0.05; done";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn result_of_a_finished_command_arrives_after_an_outage() {
+    let mut live = Live::start(1).await;
+    let saving = format!("printf done > $PALISADE_CHECKPOINT_FILE; {UNTIL_USR1}");
+    let cases = [
+        (&["once", "--once", "monday", "-c", UNTIL_USR1][..], r#"["monday"]"#),
+        (&["checkpoint", "--checkpoint", "-c", &saving], "done"),
+        (&["fence", "--fence-command", "true", "-c", UNTIL_USR1], r#"{"running":[]}"#),
+    ];
+    let mut jobs = Vec::new();
+    for (arguments, _) in cases {
+        let mut command = live.palisade();
+        command
+            .args(["--timeout", "2s", "lock", "--ttl", "8s"])
+            .args(arguments)
+            .stderr(std::process::Stdio::piped());
+        let mut job = Wrapper::from_command(command);
+        jobs.push((job.read_pid().await, job));
+    }
+    live.cluster.kill(0);
+    for (command, _) in &jobs {
+        kill_process(*command, Signal::USR1).unwrap();
+    }
+    let mut messages = Vec::new();
+    for (_, job) in &mut jobs {
+        // This message comes after the local lease has ended.
+        let mut lines = BufReader::new(job.stderr()).lines();
+        while !soon("a message", lines.next_line()).await.unwrap().unwrap().contains("to save its result") {}
+        messages.push(lines);
+    }
+    live.cluster.start_node(0).unwrap();
+    live.ready().await;
+    for ((_, job), (arguments, checkpoint)) in jobs.iter_mut().zip(cases) {
+        assert_eq!(job.code().await, Some(0), "{arguments:?}");
+        let lock = live.client_of(0).get_lock(&name(arguments[0])).await.unwrap();
+        assert_eq!(lock.slots[0].checkpoint, checkpoint);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finished_job_is_recorded_if_its_lock_is_lost_before_the_record() {
+    let live = Live::start(1).await;
+    // The record waits for this background process, which says when the job has ended.
+    let script = r#"exec 4>&1
+        { sh -c 'trap "echo $$ >&4; exec sleep 1000" TERM; echo ready; while :; do sleep 0.05; done' & } | read ready"#;
+    let mut job =
+        Wrapper::start(&live, &["nightly", "--once", "monday", "--kill-after", "600s", "-c", script]);
+    let background = job.read_pid().await;
+    let lock = live.client_of(0).get_lock(&name("nightly")).await.unwrap();
+    let token = lock.token.to_string();
+    let arguments = ["admin", "break", "nightly", "--token", &token, "--lock-delay", "0s", "--yes"];
+    let (code, message) = code_and_stderr(&live, &arguments).await;
+    assert_eq!(code, Some(0), "{message}");
+    kill_process(background, Signal::KILL).unwrap();
+    job.code().await;
+    assert!(runs([start(&live, "monday", PRINT_KEY)]).await.is_empty());
 }

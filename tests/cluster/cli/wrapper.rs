@@ -58,9 +58,12 @@ impl Wrapper {
         self.child.stderr.take().expect("stderr is a pipe")
     }
 
+    pub(super) fn pid(&self) -> Pid {
+        Pid::from_raw(i32::try_from(self.child.id().expect("the process runs")).unwrap()).unwrap()
+    }
+
     pub(super) fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id().expect("the process runs")).unwrap();
-        kill_process(Pid::from_raw(id).unwrap(), signal).unwrap();
+        kill_process(self.pid(), signal).unwrap();
     }
 
     /// Waits until the process ends, and returns its exit code. Returns `None` if a signal killed it.

@@ -59,7 +59,7 @@ async fn reads_show_only_locks_that_the_caller_may_observe() {
         );
     }
     // The error must not even reveal whether a hidden lock is held.
-    for read in ["get_lock", "get_history", "list_writes", "watch"] {
+    for read in ["get_lock", "get_history", "list_runs", "list_writes", "watch"] {
         let get = async |lock| {
             live.http_as(0, Some(&worker)).get(&format!("/v1/{read}?lock={lock}")).await.unwrap()
         };

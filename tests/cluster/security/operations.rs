@@ -121,13 +121,17 @@ async fn check_leader_operations(matrix: &mut Matrix, session: u64) {
         ListLocks, OBSERVE, { "prefix": "orders" };
         ListSessions, "observe acquire foreign", {};
         GetHistory, OBSERVE, { "lock": lock };
+        ListRuns, OBSERVE, { "lock": lock };
         ListIncidents, OBSERVE, { "prefix": "orders" };
         ListRejections, OBSERVE, { "prefix": "orders" };
         ListWrites, OBSERVE, { "lock": lock };
         Check, ANY, { "items": [{ "sequencer": "a.b.c" }] };
         Check, OBSERVE, { "items": [{ "lock": lock, "token": 1 }] };
         ConfirmFloor, "fence", { "resource": "db", "lock": lock, "floor": 1 };
-        ReportRejections, "fence", { "resource": "db", "stale": [{ "lock": lock }] };
+        ReportRejections, "fence acquire", { "resource": "db", "stale": [{ "lock": lock }] };
+        ReportRejections, ADMIN, { "resource": "db", "stale": [{ "lock": lock }, { "lock": "billing/1" }] };
+        ReportRejections, "fence", { "resource": "db", "stale": [{ "lock": lock }], "accepted": [{ "lock": lock }] };
+        ReportRejections, "fence foreign", { "resource": "db", "unnamed": 1 };
         ReportRejections, "fence", { "resource": "db", "accepted": [{ "lock": lock }] };
         BreakLock, "break", { "lock": lock, "token": 1 };
         EndSession, "break", { "session": session, "lock_delay_ms": 1_u64 << 40 };

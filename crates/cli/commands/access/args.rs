@@ -11,7 +11,7 @@ use crate::values::{bytes, count, duration, right};
 
 /// `palisade access`
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(after_long_help = "\
 Without a command, this lists the principals. A right is a verb and a pattern, such as 'acquire orders/*'. A pattern is \
 a lock name, prefix/* or *. The verbs are:
 

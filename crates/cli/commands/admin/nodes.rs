@@ -14,10 +14,6 @@ use crate::output::Output;
 /// `palisade admin remove-node`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Examples:
-  palisade admin remove-node n3       after you have started its replacement with `palisade serve --join`
-  palisade admin remove-node n4 n5    go from five voters to three
-
 A removed node exits within a few seconds. You can repeat this command if it was interrupted.
 
 Exit codes: 0 removed or not a member, 1 too few voters would remain, 3 no response in time.")]

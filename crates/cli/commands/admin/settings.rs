@@ -17,10 +17,6 @@ use crate::values;
 /// `palisade admin settings`
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Examples:
-  palisade admin settings
-  palisade admin settings waiters_per_lock_max=20000 lock_delay_default_ms=5000
-
 These settings apply to the whole cluster. The limits of a single node are flags of `palisade serve`. If you set \
 a limit below the current number, existing sessions and locks stay, and only new requests fail. Setting \
 cluster_version stops all nodes that don't support the version, and can't be undone. Use `palisade admin upgrade` \

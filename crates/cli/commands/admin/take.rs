@@ -27,10 +27,10 @@ pub(crate) struct BreakArgs {
     /// Name of the lock
     name: String,
     /// Slot of the lock, if it is a semaphore
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, value_parser = crate::values::count::<u32>)]
     slot: u32,
     /// Break it only if it is held under this token [default: the current token]
-    #[arg(long)]
+    #[arg(long, value_parser = crate::values::count::<u64>)]
     token: Option<u64>,
     #[command(flatten)]
     take: TakeArgs,
@@ -46,7 +46,7 @@ Exit codes: 0 ended, 1 it ended for another reason while this command ran, 2 not
 5 no such session, or it had already ended.")]
 pub(crate) struct EndSessionArgs {
     /// ID of the session, as `palisade sessions` shows it
-    #[arg(required_unless_present = "of", conflicts_with = "of")]
+    #[arg(required_unless_present = "of", conflicts_with = "of", value_parser = crate::values::count::<u64>)]
     session: Option<u64>,
     /// End all sessions of this principal
     #[arg(long, value_name = "PRINCIPAL", value_parser = Principal::new)]
@@ -85,6 +85,7 @@ pub(crate) struct CapacityArgs {
     /// Name of the lock
     name: String,
     /// New number of slots (1 to 10000)
+    #[arg(value_parser = crate::values::count::<u32>)]
     slots: u32,
 }
 

@@ -32,7 +32,7 @@ use crate::output::Output;
 
 /// `palisade conform`
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(after_long_help = "\
 This command writes to the service and takes the lock from its other users, so use a test environment. It \
 doesn't support TLS. Use the address of the service itself, not that of a TLS proxy. Each write sends --body, with \
 {id} replaced by a new ID. With --read, the command checks that the service stored the accepted writes in the \
@@ -46,17 +46,6 @@ true}}. Strings, booleans, lists and nested messages look as usual. A whole numb
 and a fraction is a double. Name other types explicitly: {\"sint\": -1}, {\"fixed32\": 7}, {\"fixed64\": 7}, \
 {\"float\": 0.5}, {\"double\": 2}, or {\"hex\": \"00ff\"} for bytes. The response can be one message or a \
 stream. Claims and reads send an empty message.
-
-Examples:
-  palisade conform http://127.0.0.1:8080 --lock orders/shard-7 \\
-    --write 'POST /orders' --claim 'POST /claim'
-  palisade conform http://127.0.0.1:8080 --lock orders/shard-7 \\
-    --write 'PUT /orders/7' --body '{\"text\": \"{id}\"}' \\
-    --header 'Content-Type: application/json' --read /orders \\
-    --restart 'systemctl restart orders'
-  palisade conform grpc://127.0.0.1:8080 --lock orders/shard-7 \\
-    --write orders.v1.Orders/Append --body '{\"1\": \"{id}\"}' \\
-    --claim orders.v1.Orders/Claim --read orders.v1.Orders/List
 
 Exit codes: 0 no scenario failed, 1 a scenario failed, 2 invalid arguments, 3 no response from the service or \
 the cluster.")]
@@ -92,7 +81,7 @@ pub(crate) struct ConformArgs {
     #[arg(long)]
     shared_writers: bool,
     /// Number of concurrent writers
-    #[arg(long, value_parser = clap::value_parser!(u16).range(2..=1_000), default_value_t = 32)]
+    #[arg(long, value_parser = crate::values::count_in::<u16>(2..=1_000), default_value_t = 32)]
     racers: u16,
 }
 

@@ -22,7 +22,7 @@ use crate::files;
 /// `palisade context`
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A context is a JSON file with the addresses of the nodes, the authority of their certificates, \
+    after_long_help = "A context is a JSON file with the addresses of the nodes, the authority of their certificates, \
 and an access token.
 
 Commands use the context in --context or PALISADE_CONTEXT. If you also pass --endpoints, it replaces the addresses of \
@@ -30,11 +30,6 @@ that context. If you name no context, --endpoints or PALISADE_ENDPOINTS connects
 commands use the selected context.
 
 A NAME|FILE that contains a slash or a dot is a file. Any other value is the name of a context in ~/.config/palisade.
-
-Examples:
-  palisade context new --key cluster.key --endpoints 10.0.0.1:7170,10.0.0.2:7170,10.0.0.3:7170
-  palisade context use staging
-  curl -K <(palisade context curl) https://10.0.0.1:7170/v1/list_locks
 
 Exit codes: 0 done, 2 invalid arguments or files."
 )]
@@ -59,9 +54,10 @@ enum ContextCommand {
     Authority,
     /// Print the access token of the context in use, to paste it into the console
     Token,
-    /// Print options for `curl -K`, with the access token, and store the authority next to the context
+    /// Print options for `curl -K`, with the access token
+    #[command(after_help = "This stores the certificate authority next to the context.")]
     Curl,
-    /// Print a kubeconfig with the access token, so that Kubernetes clients keep their Leases in Palisade
+    /// Print a kubeconfig with the access token, to keep Kubernetes Leases in Palisade
     Kubeconfig(kubeconfig::KubeconfigArgs),
 }
 

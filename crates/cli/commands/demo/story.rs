@@ -153,7 +153,7 @@ impl Line {
 }
 
 impl Round {
-    /// Returns whether an older token follows a newer one in the file. Fencing prevents that (docs/spec.md, section 15,
+    /// Returns whether an older token follows a newer one in the file. Fencing prevents that (docs/internals/spec.md, section 15,
     /// invariant 9).
     pub(super) fn is_corrupt(&self) -> bool {
         self.lines.windows(2).any(|pair| pair[1].token < pair[0].token)

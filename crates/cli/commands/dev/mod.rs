@@ -24,7 +24,7 @@ use crate::exit::Exit;
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
     /// Port of the first node for clients; the other nodes use the ports 10 and 20 above it, and each peer port is one higher
-    #[arg(long, default_value_t = 7_170)]
+    #[arg(long, default_value_t = 7_170, value_parser = crate::values::count::<u16>)]
     pub(crate) port_base: u16,
     /// Folder for the data and the cluster key [default: keep them in memory only]
     #[arg(long)]

@@ -26,7 +26,7 @@ pub(crate) struct DrillArgs {
     #[command(flatten)]
     pub(super) database: FenceArg,
     /// Let the command take the lock itself [default: if it waits for the lock]
-    #[arg(long, conflicts_with = "fence")]
+    #[arg(long, conflicts_with = "fence", hide_short_help = true)]
     pub(super) own_lock: bool,
     /// Freeze the first run this long after it got the lock
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1s", conflicts_with = "when")]
@@ -35,7 +35,7 @@ pub(crate) struct DrillArgs {
     #[arg(long, value_name = "TEXT")]
     pub(super) when: Option<String>,
     /// Exit code of the command when the resource rejected its write [default: any but 0]
-    #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, value_name = "CODE", value_parser = crate::values::count_in::<u8>(1..=255))]
     pub(super) rejected_exit_code: Option<u8>,
     /// Text that the command prints when the resource rejected its write
     #[arg(long, value_name = "TEXT")]
@@ -44,7 +44,7 @@ pub(crate) struct DrillArgs {
     #[arg(long, value_name = "COMMAND")]
     pub(super) verify: Option<String>,
     /// Maximum time for each run and for each wait for the lock
-    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s", hide_short_help = true)]
     pub(super) run_timeout: Duration,
     /// The command and its arguments, run without a shell
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -79,7 +79,7 @@ a resource that reports a rejection, but has written the data anyway.
 
 The drill takes the lock and writes whatever COMMAND writes, so use a test environment.
 
-Example:
+A whole drill of an HTTP service:
   palisade drill orders/shard-7 --rejected-exit-code 22 -- sh -ec '
     post() {
       curl -sS -f -H \"Palisade-Sequencer: $PALISADE_SEQUENCER\" \\

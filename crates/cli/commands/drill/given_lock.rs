@@ -129,7 +129,7 @@ impl GivenLock<'_> {
                 Err(error) => return Err(Failure::new(Exit::USAGE, error)),
             }
         }
-        Ok(Run::with_lock(name, &self.drill.arguments.command, env, self.drill.globals.quiet)?)
+        Ok(Run::with_lock(name, &self.drill.arguments.command, env, self.drill.globals.quiet).await?)
     }
 
     /// Returns when the command waits for the lock. With `--fence`, that is an error.

@@ -33,6 +33,7 @@ use self::verdict::{RejectionRule, Report, Verdict};
 use super::endpoints::check_reachable;
 use super::{Failure, client_config, console};
 use crate::args::Globals;
+use crate::child::{Launch, ProcessGroup};
 use crate::exit::Exit;
 use crate::output::Output;
 
@@ -133,12 +134,20 @@ impl Drill<'_> {
     async fn verify(&self, report: &mut Report) -> Result<(), Failure> {
         let (Some(command), Some(second)) = (&self.arguments.verify, report.second) else { return Ok(()) };
         let limit = self.arguments.run_timeout;
-        let mut shell = tokio::process::Command::new("sh");
-        shell.args(["-c", command]).stdin(Stdio::null()).kill_on_drop(true);
-        shell.env("PALISADE_DRILL_FIRST", report.first.to_string());
-        shell.env("PALISADE_DRILL_SECOND", second.to_string());
-        let output = timeout(limit, shell.stderr(Stdio::inherit()).output()).await;
+        let mut launch = Launch::new(&["sh".into(), "-c".into(), command.into()], ProcessGroup::OwnGroup)?;
+        launch.command.stdin(Stdio::null()).stdout(Stdio::piped());
+        launch.command.env("PALISADE_DRILL_FIRST", report.first.to_string());
+        launch.command.env("PALISADE_DRILL_SECOND", second.to_string());
+        let output = timeout(limit, launch.output()).await;
         let output = output.with_context(|| format!("--verify didn't end within {limit:?}"))??;
+        if verdict::is_accident(output.status) {
+            // An accepted write stays accepted.
+            if matches!(report.verdict, Verdict::Rejected(_)) {
+                report.verdict =
+                    Verdict::Inconclusive(format!("--verify could not finish ({})", output.status));
+            }
+            return Ok(());
+        }
         report.verified = Some(output.status.success());
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stdout).into_owned();

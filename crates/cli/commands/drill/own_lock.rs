@@ -22,7 +22,7 @@ const UNEXPLAINED: &str = "the first run failed, but no resource reported a reje
 
 pub(super) async fn start(drill: &Drill<'_>) -> Result<Report, Failure> {
     let earlier = drill.lock().await?.index;
-    continue_with(drill, start_run(drill, "first")?, earlier).await
+    continue_with(drill, start_run(drill, "first").await?, earlier).await
 }
 
 /// Drills with a first run that has started. Its token will be above `earlier`.
@@ -53,7 +53,7 @@ pub(super) async fn continue_with(
         .await;
     wait_until_free(drill, slot, token).await?;
 
-    let ended = start_run(drill, "second")?.end(drill.arguments.run_timeout).await?;
+    let ended = start_run(drill, "second").await?.end(drill.arguments.run_timeout).await?;
     report.second = latest_token(&drill.lock().await?).filter(|latest| *latest > token);
     let idle = || report.second.is_none().then(|| format!("the second run didn't take {lock}"));
     if let Some(reason) = drill.second_run_problem(ended.as_ref()).or_else(idle) {
@@ -65,9 +65,9 @@ pub(super) async fn continue_with(
     drill.publish(report, began, Some(ends)).await
 }
 
-fn start_run(drill: &Drill<'_>, name: &'static str) -> Result<Run, Failure> {
+async fn start_run(drill: &Drill<'_>, name: &'static str) -> Result<Run, Failure> {
     let context = client_config(drill.globals, None)?.context;
-    Ok(Run::without_lock(name, &drill.arguments.command, &context, drill.globals.quiet)?)
+    Ok(Run::without_lock(name, &drill.arguments.command, &context, drill.globals.quiet).await?)
 }
 
 /// Returns when the first run holds the lock, has stopped itself or has ended.

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use palisade_client::ContextInUse;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
-use tokio::process::{Child, Command};
+use rustix::process::{Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::time::{Instant, sleep};
 
 use super::transcript::Transcript;
-use crate::child::{ExposedLock, LockEnv, ProcessGroup, all_stopped, cluster_variables, dependent_command};
+use crate::child::{self, ExposedLock, Group, Launch, LockEnv, ProcessGroup, all_stopped, cluster_variables};
 
 /// Interval between two checks of the state of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,13 +47,13 @@ pub(super) struct Ended {
     pub(super) output: String,
 }
 
-/// A run of the command. Dropping it kills the whole process group.
+/// A run of the command. Dropping it kills all its processes.
 pub(super) struct Run {
     /// `first` or `second`.
     name: &'static str,
-    child: Child,
-    group: Pid,
+    group: Group,
     transcript: Transcript,
+    has_resumed: bool,
     /// Keeps the sequencer file and the pipe that tell the command that it holds the lock. They stay even after the lock is
     /// lost, as they would if a real `palisade lock` were frozen.
     _exposed: Option<ExposedLock>,
@@ -62,47 +61,48 @@ pub(super) struct Run {
 
 impl Run {
     /// Starts the command with the environment of `palisade lock`.
-    pub(super) fn with_lock(
+    pub(super) async fn with_lock(
         name: &'static str,
         command: &[OsString],
         env: LockEnv,
         quiet: bool,
     ) -> anyhow::Result<Self> {
         let exposed = ExposedLock::new(env)?;
-        let mut command = dependent_command(command, ProcessGroup::OwnGroup)?;
-        exposed.tell(&mut command);
-        Self::start(name, command, Some(exposed), quiet)
+        Self::start(name, Launch::new(command, ProcessGroup::OwnGroup)?, Some(exposed), quiet).await
     }
 
     /// Starts a command that takes the lock itself. It only learns which cluster the drill watches.
-    pub(super) fn without_lock(
+    pub(super) async fn without_lock(
         name: &'static str,
         command: &[OsString],
         context: &ContextInUse,
         quiet: bool,
     ) -> anyhow::Result<Self> {
-        let mut command = dependent_command(command, ProcessGroup::OwnGroup)?;
-        command.envs(cluster_variables(&context.context.endpoints, context.path.as_deref()));
-        Self::start(name, command, None, quiet)
+        let mut launch = Launch::new(command, ProcessGroup::OwnGroup)?;
+        launch.command.envs(cluster_variables(&context.context.endpoints, context.path.as_deref()));
+        Self::start(name, launch, None, quiet).await
     }
 
     /// This must be called on the main thread, because the command is killed when the thread that started it ends.
-    fn start(
+    async fn start(
         name: &'static str,
-        mut command: std::process::Command,
+        mut launch: Launch,
         exposed: Option<ExposedLock>,
         quiet: bool,
     ) -> anyhow::Result<Self> {
-        command
+        launch
+            .command
             .env("PALISADE_DRILL", name)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut child = Command::from(command).spawn().context("could not start the command")?;
-        let group = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-        let group = group.context("the command has no process ID")?;
-        let transcript = Transcript::of(&mut child, (!quiet).then_some(name))?;
-        Ok(Self { name, child, group, transcript, _exposed: exposed })
+        let started = match &exposed {
+            Some(exposed) => child::spawn(launch, exposed).await,
+            None => async { launch.start()?.await }.await,
+        };
+        let mut group = started.context("could not start the command")?;
+        let transcript = Transcript::of(&mut group.child, (!quiet).then_some(name))?;
+        Ok(Self { name, group, transcript, has_resumed: false, _exposed: exposed })
     }
 
     /// Waits for the condition, or until the command stops itself, and stops the process group.
@@ -117,7 +117,7 @@ impl Run {
         let start = Instant::now();
         let deadline = start + if let StopCondition::Time(time) = condition { *time } else { limit };
         let reason = loop {
-            if self.child.try_wait()?.is_some() {
+            if self.group.has_leader_ended()? {
                 return Ok(None);
             }
             if self.is_stopped()? {
@@ -144,7 +144,7 @@ impl Run {
         if reason != StopReason::Itself {
             let deadline = Instant::now() + STOP_TIMEOUT;
             while !self.is_stopped()? {
-                if self.child.try_wait()?.is_some() {
+                if self.group.has_leader_ended()? {
                     return Ok(None);
                 }
                 if Instant::now() >= deadline {
@@ -160,7 +160,7 @@ impl Run {
     /// Waits at most this time for output. Returns whether the command has neither ended nor stopped itself.
     pub(super) async fn runs_after(&mut self, time: Duration) -> anyhow::Result<bool> {
         self.transcript.read_line(Instant::now() + time).await;
-        Ok(self.child.try_wait()?.is_none() && !self.is_stopped()?)
+        Ok(!self.group.has_leader_ended()? && !self.is_stopped()?)
     }
 
     /// Reads what the stopped command has left in the pipe. Otherwise it would seem to be printed after `resume`.
@@ -173,16 +173,17 @@ impl Run {
     /// Returns whether all processes of the group are stopped. On systems that don't report this, only the command itself
     /// is checked.
     fn is_stopped(&self) -> anyhow::Result<bool> {
-        if let Some(stopped) = all_stopped(self.group) {
+        if let Some(stopped) = all_stopped(self.group.leader()) {
             return Ok(stopped);
         }
-        let status = waitid(WaitId::Pid(self.group), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+        let status = waitid(WaitId::Pid(self.group.leader()), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
         Ok(status.context("could not get the state of the command")?.is_some())
     }
 
     /// Continues the process group and forgets its earlier output.
     pub(super) fn resume(&mut self) -> anyhow::Result<()> {
         self.transcript.take();
+        self.has_resumed = true;
         self.signal(Signal::CONT)
     }
 
@@ -190,27 +191,30 @@ impl Run {
     pub(super) async fn end(mut self, limit: Duration) -> anyhow::Result<Option<Ended>> {
         let deadline = Instant::now() + limit;
         loop {
-            if let Some(status) = self.child.try_wait()? {
+            if self.group.has_leader_ended()? {
                 // The last output may still be in the pipe.
                 self.read_pending_output().await;
+                let status = self.group.finish().await?;
                 return Ok(Some(Ended { status, output: self.transcript.take() }));
             }
             if Instant::now() >= deadline {
                 return Ok(None);
+            }
+            // The drill may have stopped the command before the place where it stops itself.
+            if self.has_resumed && self.is_stopped()? {
+                self.signal(Signal::CONT)?;
             }
             self.transcript.read_line(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        kill_process_group(self.group, signal)
-            .with_context(|| format!("could not send a signal to the {} run", self.name))
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        // The command may have left background processes, which must not outlive the drill.
-        let _ = kill_process_group(self.group, Signal::KILL);
+        match kill_process_group(self.group.leader(), signal) {
+            // The caller notices that the command has ended.
+            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+            Err(error) => {
+                Err(error).with_context(|| format!("could not send a signal to the {} run", self.name))
+            }
+        }
     }
 }

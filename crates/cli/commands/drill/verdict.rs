@@ -43,6 +43,11 @@ impl RejectionRule {
             let reason = "the first run continued after the second one and ended with 0, so its late write was accepted";
             return Verdict::Accepted(reason.to_owned());
         }
+        if self.code.is_none() && self.output.is_none() && is_accident(status) {
+            return Verdict::Inconclusive(format!(
+                "the first run ended with {code}, so a program in it was missing or was killed"
+            ));
+        }
         if self.code.is_some_and(|rejected| i32::from(rejected) != code) {
             return Verdict::Inconclusive(format!(
                 "the first run ended with {code}, which isn't the exit code of a rejection"
@@ -60,6 +65,11 @@ impl RejectionRule {
             )),
         }
     }
+}
+
+/// Returns whether a command was killed, or has the exit code of a shell whose program couldn't start or was killed.
+pub(super) fn is_accident(status: ExitStatus) -> bool {
+    status.code().is_none_or(|code| matches!(code, 126 | 127 | 129..=159))
 }
 
 /// Everything that the drill prints at its end.

@@ -49,11 +49,7 @@ enum Store {
 }
 
 const HELP: &str = "\
-Example:
-  palisade fence protect orders invoices --lock billing
-  palisade lock billing --fence postgres -- python manage.py bill
-
-The program doesn't change: its connections get the token from PGOPTIONS, and triggers check it.
+The program doesn't change: its connections get the token from PGOPTIONS, and triggers check it. \
 palisade finds the database in DATABASE_URL, or as psql does: PGHOST, PGUSER, ~/.pgpass and so on.";
 
 pub(crate) async fn run(globals: &Globals, arguments: &FenceArgs) -> Result<Exit, Failure> {

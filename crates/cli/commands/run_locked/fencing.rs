@@ -12,6 +12,7 @@ use palisade_core::limits::PAYLOAD_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::saving::persist;
 use super::work::{Work, not_started};
 use crate::child::{self, Ended, ExposedLock, ProcessGroup, Program, Signals};
 use crate::commands::Failure;
@@ -46,13 +47,13 @@ pub(super) async fn run(work: &Work<'_>, script: &OsStr, signals: &mut Signals) 
         let Some(client) = earlier.first() else { break };
         let mut fenced = fence(work, script, client, signals).await?;
         if fenced.exit != Exit::OK {
-            record_end(work, &mut fenced, &earlier).await;
+            record_end(work, &mut fenced, &earlier, signals).await;
             return Ok(fenced);
         }
         earlier.remove(0);
     }
     let mut ended = work.run(signals).await?;
-    record_end(work, &mut ended, &[]).await;
+    record_end(work, &mut ended, &[], signals).await;
     Ok(ended)
 }
 
@@ -76,9 +77,10 @@ fn earlier_holders(work: &Work<'_>) -> anyhow::Result<Vec<String>> {
 }
 
 /// Takes this client off the list, if nothing of it runs any more.
-async fn record_end(work: &Work<'_>, ended: &mut Ended, still_running: &[String]) {
+async fn record_end(work: &Work<'_>, ended: &mut Ended, still_running: &[String], signals: &mut Signals) {
+    let saving = async { Ok(work.guard().save_result(&checkpoint(still_running)).await?) };
     if ended.is_within_hold()
-        && let Err(error) = work.save_checkpoint(&checkpoint(still_running)).await
+        && let Err(error) = persist(saving, ended, signals).await
     {
         ended.fail(format_args!(
             "could not record the end of this holder, so the next one may fence it: {error}"
@@ -105,7 +107,7 @@ async fn fence(
         let mut environment = work.lock_environment().await?;
         environment.optional.push(("PALISADE_FENCE_CLIENT", client.into()));
         let exposed = ExposedLock::new(environment)?;
-        anyhow::Ok((child::spawn_without_input(&program, &exposed)?, exposed))
+        anyhow::Ok((child::spawn_without_input(&program, &exposed).await?, exposed))
     };
     let (child, exposed) = match started.await {
         Ok(started) => started,
@@ -126,5 +128,20 @@ async fn fence(
         Exit::OK => return Ok(ended),
         exit => format!("exited with {}", exit.code()),
     };
-    Ok(Ended { exit: not_started(format!("the fencing command for {target} {failure}")).exit, ..ended })
+    let exit = not_started(format!("the fencing command for {target} {failure}")).exit;
+    if is_late.get() || !ended.interrupted {
+        say!("palisade: {}", way_out(lock, client));
+    }
+    Ok(Ended { exit, ..ended })
+}
+
+/// Says how an operator confirms that a holder has stopped. The command accepts only this holder, so the others are still fenced.
+fn way_out(lock: &str, client: &str) -> String {
+    let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    let script = r#"'test "$PALISADE_FENCE_CLIENT" = "$STOPPED"'"#;
+    let command =
+        format!("STOPPED={} palisade lock {} --fence-command {script} -- true", quote(client), quote(lock));
+    format!(
+        "if fencing is impossible, make sure by hand that the holder has stopped, and confirm it with: {command}"
+    )
 }

@@ -12,20 +12,20 @@ use crate::postgres::FenceArg;
 
 /// Exit codes, for the short help.
 pub(in crate::commands) const EXIT_CODES: &str = "\
-Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 palisade failed,
+Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 palisade failed, \
 126 command not executable, 127 command not found, 128+n command ended by signal n";
 
 /// Options of `palisade lock` and `palisade elect`.
 #[derive(Debug, Args)]
 pub(crate) struct RunLockedArgs {
-    /// Give up after this time, for example 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
+    /// Give up after this time, such as 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
     #[arg(short, long, value_name = "DURATION", value_parser = seconds_or_duration, conflicts_with = "nonblock")]
     pub(crate) wait: Option<Duration>,
     /// Fail immediately if the lock is not free
     #[arg(short, long, aliases = ["nb", "nonblocking"])]
     pub(crate) nonblock: bool,
     /// Exit code if the lock was not acquired in time
-    #[arg(short = 'E', long, value_name = "CODE", default_value_t = Exit::NOT_ACQUIRED.code(), hide_short_help = true)]
+    #[arg(short = 'E', long, value_name = "CODE", default_value_t = Exit::NOT_ACQUIRED.code(), hide_short_help = true, value_parser = crate::values::count::<u8>)]
     pub(crate) conflict_exit_code: u8,
     /// Lose the lock if the cluster can't reach this process for this time (2s to 24h)
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "10s")]
@@ -77,7 +77,9 @@ pub(crate) struct RunLockedArgs {
 
 /// Parses a duration. A plain number means seconds, as in `flock -w 30`.
 fn seconds_or_duration(text: &str) -> Result<Duration, String> {
-    if text.parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
+    crate::values::count(text).map(Duration::from_secs).or_else(|_| {
+        if text.trim().parse::<f64>().is_ok() { duration(&format!("{text}s")) } else { duration(text) }
+    })
 }
 
 /// An empty script would succeed without stopping anybody.

@@ -9,10 +9,11 @@ use palisade_client::{Client, ContextInUse, GuardSet, LockGuard, OnceRecord, Ses
 use palisade_host::{Clock, SystemClock};
 use rustix::process::Signal;
 
+use super::saving::persist;
 use super::{LockPlan, RunLockedArgs};
 use crate::args::Globals;
 use crate::child::{
-    self, CommandFiles, Ended, ExposedLock, Hold, LockEnv, ProcessGroup, Program, Signals, Terminal,
+    self, CommandFiles, Ended, ExposedLock, Hold, Launch, LockEnv, ProcessGroup, Program, Signals, Terminal,
     stop_self,
 };
 use crate::commands::Failure;
@@ -62,9 +63,16 @@ impl Work<'_> {
                 ProcessGroup::OwnGroup
             },
         };
-        let started = ExposedLock::new(environment)
-            .and_then(|exposed| Ok((child::spawn(&program, &exposed)?, exposed)));
-        let (child, exposed) = match started {
+        let started = async {
+            let exposed = ExposedLock::new(environment)?;
+            let mut launch = Launch::new(program.command, program.process_group)?;
+            // A job can handle Ctrl-C and exit with 0, but then it isn't done.
+            if self.plan.once.is_some() && Terminal::open().is_some() {
+                launch.notice_ctrl_c();
+            }
+            std::io::Result::Ok((child::spawn(launch, &exposed).await?, exposed))
+        };
+        let (child, exposed) = match started.await {
             Ok(started) => started,
             Err(error) => return Ok(not_started(error)),
         };
@@ -76,7 +84,7 @@ impl Work<'_> {
             never = self.report_progress(&files) => match never {},
         };
         if ended.is_within_hold()
-            && let Err(error) = self.save_command_checkpoint(&files).await
+            && let Err(error) = persist(self.save_command_checkpoint(&files), &mut ended, signals).await
         {
             ended.fail(format_args!(
                 "could not save the checkpoint, so the next holder may get the previous one: {error}"
@@ -94,10 +102,10 @@ impl Work<'_> {
             biased;
             reason = wait_until_lost(self.session, self.guards) => {
                 say!("palisade: lost {} before the command started: {reason}", self.plan.display_names);
-                Err(Ended { exit: Exit::LOST, survivors: 0, interrupted: false })
+                Err(Ended::with(Exit::LOST))
             }
             ending = signals.next_ending() => {
-                Err(Ended { exit: Exit::signalled(ending.as_raw()), survivors: 0, interrupted: true })
+                Err(Ended { interrupted: true, ..Ended::with(Exit::signalled(ending.as_raw())) })
             }
             claimed = claim => claimed.map_err(not_started),
         }
@@ -143,11 +151,11 @@ impl Work<'_> {
                 biased;
                 reason = &mut lost => {
                     say!("palisade: lost {names}: {reason}");
-                    return Ended { exit: Exit::LOST, survivors: 0, interrupted: false };
+                    return Ended::with(Exit::LOST);
                 }
                 signal = signals.next() => match signal {
                     Signal::TERM | Signal::INT | Signal::HUP | Signal::QUIT => {
-                        return Ended { exit: Exit::OK, survivors: 0, interrupted: true };
+                        return Ended { interrupted: true, ..Ended::with(Exit::OK) };
                     }
                     Signal::TSTP => {
                         say!("palisade: stopped, and {names} is lost unless you continue (fg) before the lease ends");
@@ -198,7 +206,7 @@ impl Work<'_> {
     /// Saves the command's checkpoint for the next holder.
     async fn save_command_checkpoint(&self, files: &CommandFiles) -> anyhow::Result<()> {
         match files.new_checkpoint()? {
-            Some(checkpoint) => self.save_checkpoint(&checkpoint).await,
+            Some(checkpoint) => Ok(self.guard().save_result(&checkpoint).await?),
             None => Ok(()),
         }
     }
@@ -207,7 +215,7 @@ impl Work<'_> {
 /// Reports why the command doesn't start.
 pub(super) fn not_started(error: impl std::fmt::Display) -> Ended {
     say!("palisade: could not start the command: {error:#}");
-    Ended { exit: Exit::FAILED, survivors: 0, interrupted: false }
+    Ended::with(Exit::FAILED)
 }
 
 /// Waits until the command must stop, and returns the reason: the cluster ended a hold, or the local lease has ended.

@@ -43,7 +43,7 @@ pub(crate) struct TopArgs {
     #[arg(long)]
     pub(crate) once: bool,
     /// Maximum number of locks to show at a time
-    #[arg(long, default_value_t = 30)]
+    #[arg(long, default_value_t = 30, value_parser = crate::values::count::<usize>)]
     pub(crate) limit: usize,
 }
 

@@ -1,4 +1,4 @@
-"""Starts an actor, which is a small program around a client, and sends calls to it. README.md has the protocol."""
+"""Starts an actor, which is a small program around a client, and sends calls to it. docs/internals/conformance.md has the protocol."""
 
 import contextlib
 import itertools

@@ -3,13 +3,18 @@
 import json
 import time
 
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from scenario import LONG_TTL, MEDIUM_TTL, scenario
 
 
 def record(test):
     """Returns the keys in the checkpoint of the scenario's lock."""
     return json.loads(test.state()["slots"][0]["checkpoint"])
+
+
+def runs(test):
+    """Returns the key and the outcome of each ended run, the oldest first."""
+    return [(run["key"], run["outcome"]) for run in reversed(test.cluster.call("list_runs", lock=test.name)["runs"])]
 
 
 def run_command(test, key):
@@ -78,6 +83,7 @@ def once_shares_its_record_with_the_command(test):
     assert [actor.once(test.name, key).result()["ran"] for key in (odd, "second")] == [False, False]
     assert record(test) == [odd, "second"]
     assert not test.state()["held"]
+    assert runs(test) == [(odd, "done"), (odd, "skipped"), ("second", "done"), (odd, "skipped"), ("second", "skipped")]
 
 
 @scenario
@@ -92,6 +98,7 @@ def once_repeats_a_run_that_failed_or_was_killed(test):
     a.kill()
     b.finish(start_job(b, test.name, "key")).result()
     assert record(test) == ["key"]
+    assert runs(test) == [("key", "failed"), ("key", "lost"), ("key", "done")]
 
 
 @scenario
@@ -104,6 +111,19 @@ def once_records_nothing_after_a_loss(test):
     test.cluster.call("break_lock", lock=test.name, token=broken.token, lock_delay_ms=0)
     actor.finish(broken).fails_with()
     assert record(test) == []
+
+
+@scenario
+def once_records_a_finished_job_after_an_outage(test):
+    """The outage is longer than the local lease, but a cluster that restarts keeps the hold."""
+    test.use(Cluster())
+    actor = test.actor(ttl=6)
+    job = start_job(actor, test.name, "key")
+    with test.cluster.killed(0, 1, 2):
+        finishing = actor.finish(job)
+        time.sleep(6)
+    finishing.result()
+    assert record(test) == ["key"]
 
 
 @scenario

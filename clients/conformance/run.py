@@ -1,6 +1,6 @@
 """Runs the scenarios that every client must pass, against three real nodes with TLS.
 
-The scenarios control the client through an actor: a small program that reads calls from its standard input (see README.md).
+The scenarios control the client through an actor: a small program that reads calls from its standard input (see docs/internals/conformance.md).
 """
 
 import argparse
@@ -46,9 +46,11 @@ def run_scenario(scenario, cluster, command):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", metavar="TEXT", help="run only scenarios whose names contain this; repeatable")
+    parser.add_argument("--skip", nargs="+", default=[], metavar="MODULE", help="leave out the scenarios of these modules")
     parser.add_argument("actor", nargs="+", help="the command that starts the actor")
     arguments = parser.parse_args()
     chosen = [scenario for scenario in SCENARIOS if any(text in scenario.__name__ for text in arguments.only or [""])]
+    chosen = [scenario for scenario in chosen if scenario.__module__ not in arguments.skip]
     if not chosen:
         parser.error("no scenario has such a name")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))

@@ -142,7 +142,7 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 	for isRepeated := false; ; isRepeated = true {
 		a := &acquisition{
 			name: request.Lock, request: toJSON(request), waits: request.Wait, isPatient: isRepeated, holdMax: holdMax,
-			decided: make(chan error, 1), released: make(chan error, 1),
+			isShared: request.Mode == "shared", decided: make(chan error, 1), released: make(chan error, 1),
 		}
 		s, err := c.add(a)
 		if err != nil {
@@ -258,7 +258,9 @@ func (c *Client) holders(ctx context.Context, name string) (holders []Holder, _ 
 		return nil, err
 	}
 	for _, slot := range state.Slots {
-		holders = append(holders, slot.Held.Holders...)
+		for _, each := range slot.Held.Holders {
+			holders = append(holders, each.Holder)
+		}
 	}
 	return holders, nil
 }

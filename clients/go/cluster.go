@@ -13,6 +13,7 @@ import (
 	"context"
 	"net/http"
 	"runtime"
+	"sync/atomic"
 	"time"
 )
 
@@ -59,11 +60,14 @@ type limits struct {
 }
 
 // A cluster chooses the nodes for each call.
-type cluster struct{ transport *transport }
+type cluster struct {
+	transport *transport
+	knownID   atomic.Pointer[string]
+}
 
 // newCluster returns a cluster that closes its connections once no client and no session uses it.
 func newCluster(initial *settings) *cluster {
-	c := &cluster{newTransport(initial)}
+	c := &cluster{transport: newTransport(initial)}
 	// Closing a connection can block, and would then stop the finalizers of the program.
 	runtime.SetFinalizer(c, func(c *cluster) { go c.transport.members.closeIdleConnections() })
 	return c

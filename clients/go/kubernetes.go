@@ -1,4 +1,4 @@
-// This file implements LeaseTransport, through which Kubernetes' leader election uses Palisade. docs/reference/leases.md describes
+// This file implements LeaseTransport, through which Kubernetes' leader election uses Palisade. docs/internals/leases.md describes
 // its headers.
 
 package palisade
@@ -6,6 +6,8 @@ package palisade
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -22,9 +24,12 @@ import (
 //	go func() { <-leases.Lost(); os.Exit(1) }()
 //
 // It serves one hold of one Lease. After a loss it refuses all requests, so that the process can't lead again with old state.
+// It never continues the hold of another process, even one with the same identity, so no two processes get the same token.
 type LeaseTransport struct {
 	client *Client
 	lost   chan struct{}
+	// process is a random ID, with which the nodes tell this transport from others with the same identity.
+	process string
 
 	mutex     sync.Mutex
 	token     int64
@@ -32,6 +37,8 @@ type LeaseTransport struct {
 	lease     lease
 	ttl       time.Duration
 	checked   instant
+	// isForeign says that the latest Lease had a holder, and that the node didn't confirm it as this process.
+	isForeign bool
 	// ended says why the hold has ended, or is nil.
 	ended error
 }
@@ -43,7 +50,11 @@ func NewLeaseTransport(config Config) (*LeaseTransport, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &LeaseTransport{client: client, lost: make(chan struct{})}, nil
+	var process [16]byte
+	if _, err := rand.Read(process[:]); err != nil {
+		return nil, fmt.Errorf("palisade: could not create an ID for this process: %w", err)
+	}
+	return &LeaseTransport{client: client, lost: make(chan struct{}), process: hex.EncodeToString(process[:])}, nil
 }
 
 // Token returns the fencing token, or 0 if this process hasn't become the leader yet. It never changes afterwards.
@@ -98,12 +109,16 @@ func (t *LeaseTransport) RoundTrip(request *http.Request) (*http.Response, error
 	if err := t.Err(); err != nil {
 		return nil, err
 	}
+	if t.wouldWriteForeignHold(request) {
+		return conflict(request), nil
+	}
 	limits, token := limits{hedgeDelay: renewHedgeDelay(t.client.ttl), timeout: callTimeout}, t.Token()
 	reply, failure := t.client.cluster.hedge(request.Context(), limits, func(ctx context.Context, to *route) (*response, *Error) {
 		header := http.Header{}
 		for _, name := range []string{"Accept", "Content-Type", "User-Agent"} {
 			header[name] = request.Header[name]
 		}
+		header.Set("Palisade-Process", t.process)
 		if token != 0 {
 			header.Set("Palisade-Token", strconv.FormatInt(token, 10))
 		}
@@ -126,6 +141,26 @@ func (t *LeaseTransport) RoundTrip(request *http.Request) (*http.Response, error
 	return &result, nil
 }
 
+// wouldWriteForeignHold protects against nodes of the release b73de67. They ignore the ID of the process, and would renew the
+// hold of a predecessor with the same identity.
+func (t *LeaseTransport) wouldWriteForeignHold(request *http.Request) bool {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return request.Method == http.MethodPut && t.token == 0 && t.isForeign
+}
+
+func conflict(request *http.Request) *http.Response {
+	const status = `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 409, "reason": "Conflict",
+		"message": "the Lease is held by another process"}`
+	return &http.Response{
+		Status:     "409 Conflict",
+		StatusCode: http.StatusConflict,
+		Header:     http.Header{"Content-Type": {"application/json"}},
+		Body:       io.NopCloser(bytes.NewReader([]byte(status))),
+		Request:    request,
+	}
+}
+
 func readBody(request *http.Request) ([]byte, error) {
 	if request.Body == nil {
 		return nil, nil
@@ -137,7 +172,10 @@ func readBody(request *http.Request) ([]byte, error) {
 // An object has the fields that the transport reads from a Lease or a Status.
 type object struct {
 	Kind, Reason, Message string
-	Spec                  struct{ LeaseDurationSeconds int }
+	Spec                  struct {
+		HolderIdentity       string
+		LeaseDurationSeconds int
+	}
 }
 
 // decodeObject returns the responses that the elector must see. The others are failures, after which the next node is asked.
@@ -164,6 +202,12 @@ func (t *LeaseTransport) observe(request *http.Request, raw rawResponse) error {
 	if err := t.checkLocked(); err != nil {
 		return err
 	}
+	var decoded object
+	_ = json.Unmarshal(raw.content, &decoded)
+	if request.Method == http.MethodGet && decoded.Kind == "Lease" {
+		t.isForeign = decoded.Spec.HolderIdentity != "" && raw.Header.Get("Palisade-Own") == ""
+	}
+	isUpdate := request.Method == http.MethodPut || request.Method == http.MethodPatch
 	token, _ := strconv.ParseInt(raw.Header.Get("Palisade-Token"), 10, 64)
 	switch {
 	case raw.Header.Get("Palisade-Lost") != "":
@@ -172,16 +216,14 @@ func (t *LeaseTransport) observe(request *http.Request, raw rawResponse) error {
 		t.loseLocked(fmt.Sprintf("it has the token %d now", token))
 		return t.ended
 	case token != 0:
-		return t.extendLocked(token, raw)
-	case t.token != 0 && request.Method == http.MethodPut && raw.StatusCode == http.StatusOK:
+		return t.extendLocked(token, raw, decoded)
+	case t.token != 0 && isUpdate && raw.StatusCode == http.StatusOK:
 		t.ended = ErrUnlocked
 	}
 	return nil
 }
 
-func (t *LeaseTransport) extendLocked(token int64, raw rawResponse) error {
-	var decoded object
-	_ = json.Unmarshal(raw.content, &decoded)
+func (t *LeaseTransport) extendLocked(token int64, raw rawResponse, decoded object) error {
 	safeMs, _ := strconv.ParseInt(raw.Header.Get("Palisade-Safe-Ms"), 10, 64)
 	next := lease{sent: raw.sent, safe: time.Duration(safeMs) * time.Millisecond}
 	if next.remaining(now()) == 0 {

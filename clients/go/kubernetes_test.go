@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,9 @@ func (e *elector) send(method string) int {
 	const lease = `{"metadata": {"name": %q, "resourceVersion": %q}, "spec": {"holderIdentity": %q, "leaseDurationSeconds": %d}}`
 	request, _ := http.NewRequest(method, url, strings.NewReader(fmt.Sprintf(lease, e.name, e.version, e.identity, e.seconds)))
 	request.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
+		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	response, err := (&http.Client{Transport: e.LeaseTransport}).Do(request)
 	if err != nil {
 		return 0
@@ -78,6 +82,48 @@ func TestOnlyTheLeaderHasATokenAndNeverASecondOne(t *testing.T) {
 	expect(t, "the first learns of its loss", first.send("GET") == 409 && first.isLost(), true)
 	first.version = second.version
 	expect(t, "the first can't take the free Lease", first.send("PUT"), 0)
+}
+
+func TestReplacementWithTheSameIdentityGetsAHigherToken(t *testing.T) {
+	frozen := newElector(t, Config{}, "pod-0", 60)
+	replacement := newElector(t, Config{}, "pod-0", 60)
+	expect(t, "the first creates", frozen.send("POST"), 201)
+	replacement.version = frozen.version
+	expect(t, "the node refuses a PUT", replacement.send("PUT"), 409)
+	expect(t, "the node refuses a PATCH", replacement.send("PATCH"), 409)
+	expect(t, "the replacement has no token", replacement.Token(), 0)
+
+	breakLock(t, frozen.client, "kube/default/"+frozen.name)
+	replacement.send("GET")
+	expect(t, "the replacement leads", replacement.send("PUT") == 200 && replacement.Token() > frozen.Token(), true)
+	expect(t, "the first learns of its loss", frozen.send("PUT") == 409 && frozen.isLost(), true)
+	replacement.identity = ""
+	expect(t, "a PATCH releases", replacement.send("PATCH") == 200 && errors.Is(replacement.Err(), ErrUnlocked), true)
+}
+
+func TestProcessThatMissedItsGrantGetsItWithTheNextWrite(t *testing.T) {
+	before := newElector(t, Config{}, "pod-0", 60)
+	after := newElector(t, Config{}, "pod-0", 60)
+	after.process = before.process
+	expect(t, "it creates", before.send("POST"), 201)
+	after.send("GET")
+	expect(t, "it gets the token", after.send("PUT") == 200 && after.Token() == before.Token(), true)
+}
+
+func TestEarlierNodeCannotHandOutThePredecessorsToken(t *testing.T) {
+	// Like a node of b73de67, this one takes every write with the holder's identity for a renewal.
+	node := httptest.NewServer(http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) {
+		if request.Method == http.MethodPut {
+			response.Header().Set("Palisade-Token", "7")
+			response.Header().Set("Palisade-Safe-Ms", "50000")
+		}
+		fmt.Fprint(response, `{"kind": "Lease", "metadata": {"resourceVersion": "7"}, "spec": {"holderIdentity": "pod-0"}}`)
+	}))
+	defer node.Close()
+	t.Setenv("PALISADE_CONTEXT", "")
+	replacement := newElector(t, Config{Endpoints: []string{node.Listener.Addr().String()}}, "pod-0", 60)
+	expect(t, "it reads", replacement.send("GET"), 200)
+	expect(t, "it is refused", replacement.send("PUT") == 409 && replacement.Token() == 0, true)
 }
 
 func TestLeaseIsLostWithoutRenewals(t *testing.T) {

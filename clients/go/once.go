@@ -5,6 +5,7 @@ package palisade
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -16,9 +17,13 @@ const (
 	onceKeysMax        = 32
 	onceKeyBytesMax    = 100
 	checkpointBytesMax = 4096
+	metadataBytesMax   = 4096
 	// The revisions keep a delayed copy of the empty record from overwriting the real one.
 	reserveRevision = 1
 	recordRevision  = 2
+	// recordPatience is the time for which a finished job tries to save its record. It is the same in all clients.
+	recordPatience = 5 * time.Minute
+	recordPause    = 250 * time.Millisecond
 )
 
 // A Run is one attempt of a job in [Client.Once]. It holds the job's lock.
@@ -42,12 +47,13 @@ func (r *Run) IdempotencyKey() string { return r.lock.Name() + ":" + r.key }
 // Once waits for the lock, and calls job unless that has already succeeded with this key. ran says whether it has called job.
 //
 // The context of job ends with ctx, or when the lock is lost. The key is recorded only if job returns nil before that. Otherwise
-// the next caller repeats the job. The options are [HoldMax], [LockDelay] and [Metadata].
+// the next caller repeats the job. If the cluster is unreachable after the job, Once tries for up to 5 min to record the key, but
+// only for 10 s after the end of ctx. The options are [HoldMax], [LockDelay] and [Metadata].
 func (c *Client) Once(ctx context.Context, name, key string, job func(context.Context, *Run) error, options ...Option) (ran bool, err error) {
 	if err := checkOnce(key, options); err != nil {
 		return false, err
 	}
-	lock, err := c.Lock(ctx, name, options...)
+	lock, err := c.Lock(ctx, name, append(options[:len(options):len(options)], labeled(key))...)
 	if err != nil {
 		return false, err
 	}
@@ -69,10 +75,19 @@ func (c *Client) Once(ctx context.Context, name, key string, job func(context.Co
 	if stop := interruption(ctx, lock); stop != nil {
 		return true, stop
 	}
-	if err := c.saveCheckpoint(held, lock, withKey(keys, key), recordRevision); err != nil {
+	if err := c.saveRecord(ctx, lock, withKey(keys, key)); err != nil {
 		return true, fmt.Errorf("palisade: could not record that %s has run for %q, so it may run again: %w", name, key, err)
 	}
 	return true, nil
+}
+
+// labeled adds the line to the metadata from which the cluster learns the key of a run, if it fits.
+func labeled(key string) Option {
+	return func(r *lockRequest) {
+		if metadata := r.Metadata + "\npalisade-once: " + key; len(metadata) <= metadataBytesMax {
+			r.Metadata = metadata
+		}
+	}
 }
 
 func interruption(ctx context.Context, lock *Lock) error {
@@ -133,14 +148,32 @@ func (c *Client) openRecord(ctx context.Context, lock *Lock) ([]string, error) {
 }
 
 func (c *Client) saveCheckpoint(ctx context.Context, lock *Lock, text string, revision int) error {
-	_, err := c.callLimited(ctx, "set_checkpoint", map[string]any{
-		"key": lock.session.key, "number": lock.acquisition.number, "token": lock.Token(),
-		"lock": lock.Name(), "checkpoint": text, "revision": revision,
-	})
+	_, err := c.callLimited(ctx, "set_checkpoint", checkpointRequest(lock, text, revision))
 	if lost := lock.Err(); err != nil && lost != nil {
 		return lost
 	}
 	return err
+}
+
+// saveRecord continues after the end of the local lease, because the cluster checks the token, and may have kept the hold. The job
+// is done, so the end of ctx doesn't cancel an attempt.
+func (c *Client) saveRecord(ctx context.Context, lock *Lock, text string) error {
+	deadline := time.Now().Add(recordPatience)
+	for {
+		_, err := c.callLimited(context.Background(), "set_checkpoint", checkpointRequest(lock, text, recordRevision))
+		var failure *Error
+		if !errors.As(err, &failure) || failure.isFinal() || failure.isDenial() || ctx.Err() != nil || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(recordPause)
+	}
+}
+
+func checkpointRequest(lock *Lock, text string, revision int) map[string]any {
+	return map[string]any{
+		"key": lock.session.key, "number": lock.acquisition.number, "token": lock.Token(),
+		"lock": lock.Name(), "checkpoint": text, "revision": revision,
+	}
 }
 
 func parseRecord(name, checkpoint string) ([]string, error) {

@@ -83,11 +83,7 @@ func (p process) waitForLine(t *testing.T, want string) {
 func TestCodeOfThePagesRuns(t *testing.T) {
 	functions, statements := strings.Join(blocks(t, "../../docs/use/kubernetes-controllers.md"), "\n"), ""
 	for _, block := range blocks(t, "README.md") {
-		if strings.Contains(block, "package main") {
-			expect(t, "the complete job", block, readFile(t, "examples/fenced/main.go"))
-		} else {
-			statements += "must(func(ctx context.Context) error {\n" + block + "}(context.Background()))\n"
-		}
+		statements += "must(func(ctx context.Context) error {\n" + block + "}(context.Background()))\n"
 	}
 	source := filepath.Join(t.TempDir(), "main.go")
 	must(t, os.WriteFile(source, []byte(fmt.Sprintf(snippetProgram, functions, statements)), 0o600))

@@ -1,4 +1,4 @@
-// This file has the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+// This file has the session, in which a client holds and waits for all its locks. docs/internals/batches.md has its rules.
 //
 // batch.go sends the session's requests, and poll.go renews its lease and waits for later grants.
 
@@ -25,8 +25,9 @@ type acquisition struct {
 	number int64
 	name   string
 	// request is the JSON of the request, without its number.
-	request []byte
-	waits   bool
+	request  []byte
+	waits    bool
+	isShared bool
 	// isPatient is set if the request may be in the queue, or has been. An outage doesn't end its wait.
 	isPatient bool
 	wasSent   bool

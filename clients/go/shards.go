@@ -1,7 +1,7 @@
 // This file shares a fixed number of shards evenly among the members of a group. docs/use/shards.md has the rules.
 //
 // The shards are the slots of the semaphore GROUP/shards. Each member also holds one slot of GROUP/members, and computes its own
-// share from its rank there. Below its share, it waits in the queue of the semaphore.
+// share from the live members there (roster.go). Below its share, it waits in the queue of the semaphore.
 
 package palisade
 
@@ -23,6 +23,9 @@ const (
 	// ended early.
 	memberInterval         = time.Second
 	defaultHandoverTimeout = 30 * time.Second
+	// A member with open requests keeps a failed shard until failedHold after its grant. Otherwise one bad shard would use up all
+	// those requests before another member has seen them.
+	failedHold = 3 * time.Second
 )
 
 // HandoverTimeout sets how long the work of [Client.OwnShards] may continue after its context has ended. After that, the member
@@ -37,6 +40,9 @@ func HandoverTimeout(limit time.Duration) Option {
 // the shard, or when it is lost. The shard is released when work returns. After a loss, the member joins again once all its work
 // has returned. The options are [LockDelay], [Metadata] and [HandoverTimeout].
 //
+// If work keeps returning by itself within 10 s for all shards of this member, while another member keeps its own, this member leaves
+// the group for 30 s to 5 min.
+//
 // When ctx ends, OwnShards hands all shards over and returns nil. It fails if it can't join at first, or if the cluster refuses it.
 func (c *Client) OwnShards(ctx context.Context, group string, count int, work func(ctx context.Context, shard *Lock), options ...Option) error {
 	request := lockRequest{Lock: group + "/shards", Wait: true, handoverTimeout: defaultHandoverTimeout}
@@ -50,6 +56,7 @@ func (c *Client) OwnShards(ctx context.Context, group string, count int, work fu
 		return badArgument("shards can't have the options Capacity, Shared and HoldMax")
 	}
 	request.Capacity = &count
+	var lastRest rest
 	for hasJoined := false; ; {
 		// A member has its own session, so that giving it up costs no other lock of this client.
 		m := &member{
@@ -62,10 +69,13 @@ func (c *Client) OwnShards(ctx context.Context, group string, count int, work fu
 		} else if err != nil && (!hasJoined || isRefusal(err) || ctx.Err() != nil) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if m.isFailing {
+			lastRest = lastRest.next()
+			lastRest.wait(ctx, c, group)
+		}
+		sleepWithin(ctx, memberInterval)
+		if ctx.Err() != nil {
 			return nil
-		case <-time.After(memberInterval):
 		}
 	}
 }
@@ -77,14 +87,6 @@ func isRefusal(err error) bool {
 		(failure.isFinal() || failure.isDenial())
 }
 
-// share returns the number of shards of a member. The oldest member has rank 0. A join raises no share, and a departure lowers none.
-func share(count, members, rank int) int {
-	if rank < count%members {
-		return count/members + 1
-	}
-	return count / members
-}
-
 // A claim is one request for a shard, and then its work. The member's mutex guards it.
 type claim struct {
 	cancel context.CancelFunc
@@ -92,6 +94,7 @@ type claim struct {
 	shard *Lock
 	// leavingSince is zero while the member wants the shard.
 	leavingSince time.Time
+	wasGranted   bool
 }
 
 // A member lives from one join until it leaves or loses its seat.
@@ -104,8 +107,11 @@ type member struct {
 	seat    *Lock
 	changed chan struct{}
 
-	mutex sync.Mutex
-	share int
+	mutex    sync.Mutex
+	target   target
+	failures failures
+	// isFailing is set if the member gets no work done, and another one can take over.
+	isFailing bool
 	// claims has the oldest first.
 	claims      []*claim
 	pausedUntil time.Time
@@ -138,7 +144,7 @@ func (m *member) run(ctx context.Context) (err error) {
 	defer ticker.Stop()
 	for {
 		m.mutex.Lock()
-		if m.failure != nil {
+		if m.failure != nil || m.isFailing {
 			leave()
 		}
 		m.balanceLocked(active)
@@ -168,58 +174,100 @@ func (m *member) update(change func()) {
 }
 
 func (m *member) readShares(active context.Context) {
+	r := &roster{count: *m.request.Capacity, ownToken: m.seat.Token()}
 	for active.Err() == nil {
-		holders, err := m.client.holders(active, m.seat.Name())
-		m.update(func() {
-			if err == nil {
-				err = m.setShareLocked(holders)
-			}
-			if isRefusal(err) {
-				m.failure = err
-			}
-		})
-		select {
-		case <-active.Done():
-		case <-time.After(memberInterval):
+		if err := m.look(active, r); isRefusal(err) {
+			m.update(func() { m.failure = err })
 		}
+		sleepWithin(active, memberInterval)
 	}
 }
 
-// setShareLocked finds this member's rank. Each member has its count as metadata, and that of the oldest one is right. The others
-// ignore a member with a wrong count, so it costs them no shard.
-func (m *member) setShareLocked(holders []Holder) error {
-	sort.Slice(holders, func(a, b int) bool { return holders[a].Token < holders[b].Token })
-	count, members, rank := *m.request.Capacity, 0, -1
-	for index, holder := range holders {
-		if other, err := strconv.Atoi(holder.Metadata); err == nil && other != count {
-			if index > 0 {
-				continue
-			}
-			detail := fmt.Sprintf("the group %s has %d shards, but this member expects %d", m.group, other, count)
-			return &Error{Name: "CAPACITY_MISMATCH", Detail: detail, status: 409}
-		}
-		if members++; holder.Token == m.seat.Token() {
-			rank = members - 1
+// look reads the group, and sets the target of this member.
+func (m *member) look(active context.Context, r *roster) error {
+	sent := time.Now()
+	members, err := m.client.readLock(active, m.seat.Name())
+	if err != nil {
+		return err
+	}
+	seats, err := m.seatsOf(members)
+	if err != nil {
+		return err
+	}
+	r.update(seats, sent, time.Now())
+	if r.own == nil {
+		return nil
+	}
+	if r.mustProveLife() {
+		m.renew(active)
+	}
+	owned, failingSince := m.takeStock()
+	var shards *lockState
+	if failingSince != 0 || r.needsShards(owned) {
+		if shards, err = m.client.readLock(active, m.request.Lock); err != nil {
+			return err
 		}
 	}
-	if rank >= 0 {
-		m.share = share(count, members, rank)
-	}
+	m.update(func() {
+		m.target = r.target(shards)
+		m.isFailing = m.isFailing || failingSince != 0 && r.hasBetterMember(shards, failingSince)
+	})
 	return nil
+}
+
+// takeStock returns the number of shards of this member. It also returns the suspicion of its failures, once for each round.
+func (m *member) takeStock() (owned int, failingSince int64) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, c := range m.claims {
+		if c.shard != nil {
+			owned++
+		}
+	}
+	failingSince = m.failures.suspicion
+	m.failures.suspicion = 0
+	return owned, failingSince
+}
+
+func (m *member) renew(active context.Context) {
+	limited, cancel := context.WithTimeout(active, memberInterval)
+	defer cancel()
+	// If this fails, the others wait for the next regular renewal.
+	_, _ = m.client.callLimited(limited, "keep_alive", map[string]any{"key": m.seat.session.key})
+}
+
+// seatsOf returns the oldest seat first. Each member has its count as metadata, and that of the oldest one is right. The others
+// ignore a member with a wrong count, so it costs them no shard.
+func (m *member) seatsOf(members *lockState) (seats []heldSlot, _ error) {
+	slots := members.Slots
+	sort.Slice(slots, func(a, b int) bool { return slots[a].Held.Token < slots[b].Held.Token })
+	count := *m.request.Capacity
+	for _, slot := range slots {
+		if len(slot.Held.Holders) == 0 {
+			continue
+		}
+		if other, err := strconv.Atoi(slot.Held.Holders[0].Metadata); err != nil || other == count {
+			seats = append(seats, slot.Held)
+		} else if len(seats) == 0 {
+			detail := fmt.Sprintf("the group %s has %d shards, but this member expects %d", m.group, other, count)
+			return nil, &Error{Name: "CAPACITY_MISMATCH", Detail: detail, status: 409}
+		}
+	}
+	return seats, nil
 }
 
 // balanceLocked ends the surplus claims, first those that still wait, and begins the missing ones.
 func (m *member) balanceLocked(active context.Context) {
-	missing := m.share
 	if active.Err() != nil {
-		missing = 0
+		m.target = target{}
 	}
+	kept := 0
 	for _, waits := range []bool{false, true} {
 		for _, c := range m.claims {
 			switch {
 			case waits != (c.shard == nil):
-			case c.leavingSince.IsZero() && missing > 0 && (waits || c.shard.Err() == nil):
-				missing--
+			case c.leavingSince.IsZero() && (waits && kept < m.target.wanted || !waits && kept < m.target.kept && c.shard.Err() == nil):
+				kept++
 			case c.leavingSince.IsZero():
 				c.leavingSince = time.Now()
 				c.cancel()
@@ -228,7 +276,7 @@ func (m *member) balanceLocked(active context.Context) {
 			}
 		}
 	}
-	for ; missing > 0 && time.Now().After(m.pausedUntil); missing-- {
+	for ; kept < m.target.wanted && time.Now().After(m.pausedUntil); kept++ {
 		ctx, cancel := context.WithCancel(context.Background())
 		c := &claim{cancel: cancel}
 		m.claims = append(m.claims, c)
@@ -248,17 +296,54 @@ func (m *member) abandonLocked(shard *Lock) {
 	shard.session.abandonLocked(failure)
 }
 
+// isWaiting reports whether this member has open requests.
+func (m *member) isWaiting() bool {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, c := range m.claims {
+		if !c.wasGranted && c.leavingSince.IsZero() {
+			return true
+		}
+	}
+	return false
+}
+
+// oldestTokenLocked returns the lowest token among the shards of this member, or 0.
+func (m *member) oldestTokenLocked() (oldest int64) {
+	for _, c := range m.claims {
+		if c.shard != nil && (oldest == 0 || c.shard.Token() < oldest) {
+			oldest = c.shard.Token()
+		}
+	}
+	return oldest
+}
+
 // serve waits for a shard, runs its work, and releases it.
 func (m *member) serve(ctx context.Context, c *claim) {
 	defer c.cancel()
 	shard, err := m.client.acquire(ctx, m.request, nil)
 	if err == nil {
-		m.update(func() { c.shard = shard })
+		began := time.Now()
+		m.update(func() {
+			c.shard = shard
+			c.wasGranted = true
+			if shard.Token() > m.failures.newestGrant {
+				m.failures.newestGrant = shard.Token()
+			}
+		})
 		// After the loss of its session, a request waits on in a new one, in which this process is no member.
 		if ctx.Err() == nil && m.seat.Err() == nil {
 			m.work(shard.Context(ctx), shard)
 		}
-		m.update(func() { c.shard = nil })
+		for ctx.Err() == nil && time.Since(began) < failedHold && m.isWaiting() {
+			sleepWithin(ctx, memberInterval/4)
+		}
+		// A member that still waits for shards hasn't had its chance yet.
+		wasStopped := m.isWaiting() || ctx.Err() != nil || m.seat.Err() != nil || shard.Err() != nil
+		m.update(func() {
+			c.shard = nil
+			m.failures.note(shard.Token(), time.Since(began), wasStopped, m.oldestTokenLocked())
+		})
 		// If this fails, the client keeps trying, or the shard is lost anyway.
 		_ = shard.Unlock()
 	}

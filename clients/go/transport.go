@@ -18,6 +18,9 @@ import (
 // responseBytesMax limits the body of a response. The largest real response, that of get_lock, is smaller.
 const responseBytesMax = 16 << 20
 
+// reportOperation has a response without any field that the client reads.
+const reportOperation = "report_rejections"
+
 // A response has the fields that the client reads from the responses of all operations.
 type response struct {
 	Index           int64
@@ -34,6 +37,7 @@ type response struct {
 	Addresses *addresses
 	Lock      *lockState
 	Revision  *int64
+	ClusterID string `json:"cluster_id"`
 	// sent is when the client sent the request. The lease counts from then.
 	sent instant
 	// raw is only set for Kubernetes' API.
@@ -45,7 +49,19 @@ type lockState struct {
 	Slots []struct {
 		Slot       int
 		Checkpoint string
-		Held       struct{ Holders []Holder }
+		Held       heldSlot
+		LockDelay  *struct{} `json:"lock_delay"`
+	}
+	Queue []struct{ Session int64 }
+}
+
+// A heldSlot has no holders if the slot isn't held.
+type heldSlot struct {
+	Token            int64
+	LeaseRemainingMs int64 `json:"lease_remaining_ms"`
+	Holders          []struct {
+		Holder
+		Session int64
 	}
 }
 
@@ -95,6 +111,9 @@ func (t *transport) post(ctx context.Context, to *route, operation string, body 
 	reply, failure := t.exchange(ctx, to, message{http.MethodPost, "/v1/" + operation, header, body}, limits)
 	if failure != nil {
 		return nil, failure
+	}
+	if operation == reportOperation && reply.StatusCode == http.StatusOK {
+		return &response{}, nil
 	}
 	return decode(to.endpoint, reply.StatusCode, reply.content, reply.sent)
 }
@@ -154,7 +173,7 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
 	reply := &response{sent: sent}
-	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil) {
+	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil || reply.ClusterID != "") {
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}

@@ -40,6 +40,16 @@
           <include>LICENSE-*</include>
         </includes>
       </resource>
+      <resource>
+        <directory>../../crates/fence/src/adapters</directory>
+        <targetPath>palisade</targetPath>
+        <includes>
+          <include>postgres.sql</include>
+          <include>mysql.sql</include>
+          <include>sqlite.sql</include>
+          <include>sqlite_upgrade.sql</include>
+        </includes>
+      </resource>
     </resources>
     <plugins>
       <plugin>

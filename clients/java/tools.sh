@@ -12,3 +12,8 @@ compile() {
 run_java() {
     java "${jvm_options[@]}" "$@"
 }
+
+# Copies the SQL of the fences into a folder of classes.
+copy_sql() {
+    cp "$(dirname "${BASH_SOURCE[0]}")"/../../crates/fence/src/adapters/{postgres,mysql,sqlite,sqlite_upgrade}.sql "$1/palisade"
+}

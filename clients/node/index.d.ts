@@ -64,6 +64,8 @@ export interface Client {
    * The holder can change at any moment, so use the result to find a leader, and never to permit a write.
    */
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
+  /** Asks a node for the ID of its cluster. */
+  clusterId(options?: { signal?: AbortSignal | undefined }): Promise<string>;
 }
 
 /**
@@ -127,4 +129,61 @@ export class LockTimeout extends PalisadeError {
 /** Another client may hold the lock by now. Stop the work. */
 export class LockLost extends PalisadeError {
   readonly name: "LockLost";
+}
+
+/** A newer holder has used the database. The hold is now lost, and the cluster has got a report. */
+export class StaleToken extends LockLost {
+  private constructor();
+  readonly lock: string;
+  readonly slot: number;
+  readonly presented: number;
+  readonly lowestAccepted: number;
+}
+
+/** A fence hasn't accepted a hold or a statement. The code `REFUSED` means that a wrapped pool can't check it. */
+export class FenceError extends PalisadeError {
+  readonly name: "FenceError";
+}
+
+/** A {@link Lock}, a {@link Run}, or the result of {@link holdFromEnvironment}. A fence accepts no copy of them. */
+export type Hold = Pick<Lock, "name" | "token" | "slot" | "sequencer" | "check">;
+
+/** Returns the hold of the `palisade lock` or `palisade shards` that started this process. `name` selects one of several locks. */
+export function holdFromEnvironment(name?: string): Hold;
+
+export interface FenceOptions {
+  /** Accepts only holds of the cluster with this ID. The default is the cluster of each hold. */
+  cluster?: string | undefined;
+  /** Accepts only the slots below this number. The default is the capacity of each hold. */
+  capacity?: number | undefined;
+  /** Lets shared holders write. By default they can only claim. */
+  sharedWriters?: boolean | undefined;
+  /** The name of the database in `palisade incidents`. The default is `postgres` or `mysql`. */
+  resource?: string | undefined;
+}
+
+/** A pool or a connection of `pg`, `mysql` or `mysql2`. */
+export interface Queryable {
+  query(...values: never[]): unknown;
+}
+
+/** Makes a database reject stale holders. Each of `locks` is the name of a lock or of a group of shards, or `prefix/*`. */
+export class Fence {
+  private constructor();
+  /** Returns a fence for PostgreSQL with the driver `pg`. */
+  static postgres(locks: string | readonly string[], options?: FenceOptions): Fence;
+  /** Returns a fence for MySQL or MariaDB with the driver `mysql` or `mysql2`. */
+  static mysql(locks: string | readonly string[], options?: FenceOptions): Fence;
+  /** The SQL that {@link install} runs, for your migrations. */
+  readonly sql: string;
+  /** Creates or upgrades the functions of the fence. It keeps the high-water marks. Pass a pool that isn't wrapped. */
+  install(db: Queryable): Promise<void>;
+  /** Returns a pool that claims before its first statement, and checks the token in each transaction. Its `end` leaves `pool` open. */
+  wrap<Pool extends Queryable>(pool: Pool, hold: Hold): Pool;
+  /** Raises the high-water mark, so that earlier holders can't write. Commit this before you read. */
+  claim(connection: Queryable, hold: Hold): Promise<void>;
+  /** Checks the token at the start of a transaction. It needs an earlier claim. Rejects with {@link StaleToken}. */
+  share(connection: Queryable, hold: Hold): Promise<void>;
+  /** Works like {@link share} without a claim, but the transactions of one holder run one after the other. */
+  admit(connection: Queryable, hold: Hold): Promise<void>;
 }

@@ -1,6 +1,6 @@
 """Lets the conformance suite control the Python client. The argument, `sync` or `async`, selects the client.
 
-The program reads calls as JSON lines from stdin, and prints the answers. ../conformance/README.md describes them.
+The program reads calls as JSON lines from stdin, and prints the answers. docs/internals/conformance.md describes them.
 """
 
 import asyncio

@@ -1,5 +1,5 @@
 //! Lets the conformance suite control the Rust client. This program reads calls as JSON lines from stdin, runs each in
-//! its own task, and prints the answers. `clients/conformance/README.md` describes them.
+//! its own task, and prints the answers. `docs/internals/conformance.md` describes them.
 
 use std::collections::HashMap;
 use std::fmt::Display;

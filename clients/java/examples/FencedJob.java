@@ -1,42 +1,29 @@
-import java.sql.Connection;
-import java.sql.DriverManager;
-import java.sql.SQLException;
-import palisade.Lock;
-import palisade.Palisade;
+import org.sqlite.SQLiteDataSource;
+import palisade.*;
 
-/** Adds 1 to a counter. The database rejects the write if a newer holder of the lock has stored its token. */
+/** Adds 1 to a counter. The database rejects the write if a newer holder of the lock has used it. */
 public class FencedJob {
     public static void main(String[] arguments) throws Exception {
-        try (Palisade palisade = Palisade.connect();
-             Connection database = DriverManager.getConnection(arguments[0]);
-             var sql = database.createStatement()) {
-            sql.execute("CREATE TABLE IF NOT EXISTS counters (id int PRIMARY KEY, total bigint NOT NULL, token bigint NOT NULL)");
-            sql.execute("INSERT INTO counters VALUES (7, 0, 0) ON CONFLICT DO NOTHING");
-
-            try (Lock lock = palisade.lock("counters/7")) {
-                long token = lock.token();
-                // Claim the row before you read it. From now on, the database rejects all earlier holders.
-                update(database, "UPDATE counters SET token = ? WHERE id = 7 AND token <= ?", token, token);
-                long total;
-                try (var row = sql.executeQuery("SELECT total FROM counters WHERE id = 7")) {
-                    row.next();
-                    total = row.getLong("total");
-                }
-                System.out.println("read " + total + " with token " + token);
-                Thread.sleep(3_000); // This stands for your work.
-                update(database, "UPDATE counters SET total = ? WHERE id = 7 AND token = ?", total + 1, token);
-                System.out.println("wrote " + (total + 1));
-            }
+        var pool = new SQLiteDataSource();
+        pool.setUrl(arguments[0]);
+        Fence fence = Fence.sqlite("counters/*");
+        try (var db = pool.getConnection()) {
+            fence.install(db);
         }
-    }
-
-    static void update(Connection database, String sql, long value, long token) throws SQLException {
-        try (var statement = database.prepareStatement(sql)) {
-            statement.setLong(1, value);
-            statement.setLong(2, token);
-            if (statement.executeUpdate() == 0) {
-                throw new IllegalStateException("the database rejected token " + token + ", because there is a newer holder");
+        try (Palisade palisade = Palisade.connect();
+             Lock lock = palisade.lock("counters/7");
+             var db = fence.wrap(pool, lock).getConnection();
+             var sql = db.createStatement()) {
+            sql.execute("CREATE TABLE IF NOT EXISTS counters AS SELECT 0 AS total");
+            long total;
+            try (var row = sql.executeQuery("SELECT total FROM counters")) {
+                row.next();
+                total = row.getLong("total");
             }
+            System.out.println("read " + total + " with token " + lock.token());
+            Thread.sleep(3_000); // This stands for your work.
+            sql.execute("UPDATE counters SET total = " + (total + 1));
+            System.out.println("wrote " + (total + 1));
         }
     }
 }

@@ -29,6 +29,7 @@ export class Acquisition {
   constructor(request, isPatient) {
     this.name = request.lock;
     this.waits = request.wait;
+    this.isShared = request.mode === "shared";
     this.holdMax = request.hold_max_ms;
     this.isPatient = isPatient;
     /** The JSON of the request, without its number and its opening brace. */

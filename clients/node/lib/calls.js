@@ -19,13 +19,13 @@ export class Calls {
   }
 
   /** Returns the body of the response. `deadline` is a time of the steady clock. `Cluster.call` explains the other limits. */
-  async call(operation, fields, { signal, deadline = Infinity, outlastsOutages }) {
+  async call(operation, fields, { signal, deadline = Infinity, outlastsOutages, timeoutMax = CALL_TIMEOUT_MS }) {
     const content = JSON.stringify(fields);
     if (signal?.aborted) throw signal.reason;
     if (this.#open < OPEN_MAX) this.#open++;
     else await this.#awaitTurn(signal, deadline);
     try {
-      const timeout = Math.max(1, Math.min(CALL_TIMEOUT_MS, deadline - performance.now()));
+      const timeout = Math.max(1, Math.min(timeoutMax, deadline - performance.now()));
       const limits = { hedgeDelay: this.#hedgeDelay, timeout, signal, outlastsOutages };
       const { body, error } = await this.#cluster.call(operation, content, limits);
       if (!body) throw error;

@@ -10,8 +10,9 @@ import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, request
 import { Calls, waitUntil } from "./calls.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
+import { askClusterId } from "./hold.js";
 import { Lock } from "./lock.js";
-import { Attempt, checkKey } from "./once.js";
+import { Attempt, checkKey, labeled } from "./once.js";
 import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
 
@@ -78,6 +79,7 @@ class Client {
     checkWork("once", work);
     checkKey(key);
     const request = requestOf(name, options, ONCE_OPTIONS);
+    request.metadata = labeled(request.metadata, key);
     const limits = { signal: options.signal, deadline: deadlineAfter(options.timeout) };
     const acquisition = await this.#acquire(request, options);
     return await new Attempt(acquisition, this.#calls, key).run(work, limits);
@@ -89,6 +91,11 @@ class Client {
     const { lock } = await this.#calls.call("get_lock", { lock: name }, limits);
     const [holder] = lock.slots.flatMap((slot) => slot.held?.holders ?? []);
     return holder ? { token: holder.token, client: holder.client, metadata: holder.metadata } : null;
+  }
+
+  async clusterId(options = {}) {
+    checkOptions(options, ["signal"]);
+    return await askClusterId(this.#calls, options.signal);
   }
 
   /** Returns an acquisition that holds its lock. */

@@ -6,6 +6,7 @@ import { inspect } from "node:util";
 import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { LockLost, unreachable } from "./errors.js";
 import { unwatch, watch } from "./garbage.js";
+import { GRANT } from "./hold.js";
 
 /** A release can wait behind another batch, so it has its own limit. */
 const RELEASE_MS_MAX = CALL_TIMEOUT_MS + 2_000;
@@ -18,6 +19,7 @@ export class Lock {
   #acquisition;
   /** The promise of the first call of `unlock`. */
   #unlocking;
+  #grant;
 
   constructor(acquisition) {
     this.#acquisition = acquisition;
@@ -83,6 +85,22 @@ export class Lock {
     } catch (error) {
       if (error instanceof LockLost) throw error;
     }
+  }
+
+  [GRANT]() {
+    const acquisition = this.#keep();
+    const { name, grant, session, isShared } = acquisition;
+    return this.#grant ??= {
+      name,
+      token: grant.token,
+      slot: grant.slot,
+      sequencer: grant.sequencer,
+      client: session.clientName ?? "",
+      isShared,
+      cluster: () => session.cluster,
+      check: () => this.check(),
+      lose: (reason) => session.loseStale(acquisition, reason),
+    };
   }
 
   [inspect.custom](_depth, options) {

@@ -6,14 +6,18 @@
 import { Buffer } from "node:buffer";
 import { waitUntil } from "./calls.js";
 import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
+import { GRANT } from "./hold.js";
 import { Lock } from "./lock.js";
 
 const KEY_BYTES_MAX = 100;
 const KEYS_MAX = 32;
 const RECORD_BYTES_MAX = 4_096;
+const METADATA_BYTES_MAX = 4_096;
 /** The revisions of the checkpoint within one hold. A delayed copy of the first write can't overwrite the second. */
 const RESERVED = 1;
 const RECORDED = 2;
+/** The time for which a finished job tries to save its record. It is the same in all clients. */
+const RECORDING_MS_MAX = 300_000;
 
 export function checkKey(key) {
   if (typeof key !== "string") throw badArgument(`the key must be a string, but has the type ${typeof key}`);
@@ -23,6 +27,13 @@ export function checkKey(key) {
   if (bytes > KEY_BYTES_MAX) throw badArgument(`the key must have at most ${KEY_BYTES_MAX} bytes, but has ${bytes}`);
   if (/\p{Cc}/u.test(key)) throw badArgument("the key has a line break or another control character");
   if (/\p{Cs}/u.test(key)) throw badArgument("the key has half of a surrogate pair");
+}
+
+/** Adds the line to the metadata from which the cluster learns the key of a run, if it fits. */
+export function labeled(metadata, key) {
+  if (typeof (metadata ?? "") !== "string") return metadata;
+  const text = `${metadata ?? ""}\npalisade-once: ${key}`;
+  return Buffer.byteLength(text) <= METADATA_BYTES_MAX ? text : metadata;
 }
 
 /** Returns the keys in the checkpoint of the lock with this name. */
@@ -103,7 +114,8 @@ export class Attempt {
 
   async #record(keys) {
     try {
-      await this.#save(withKey(keys, this.#key), RECORDED, { signal: this.#lock.signal, outlastsOutages: true });
+      // This continues after the local lease, because the cluster checks the token, and may have kept the hold.
+      await this.#save(withKey(keys, this.#key), RECORDED, { timeoutMax: RECORDING_MS_MAX, outlastsOutages: true });
     } catch (error) {
       if (!(error instanceof PalisadeError)) throw error;
       const what = `could not record that ${this.#lock.name} has run for ${JSON.stringify(this.#key)}`;
@@ -132,6 +144,6 @@ export class Attempt {
       },
     };
     // It isn't enumerable, so that logging the run doesn't print it.
-    return Object.defineProperty(run, "sequencer", { value: lock.sequencer });
+    return Object.defineProperties(run, { sequencer: { value: lock.sequencer }, [GRANT]: { value: () => lock[GRANT]() } });
   }
 }

@@ -3,9 +3,9 @@
 import { errorOf, isDenial, unreachable } from "./errors.js";
 
 /** Returns `{ body }` or `{ error, status, isFinal, mayHaveArrived }`. `Transport.post` explains them. */
-export function decode(endpoint, status, text) {
+export function decode(endpoint, status, text, operation) {
   const body = parse(text);
-  if (status === 200 && isSuccess(body)) return { body };
+  if (status === 200 && isSuccess(body, operation)) return { body };
   if (status >= 400 && typeof body?.title === "string") {
     const error = errorOf({ ...body, status });
     return { error, status, isFinal: status < 500 && status !== 429 && !isDenial(error), mayHaveArrived: status >= 500 };
@@ -31,7 +31,9 @@ function parse(text) {
 }
 
 /** Checks all that the client later iterates. An exception there would have no caller, and would end the process. */
-function isSuccess(body) {
+function isSuccess(body, operation) {
+  if (operation === "get_status") return typeof body?.cluster_id === "string";
+  if (operation === "report_rejections") return isListOfObjects([body]);
   if (body?.lock) return isListOfObjects(body.lock.slots);
   if (body?.revision) return true;
   const { granted, queued = [], failed = [], also_granted = [], active, addresses } = body ?? {};

@@ -1,4 +1,4 @@
-// Implements the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+// Implements the session, in which a client holds and waits for all its locks. docs/internals/batches.md has its rules.
 // outbox.js sends the session's requests, and poller.js renews its lease and waits for later grants.
 
 import { randomBytes } from "node:crypto";
@@ -117,6 +117,14 @@ export class Session {
   lose(acquisition, reason) {
     this.#end(acquisition, reason);
     acquisition.controller?.abort(acquisition.loss);
+  }
+
+  /** Ends a hold whose token a fence has rejected. If the cluster still has it, the session's other locks must not keep it alive. */
+  loseStale(acquisition, reason) {
+    if (!this.isActive(acquisition)) return;
+    if (this.acquisitions.size === 1) return this.abandon(reason);
+    this.lose(acquisition, reason);
+    this.outbox.release(acquisition);
   }
 
   /** Returns whether the lock has just passed its `holdMax`. It isn't released: the nodes end the hold, with its lock-delay. */

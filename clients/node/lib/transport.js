@@ -74,7 +74,7 @@ export class Transport {
         // A new client certificate only takes effect on a new connection.
         this.closeIdle();
       }
-      return { sent, ...decode(endpoint, response.statusCode, text) };
+      return { sent, ...decode(endpoint, response.statusCode, text, operation) };
     } catch (cause) {
       const error = explain(endpoint, cause, socket);
       return { error, mayHaveArrived: this.#connected.has(socket) && !isDenial(error) };

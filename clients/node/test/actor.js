@@ -1,5 +1,5 @@
 // Lets the conformance suite control the Node.js client. It reads one JSON command per line from stdin, and prints each answer
-// as a line of JSON. clients/conformance/README.md describes the commands.
+// as a line of JSON. docs/internals/conformance.md describes the commands.
 
 import process from "node:process";
 import { createInterface } from "node:readline";

@@ -14,12 +14,12 @@ const blocks = (language) =>
   [...read("README.md").matchAll(new RegExp("```" + language + "\n(.*?)```", "gs"))].map(([, code]) => code);
 
 test("the code of the README runs, and the process ends", async (t) => {
-  const [first, job, _scheduled, ...others] = blocks("js");
-  assert.equal(job, read("examples/fenced.js"));
+  const [fenced, ...others] = blocks("js").slice(0, -1);
+  // tests/suites/wrappers/node runs this example, because it needs a driver and a database.
+  assert.equal(fenced, read("examples/postgres.js"));
   for (const block of blocks("ts")) assert.ok(read("test/types.ts").includes(block));
   const save = "function save({ token }) { if (!Number.isSafeInteger(token)) throw new TypeError(); }";
-  const program = start(t, root, "--input-type=module", "--eval", [save, first, ...others].join("\n"));
-  await program.prints(/using slot/);
+  const program = start(t, root, "--input-type=module", "--eval", [save, ...others].join("\n"));
   await program.prints(/the leader is at 10.0.0.5:8080/);
   assert.equal(await program.exitsWith(0), "");
 });
@@ -29,7 +29,7 @@ test("the scheduled job of the README runs once for a tick", async (t) => {
   const cron = `const cron = {
     schedule: (_, task) => [1, 2].map(() => task({ date: new Date(0) })),
   };`;
-  const code = blocks("js")[2].replace('import cron from "node-cron";', cron);
+  const code = blocks("js").at(-1).replace('import cron from "node-cron";', cron);
   const program = start(t, root, "--input-type=module", "--eval", `${code} function save() { console.error("saved"); }`);
   assert.equal(await program.exitsWith(0), "saved\n");
 });

@@ -1,6 +1,6 @@
 // Uses the declarations in index.d.ts. This file is only type-checked.
 
-import { connect, type Holder, LockLost, LockTimeout, PalisadeError } from "../index.js";
+import { connect, Fence, type Holder, holdFromEnvironment, LockLost, LockTimeout, PalisadeError, StaleToken } from "../index.js";
 
 declare function save(options: { token: number; signal: AbortSignal }): Promise<void>;
 
@@ -16,6 +16,14 @@ client.withLock("a", (held) => Promise.resolve(held.sequencer)) satisfies Promis
 client.once("a", "2026-12", (run) => save(run)) satisfies Promise<boolean>;
 client.once("a", "2026-12", { holdMax: 60_000, timeout: 0 }, (run) => run.idempotencyKey.length) satisfies Promise<boolean>;
 
+declare const pool: { query(text: string): Promise<number>; totalCount: number };
+const fence = Fence.postgres(["a", "b/*"], { cluster: await client.clusterId(), resource: "shop" });
+fence.wrap(pool, lock).query("SELECT 1") satisfies Promise<number>;
+client.once("a", "2026-12", (run) => fence.share(pool, run));
+Fence.mysql("a").wrap(pool, holdFromEnvironment()).totalCount satisfies number;
+
+// @ts-expect-error A token alone is no hold.
+fence.wrap(pool, lock.token);
 // @ts-expect-error A job has one exclusive lock.
 client.once("a", "2026-12", { capacity: 2 }, () => {});
 // @ts-expect-error The client releases the lock of a job, after it has recorded the key.
@@ -26,6 +34,7 @@ client.holder("a") satisfies Promise<Holder>;
 await client.lock("a", { timeout: "30s" });
 
 export function describe(error: PalisadeError): string {
+  if (error instanceof StaleToken) return `${error.lowestAccepted}`;
   if (error instanceof LockTimeout) return error.detail;
   return error instanceof LockLost ? error.advice : error.code;
 }

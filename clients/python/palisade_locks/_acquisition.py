@@ -105,13 +105,14 @@ class Acquisition:
             self.engine.call(self._end)
         self.has_ended = True
 
-    async def save_checkpoint(self, checkpoint: str, revision: int) -> None:
+    async def save_checkpoint(self, checkpoint: str, revision: int, patience: float = 0) -> None:
+        """With `patience`, this continues after the local lease, because the cluster may have kept the hold."""
         if not self._current or not self._current[1].held:
             raise LockLost("RELEASED", f"{self.options['lock']} is no longer held")
         session, request = self._current
         assert request.held
         hold = {"key": session.key, "number": request.number, "token": request.held.token, "lock": request.name, "slot": 0}
-        await session.nodes.ask("set_checkpoint", hold | {"checkpoint": checkpoint, "revision": revision})
+        await session.nodes.ask("set_checkpoint", hold | {"checkpoint": checkpoint, "revision": revision}, patience=patience)
 
     def _start(self) -> None:
         if self._is_ending:

@@ -18,6 +18,7 @@ from ._lock import AsyncLock, Lock
 from ._member import Group, Member, Starter
 from ._nodes import CALLER_SECONDS, Link, Nodes
 from ._once import AsyncOnce, Once
+from ._record import label
 from ._rules import Seconds, seconds
 from ._shard_work import run_in_tasks, run_in_threads
 
@@ -105,7 +106,7 @@ class Client(BaseClient[Lock]):
         return _call(self._holder(name))
 
     def cluster_id(self) -> str:
-        """Asks a node for the ID of its cluster, which a fence needs."""
+        """Asks a node for the ID of its cluster, which is part of each high-water mark."""
         return _call(self._cluster_id())
 
     def once(
@@ -121,7 +122,7 @@ class Client(BaseClient[Lock]):
 
         The block holds the lock `name`, with the options of `lock`. The key is recorded if the block ends without an exception.
         """
-        return Once(self.lock(name, timeout=timeout, lock_delay=lock_delay, hold_max=hold_max), key)
+        return Once(self.lock(name, timeout=timeout, metadata=label(key), lock_delay=lock_delay, hold_max=hold_max), key)
 
     def own_shards(
         self,
@@ -136,6 +137,7 @@ class Client(BaseClient[Lock]):
         """Joins a group whose members share `count` shards, and calls `work` in a thread for each shard of this member.
 
         `work` must return soon after `shard.leaving` becomes true. The shard is released then. An error of `work` is logged.
+        If all work of this member keeps failing, it leaves its shards to the others for 30 s to 5 min.
         After a loss, the member joins again once all its work has returned. Ctrl-C and `sys.exit` hand all shards over.
 
         Args:
@@ -171,7 +173,7 @@ class AsyncClient(BaseClient[AsyncLock]):
         hold_max: Seconds | None = None,
     ) -> AsyncOnce:
         """Works like `Client.once`, for `async with`."""
-        return AsyncOnce(self.lock(name, timeout=timeout, lock_delay=lock_delay, hold_max=hold_max), key)
+        return AsyncOnce(self.lock(name, timeout=timeout, metadata=label(key), lock_delay=lock_delay, hold_max=hold_max), key)
 
     async def own_shards(
         self,

@@ -3,12 +3,13 @@
 import copy
 import functools
 from collections.abc import Callable
-from typing import Self
+from typing import Any, Self
 
 from ._engine import engine
 from ._errors import LockLost
 from ._http import Document
 from ._local_lease import LocalLease
+from ._nodes import Nodes
 from ._rules import Lease, Moment
 from ._threads import Work, greenlet_starter, new_mutex, run_in_thread
 
@@ -49,16 +50,29 @@ class Held:
     sequencer: str
     """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key."""
 
-    def __init__(self, request: Document, grant: Document, lease: LocalLease) -> None:
+    def __init__(self, request: Document, grant: Document, lease: LocalLease, nodes: Nodes | None = None) -> None:
         self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
         self.token, self.slot, self.sequencer = grant["token"], grant["slot"], grant["sequencer"]
         self._engine, self._local_lease = engine(), lease
         self._state = HoldState()
+        self._nodes = nodes
+        # The databases that `attach` has claimed for this hold.
+        self._claims: dict[object, Any] = {}
         # The engine watches this object, to notice that the application can no longer reach the lock.
         self._anchor: object = None
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
+
+    @staticmethod
+    def from_environment(name: str | None = None) -> "Held":
+        """Returns the hold of the `palisade lock` or `palisade shards` that runs this program. That command renews it.
+
+        If the command holds several locks, `name` selects one.
+        """
+        from ._environment import read_hold
+
+        return read_hold(name)
 
     @property
     def remaining(self) -> float:
@@ -81,8 +95,10 @@ class Held:
         """Raises `LockLost` unless you hold the lock. It reads the clock, so it is correct right after a freeze."""
         if self._engine.is_inherited:
             raise LockLost("FORKED", f"{self.name} belongs to the parent process", "Acquire the lock after the fork.")
-        if self.remaining:
-            return
+        if not self.remaining:
+            self._raise_loss()
+
+    def _raise_loss(self) -> None:
         if self._loss:
             raise copy.copy(self._loss)
         raise LockLost("RELEASED", f"{self.name} was released at the end of its block")

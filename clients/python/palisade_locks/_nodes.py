@@ -67,12 +67,14 @@ class Nodes:
 
     def __post_init__(self) -> None:
         self.members = Members(self.context.endpoints)
+        # Fences ask for this only if the cluster signs no sequencers.
+        self.cluster_id: str | None = None
 
-    async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True) -> Document:
-        """Returns the result of an operation, or raises its error."""
-        call = Call(self, operation, json.dumps(fields), is_idempotent=is_idempotent)
+    async def ask(self, operation: str, fields: Document, *, is_idempotent: bool = True, patience: float = 0) -> Document:
+        """Returns the result of an operation, or raises its error. It waits out an outage of up to `patience` seconds."""
+        call = Call(self, operation, json.dumps(fields), is_idempotent=is_idempotent, outlasts_outages=patience > 0)
         try:
-            async with asyncio.timeout(RESPONSE_SECONDS), engine().pool.permit(self.context.endpoints[0], "ask"):
+            async with asyncio.timeout(patience or RESPONSE_SECONDS), engine().pool.permit(self.context.endpoints[0], "ask"):
                 response = await call.send()
         except TimeoutError:
             raise call.failure() from None

@@ -1,5 +1,6 @@
 """Runs a job once for each key. The lock's checkpoint lists the keys that have succeeded, as with `palisade lock --once`."""
 
+import asyncio
 import sys
 import threading
 import time
@@ -22,6 +23,8 @@ from ._outcome import Outcome
 # The revisions of one hold. With them, a delayed copy of the first request can't overwrite the record.
 RESERVING_REVISION = 1
 RECORDING_REVISION = 2
+# The time for which a finished job tries to save its record. It is the same in all clients.
+RECORDING_SECONDS = 300
 
 
 @dataclass(frozen=True)
@@ -75,7 +78,8 @@ class BaseOnce:
         for block in blocks:
             if kind is None and block.done_keys is not None and block.held.remaining:
                 checkpoint = _record.with_key(block.done_keys, self._key)
-                return block.acquisition.engine.submit(block.acquisition.save_checkpoint(checkpoint, RECORDING_REVISION))
+                saving = block.acquisition.save_checkpoint(checkpoint, RECORDING_REVISION, RECORDING_SECONDS)
+                return block.acquisition.engine.submit(saving)
         return None
 
     def _confirm(self, block: Block, saved: Outcome[None]) -> None:
@@ -111,7 +115,7 @@ class Once(BaseOnce):
         blocks = self._lock._entered.leave(threading.current_thread(), sys._getframe(1))
         try:
             if saved := self._record(blocks, kind):
-                saved.wait(time.monotonic() + CALLER_SECONDS)
+                saved.wait(time.monotonic() + RECORDING_SECONDS + CALLER_SECONDS)
                 self._confirm(blocks[0], saved)
         finally:
             loss = self._lock._exit(blocks)
@@ -152,9 +156,12 @@ class AsyncOnce(BaseOnce):
         return leaving
 
     async def _leave(self, blocks: list[Block], kind: type[BaseException] | None, frame: FrameType) -> None:
+        # A job can catch its cancellation, clean up, and return with its work half done.
+        task = running_task()
+        is_interrupted = task is not None and any(task.cancelling() > block.earlier_cancellations for block in blocks)
         try:
-            if saved := self._record(blocks, kind):
-                await saved.wait_async(time.monotonic() + CALLER_SECONDS)
+            if saved := None if is_interrupted else self._record(blocks, kind):
+                await _wait_despite_loss(saved, blocks[0])
                 self._confirm(blocks[0], saved)
         except BaseException as failure:
             kind = type(failure)
@@ -164,6 +171,20 @@ class AsyncOnce(BaseOnce):
         loss = await self._lock._exit(blocks, kind, frame)
         if loss and not saved and blocks[0].done_keys is not None:
             raise loss from None
+
+
+async def _wait_despite_loss(saved: Outcome[None], block: Block) -> None:
+    """Waits for the record. The job is done, so the cancellation that follows the end of the local lease doesn't stop this."""
+    deadline = time.monotonic() + RECORDING_SECONDS + CALLER_SECONDS
+    try:
+        await saved.wait_async(deadline)
+    except asyncio.CancelledError:
+        task = running_task()
+        if not task or not block.is_canceled_by_loss or task.cancelling() > block.earlier_cancellations + 1:
+            raise
+        task.uncancel()
+        block.is_canceled_by_loss = False
+        await saved.wait_async(deadline)
 
 
 async def _read_keys(acquisition: Acquisition, name: str, token: int) -> list[str]:

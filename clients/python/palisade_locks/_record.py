@@ -23,6 +23,11 @@ def checked_key(key: str) -> str:
     return key
 
 
+def label(key: str) -> str:
+    """Returns the metadata from which the cluster learns the key of a run."""
+    return f"\npalisade-once: {checked_key(key)}"
+
+
 def parse_keys(name: str, checkpoint: str) -> list[str]:
     try:
         keys = json.loads(checkpoint or "[]")

@@ -1,4 +1,4 @@
-"""Implements the session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+"""Implements the session, in which a client holds and waits for all its locks. docs/internals/batches.md has its rules.
 
 _outbox.py sends the session's requests, and _poller.py renews its lease and waits for later grants. All three run in the engine.
 """
@@ -163,7 +163,7 @@ class Session:
 
     def _hand_out(self, request: Request) -> None:
         assert request.grant
-        held = self._held_type({**request.options, "client": self.client_name}, request.grant, self.lease)
+        held = self._held_type({**request.options, "client": self.client_name}, request.grant, self.lease, self.nodes)
         if request.limit:
             left = request.limit.remaining(Moment.now())
             if not left:

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 from ._engine import engine
 from ._errors import LockLost
+from ._failures import WorkEnd
 from ._held import Shard
 from ._lock import ROLLBACK_SECONDS
 from ._log import log
@@ -34,15 +35,17 @@ def _reporting(shard: Shard) -> Iterator[None]:
 def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], object], stop: threading.Event | None) -> None:
     start_greenlet = greenlet_starter()
 
-    def start(shard: Shard) -> Outcome[None]:
-        ended: Outcome[None] = Outcome()
+    def start(shard: Shard) -> Outcome[WorkEnd]:
+        ended: Outcome[WorkEnd] = Outcome()
 
         def run() -> None:
+            end: WorkEnd = "failed"
             try:
                 with _reporting(shard):
                     work(shard)
+                    end = "succeeded"
             finally:
-                shard._engine.call(lambda: ended.succeed(None))
+                shard._engine.call(lambda: ended.succeed(end))
 
         try:
             if start_greenlet:
@@ -51,7 +54,7 @@ def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], 
                 start_thread(run, f"{shard.name}[{shard.slot}]")
         except RuntimeError as error:
             log.error("could not start the work of shard %d: %s", shard.slot, error)
-            ended.succeed(None)
+            ended.succeed("failed")
         return ended
 
     member = create(start)
@@ -70,7 +73,7 @@ def run_in_threads(create: Callable[[Starter], Member], work: Callable[[Shard], 
 async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shard], Awaitable[object]]) -> None:
     loop = asyncio.get_running_loop()
 
-    async def run(shard: Shard) -> None:
+    async def run(shard: Shard) -> WorkEnd:
         task = asyncio.current_task()
         assert task
 
@@ -83,15 +86,21 @@ async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shar
         shard._when_lost(cancel)
         with _reporting(shard):
             await work(shard)
+            return "succeeded"
+        return "failed"
 
-    def start(shard: Shard) -> Outcome[None]:
-        ended: Outcome[None] = Outcome()
+    def start(shard: Shard) -> Outcome[WorkEnd]:
+        ended: Outcome[WorkEnd] = Outcome()
+
+        def report(task: asyncio.Task[WorkEnd]) -> None:
+            end: WorkEnd = "failed" if task.cancelled() or task.exception() else task.result()
+            shard._engine.call(lambda: ended.succeed(end))
 
         def create_task() -> None:
             task = loop.create_task(run(shard))
             tasks.add(task)
             task.add_done_callback(tasks.discard)
-            task.add_done_callback(lambda _: shard._engine.call(lambda: ended.succeed(None)))
+            task.add_done_callback(report)
 
         # `check_loop` deals with a closed loop.
         with contextlib.suppress(RuntimeError):
@@ -109,7 +118,7 @@ async def run_in_tasks(create: Callable[[Starter], Member], work: Callable[[Shar
         finally:
             engine().checks.discard(check_loop)
 
-    tasks: set[asyncio.Task[None]] = set()
+    tasks: set[asyncio.Task[WorkEnd]] = set()
     member = create(start)
     running = engine().submit(take_part())
     try:

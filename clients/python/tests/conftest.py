@@ -6,7 +6,7 @@ import textwrap
 import databases
 import psycopg
 import pytest
-from cluster import Cluster
+from cluster import FEW_NODES, Cluster
 from support import ROOT, python
 
 import palisade_locks
@@ -21,7 +21,7 @@ client, name = palisade_locks.connect(ttl=60), sys.argv[1]
 
 @pytest.fixture(scope="session")
 def cluster():
-    with Cluster() as cluster, pytest.MonkeyPatch.context() as patch:
+    with Cluster(size=FEW_NODES) as cluster, pytest.MonkeyPatch.context() as patch:
         patch.setenv("PALISADE_CONTEXT", str(cluster.context))
         patch.setenv("PYTHONPATH", str(ROOT))
         yield cluster

@@ -2,9 +2,12 @@
 
 import re
 import shlex
+import shutil
 import socket
 import subprocess
+import sys
 
+import psycopg
 import pytest
 from cluster import PROGRAM, free_port, wait_until
 from support import HANG_SECONDS, ROOT, python, run
@@ -16,7 +19,9 @@ EXAMPLES = {
     "4_semaphore.py": "download 5 has slot",
     "5_leader.py": "the leader is at 10.0.0.7:8080",
     "6_async.py": "shard 2 done",
+    "7_fenced_engine.py": "fenced with the mark ",
 }
+SERVICES = ROOT / "examples/services"
 SERVERS = {
     "flask": "-m flask --app with_flask run --port",
     "fastapi": "-m uvicorn with_fastapi:app --port",
@@ -61,13 +66,30 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
         assert line in output
 
 
+def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, monkeypatch):
+    for variable, value in {"PGHOST": postgres, "PGUSER": "postgres", "DATABASE_URL": database_url}.items():
+        monkeypatch.setenv(variable, value)
+    job = code_blocks("FENCING.md", "python")[0]
+    run(SERVICES / "migrate.py")
+    subprocess.run([PROGRAM, "lock", "orders", "--", sys.executable, "-c", job], check=True, timeout=HANG_SECONDS)
+    call = "import sqlalchemy; close_orders(sqlalchemy.create_engine('postgresql+psycopg://'))"
+    run("-c", code_blocks("README.md", "python")[0] + call)
+    with psycopg.connect(database_url) as db:
+        assert db.execute("SELECT line, lock FROM orders, palisade_marks").fetchall() == [("closed", "orders")]
+
+
+def test_functions_of_the_page_are_those_of_the_services():
+    services = "".join(path.read_text() for path in SERVICES.glob("*.py"))
+    # The other blocks are whole files, which begin with their name.
+    functions = [block for block in code_blocks("FENCING.md", "python") if not block.startswith("# ")]
+    assert functions and all(function in services for function in functions)
+
+
 @pytest.mark.parametrize("framework", SERVERS)
 def test_service_passes_palisade_conform(cluster, postgres, database_url, tmp_path, monkeypatch, framework):
     monkeypatch.setenv("DATABASE_URL", database_url)
     monkeypatch.chdir(tmp_path)
-    # Each code block begins with a comment that has its file name.
-    for block in code_blocks("FENCING.md", "python"):
-        (tmp_path / block.split()[1]).write_text(block)
+    shutil.copytree(SERVICES, tmp_path, dirs_exist_ok=True)
     databases = {"default": {"ENGINE": "django.db.backends.postgresql", "HOST": postgres, "USER": "postgres", "NAME": "postgres"}}
     settings = f"SECRET_KEY = 'test'\nALLOWED_HOSTS = ['*']\nROOT_URLCONF = 'with_django'\nDATABASES = {databases}"
     (tmp_path / "settings.py").write_text(settings)

@@ -81,7 +81,9 @@
 //! - [`stats`] counts decisions. [`error`] lists the errors, and [`error_response`] how a service reports them.
 //! - `service` is a layer for HTTP and gRPC services, with the feature `tower`.
 //! - `conformance` tests adapters, with the feature of the same name.
-
+//!
+// The snippets of the guides are parts of tests and examples, which `tests/tidy` compares them with. So they are no doctests.
+#![cfg_attr(not(doctest), doc = include_str!("floors.md"))]
 #![warn(missing_docs)]
 
 pub mod adapters;

@@ -3,6 +3,8 @@
 //! It puts a [`VerifiedSequencer`] into the extensions of the request. The handler gets it from there and passes it to its
 //! [`Fence`](crate::fence::Fence), which compares the token. [`http_response`] and [`grpc_response`] turn an error of the fence into
 //! a response.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("service.md"))]
 
 use std::fmt;
 use std::future::Future;

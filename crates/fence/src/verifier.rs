@@ -1,4 +1,4 @@
-//! Verifies sequencers and signed floors without calling the cluster (docs/spec.md, section 7). Both are JWTs. A sequencer
+//! Verifies sequencers and signed floors without calling the cluster (docs/internals/spec.md, section 7). Both are JWTs. A sequencer
 //! names the lock, slot, mode and token of a grant. A floor is the lowest token that can still be valid.
 //!
 //! A valid signature proves that the cluster granted this token. It doesn't prove that the token is the newest one. For that,
@@ -77,7 +77,7 @@ impl Verifier {
     }
 
     /// Verifies a token floor that the cluster signed. A resource can raise its high-water mark to this floor, and so reject
-    /// earlier holders before the next holder has written (docs/spec.md, section 8).
+    /// earlier holders before the next holder has written (docs/internals/spec.md, section 8).
     ///
     /// # Errors
     ///
@@ -119,7 +119,7 @@ fn verify_signature<'a>(
     let compact = sequencer_text::parse(text).map_err(malformed)?;
     let unknown = || FenceError::UnknownKey { kid: compact.header.kid.clone() };
     let key = *keys.get(&compact.header.kid).ok_or_else(unknown)?;
-    // `verify_strict` rejects weak keys and accepts only one encoding of a signature (docs/spec.md, section 7).
+    // `verify_strict` rejects weak keys and accepts only one encoding of a signature (docs/internals/spec.md, section 7).
     key.verify_strict(compact.signing_input.as_bytes(), &Signature::from_bytes(&compact.signature))
         .map_err(|_| FenceError::Forged)?;
     // The signature is valid, so the cluster has signed this text, but maybe for another purpose.

@@ -4,7 +4,7 @@ import contextlib
 
 import databases
 import pytest
-from cluster import Cluster, free_port
+from cluster import FEW_NODES, Cluster, free_port
 from site_under_test import Server, Site
 
 ACCESS = """local all all trust
@@ -18,7 +18,7 @@ host all all 127.0.0.1/32 scram-sha-256
 
 @pytest.fixture(scope="session")
 def cluster():
-    with Cluster() as cluster:
+    with Cluster(size=FEW_NODES) as cluster:
         yield cluster
 
 

@@ -1,11 +1,10 @@
 """`palisade` finds and checks the database as psql does. Each `assert_writes` connects with both programs."""
 
 import contextlib
-import shutil
 import subprocess
-from pathlib import Path
 from urllib.parse import quote
 
+import databases
 import pytest
 from cluster import free_port, wait_until
 
@@ -58,20 +57,8 @@ def test_errors_name_the_cause_and_hide_the_password(remote):
 
 @contextlib.contextmanager
 def pgbouncer(server, setting):
-    port = free_port()
-    users = server.write("users.txt", '"postgres" ""\n')
-    settings = f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = trust\nauth_file = {users}"
-    text = (
-        f"[databases]\n* = host={server.folder} port={server.port}\n[pgbouncer]\npool_mode = transaction\n{settings}\n{setting}\n"
-    )
-    command = [shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", "--quiet", server.write("pgbouncer.ini", text)]
-    with subprocess.Popen(command, user=Path(server.folder).owner()) as pooler:
-        try:
-            is_ready = ["pg_isready", "--quiet", "--host", "127.0.0.1", "--port", str(port), "--username", "postgres"]
-            wait_until(lambda: subprocess.run(is_ready, check=False).returncode == 0, "PgBouncer accepts connections")
-            yield {"PGHOST": "127.0.0.1", "PGPORT": str(port)}
-        finally:
-            pooler.kill()
+    with databases.pgbouncer(server.folder, server.port, setting) as port:
+        yield {"PGHOST": "127.0.0.1", "PGPORT": str(port)}
 
 
 @pytest.mark.parametrize("setting", ["", "ignore_startup_parameters = options"])

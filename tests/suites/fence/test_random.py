@@ -4,6 +4,7 @@ Each holder counts the rows of earlier ones when it starts. At the end, these co
 """
 
 import contextlib
+import itertools
 import os
 import random
 import signal
@@ -17,9 +18,10 @@ from cluster import wait_until
 SECONDS = float(os.environ.get("PALISADE_CHAOS_SECONDS") or 10)
 SEED = int(os.environ.get("PALISADE_CHAOS_SEED") or random.randrange(10**6))
 TABLES = """CREATE TABLE writes (token bigint); CREATE INDEX ON writes (token);
-    CREATE TABLE holders (token bigint, seen bigint, wrapper int, job int); CREATE TABLE failures (state text)"""
+    CREATE TABLE holders (token bigint, seen bigint, start int, job int); CREATE TABLE failures (state text)"""
 LATE_WRITES = "SELECT coalesce(max((SELECT count(*) FROM writes WHERE token < holders.token) - seen), 0) FROM holders"
 FAULTS = ["freeze both", "freeze wrapper", "kill wrapper", "kill job", "freeze both"]
+starts = itertools.count()
 
 
 def send(process, number):
@@ -32,14 +34,15 @@ def start_holder(site, options):
     job = [sys.executable, Path(__file__).parent / "programs/busy_job.py"]
     lease = ["--ttl", "2s", "--lock-delay", "0s", "--kill-after", "0s"]
     for _ in range(10):
-        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job)
-        started = f"SELECT job FROM holders WHERE wrapper = {wrapper.pid} AND token IN (SELECT token FROM writes)"
+        start = next(starts)
+        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job, str(start))
+        started = f"SELECT job FROM holders WHERE start = {start} AND token IN (SELECT token FROM writes)"
         wait_until(lambda wrapper=wrapper, started=started: wrapper.poll() is not None or site.sql(started), "the job writes")
         # On a busy machine, a holder can lose its short lease without a fault, or the nodes their leader.
         if wrapper.poll() is None:
             return wrapper, site.sql(started)[-1]
         _, errors = wrapper.communicate()
-        assert wrapper.returncode == 123 or "could not open a session" in errors, errors
+        assert wrapper.returncode == 123 or "could not open a session" in errors or "session is lost" in errors, errors
     raise AssertionError(f"ten holders in a row have failed: {errors}")
 
 

@@ -11,30 +11,31 @@ import time
 import palisade_locks
 
 parser = argparse.ArgumentParser()
-for option in ("--client-name", "--group", "--count", "--ttl", "--lock-delay", "--behavior"):
+for option in ("--client-name", "--group", "--count", "--ttl", "--lock-delay", "--behavior", "--poisoned"):
     parser.add_argument(option)
 parser.add_argument("--async", action="store_true", dest="is_async")
 arguments = parser.parse_args()
 settings = {"ttl": int(arguments.ttl[:-1]), "client_name": arguments.client_name}
 options = {"lock_delay": int(arguments.lock_delay[:-1]), "handover_timeout": 1 if arguments.behavior == "hang" else 30}
+interval = float(os.environ["WRITE_INTERVAL"])
 
 
 def write(shard):
     """Returns whether the work continues."""
     os.write(1, f"{shard.slot} {shard.token}\n".encode())
-    if arguments.behavior == "return":
+    if arguments.behavior == "return" or str(shard.slot) == arguments.poisoned:
         raise RuntimeError("the work has failed")
     return arguments.behavior == "hang" or not shard.leaving
 
 
 def work(shard):
     while write(shard):
-        time.sleep(0.25)
+        time.sleep(interval)
 
 
 async def work_async(shard):
     while write(shard):
-        await asyncio.sleep(0.25)
+        await asyncio.sleep(interval)
 
 
 async def main():

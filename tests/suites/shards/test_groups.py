@@ -31,7 +31,7 @@ def incidents(group):
 def test_only_the_necessary_shards_move(new_group):
     group = new_group(64)
     names = [group.start(kind) for kind in KINDS * 2]
-    wait_until(lambda: len(group.cluster.lock(f"{group.name}/members")["slots"]) == 8, "all have joined")
+    group.wait_for_seats()
     before = group.settle()
     assert set(collections.Counter(client for client, _ in before.values()).values()) == {8}
 
@@ -67,6 +67,7 @@ def test_frozen_members_are_rejected_and_join_again(new_group):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.undisturbed
 def test_broken_shard_or_seat_is_taken_again(new_group, kind):
     group = new_group(3, ttl=5)
     group.start(kind)
@@ -80,6 +81,7 @@ def test_broken_shard_or_seat_is_taken_again(new_group, kind):
     group.settle()
 
 
+@pytest.mark.undisturbed
 def test_member_with_another_count_fails_and_moves_nothing(new_group):
     group = new_group(4)
     group.start("go")
@@ -91,6 +93,7 @@ def test_member_with_another_count_fails_and_moves_nothing(new_group):
 
 
 @pytest.mark.parametrize("kind", ["python", "go"])
+@pytest.mark.undisturbed
 def test_member_whose_work_hangs_loses_its_shards_with_a_lock_delay(new_group, kind):
     group = new_group(2, ttl=5)
     hanging = group.start(kind, "hang")
@@ -101,6 +104,7 @@ def test_member_whose_work_hangs_loses_its_shards_with_a_lock_delay(new_group, k
     group.end(hanging)
 
 
+@pytest.mark.undisturbed
 def test_command_that_ignores_sigterm_is_killed_before_its_shard_moves(new_group):
     group = new_group(2)
     group.start("command", "hang")
@@ -110,6 +114,7 @@ def test_command_that_ignores_sigterm_is_killed_before_its_shard_moves(new_group
     assert not incidents(group) and group.store.rejected == 0
 
 
+@pytest.mark.undisturbed
 def test_work_that_ends_early_is_started_again_after_a_pause(new_group):
     groups = [new_group(1) for _ in KINDS]
     for group, kind in zip(groups, KINDS, strict=True):
@@ -117,9 +122,11 @@ def test_work_that_ends_early_is_started_again_after_a_pause(new_group):
     for group in groups:
         wait_until(lambda group=group: group.store.writes() >= 3, "the work has run three times")
         second, first = group.cluster.call("get_history", lock=f"{group.name}/shards")["holds"][:2]
-        assert first["ended"] == "released" and second["granted_at_us"] - first["ended_at_us"] > 500_000
+        # The pause begins when the work ends. On a busy machine, the release can arrive much later.
+        assert first["ended"] == "released" and second["granted_at_us"] - first["granted_at_us"] > 950_000
 
 
+@pytest.mark.undisturbed
 def test_idle_member_needs_few_requests_and_no_log_entries(new_group):
     group = new_group(200)
     group.start("asyncio")
@@ -142,7 +149,8 @@ def test_idle_member_needs_few_requests_and_no_log_entries(new_group):
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
-        (["mine", "--count", "0", "true"], 125, "0 is not in 1..=10000"),
+        (["mine", "--count", "0", "true"], 125, "between 1 and 10000"),
+        (["mine", "--count", "2", "--progress-timeout", "0s", "true"], 125, "between 1s and 30d"),
         (["", "--count", "2", "true"], 125, "the name of the group is empty"),
         (["other", "--count", "2", "true"], 125, "other/members"),
         (["mine", "--count", "2", "/no/such/program"], 127, "could not run"),

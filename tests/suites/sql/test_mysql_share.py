@@ -242,3 +242,25 @@ def test_upgrade_refuses_to_replace_lost_marks(socket, shop):
     assert "PF410" in client(socket, shop.name, MysqlFence.SCHEMA).stderr
     run(shop(), "DROP PROCEDURE palisade_raise", *MysqlFence.STATEMENTS)
     claim(shop(), NEW)
+
+
+@pytest.mark.parametrize("start", [["START TRANSACTION READ ONLY"], ["SET SESSION TRANSACTION READ ONLY", "BEGIN"]])
+def test_share_in_a_read_only_transaction_delays_no_claim(shop, start):
+    claim(shop(), OLD)
+    reader = shop(autocommit=True)
+    run(reader, *start)
+    fence.share(reader, holder(OLD))
+    claim(shop(), NEW)
+    run(reader, "SELECT * FROM orders")
+    with pytest.raises(pymysql.MySQLError, match="READ ONLY"):
+        run(reader, "DELETE FROM orders")
+
+
+@pytest.mark.parametrize("scope", ["", "SESSION"])
+def test_share_keeps_a_read_only_transaction_read_only(shop, scope):
+    claim(shop(), OLD)
+    db = shop()
+    run(db, "CREATE TABLE other (id int)", f"SET {scope} TRANSACTION READ ONLY")
+    fence.share(db, holder(OLD))
+    with pytest.raises(pymysql.MySQLError, match=r"READ ONLY|transaction is in progress"):
+        run(db, f"SET {scope} TRANSACTION READ WRITE", "INSERT INTO other VALUES (1)")

@@ -1,5 +1,5 @@
 // The actor lets the conformance suite control the Go client. It reads one JSON command per line from stdin, and prints each
-// answer as a line of JSON. clients/conformance/README.md describes the commands.
+// answer as a line of JSON. docs/internals/conformance.md describes the commands.
 package main
 
 import (

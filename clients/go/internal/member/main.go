@@ -17,6 +17,7 @@ func main() {
 	name, group, count := flag.String("client-name", "", ""), flag.String("group", "", ""), flag.Int("count", 0, "")
 	ttl, delay := flag.Duration("ttl", 0, ""), flag.Duration("lock-delay", 0, "")
 	behavior := flag.String("behavior", "", "")
+	poisoned := flag.Int("poisoned", -1, "")
 	flag.Parse()
 	client, err := palisade.Connect(palisade.Config{TTL: *ttl, ClientName: *name})
 	if err != nil {
@@ -25,7 +26,7 @@ func main() {
 	work := func(ctx context.Context, shard *palisade.Lock) {
 		for ; ; time.Sleep(250 * time.Millisecond) {
 			fmt.Println(shard.Slot(), shard.Token())
-			if *behavior == "return" || ctx.Err() != nil && *behavior != "hang" {
+			if *behavior == "return" || shard.Slot() == *poisoned || ctx.Err() != nil && *behavior != "hang" {
 				return
 			}
 		}

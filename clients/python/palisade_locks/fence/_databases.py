@@ -1,15 +1,40 @@
 """What the fences for all databases share. The SQL files next to this one compare the tokens, and no driver is imported."""
 
 import contextlib
-from typing import Any
+from typing import Any, TypeVar
 
+from .._client import connect
 from .._held import Held
+from ._attach import Attached
 from ._errors import FenceError, StaleToken
-from ._fence import Fence
+from ._fence import Fence, is_pattern
+from ._link import Link
+from ._proxies import FencedConnection
 from ._sequencer import Sequencer
 
+T = TypeVar("T")
 
-class DatabaseFence(Fence):
+
+class AttachableFence(Fence):
+    def attach(self, target: T, held: Held | Sequencer) -> Attached[T]:
+        """Returns a context manager, in whose block each transaction through `target` checks the token.
+
+        `target` is an engine, session or connection of SQLAlchemy, also for asyncio, Django's connection, or a plain connection.
+        The fence claims before the first statement, and refuses what it can't check. Use the value of the block as `target`.
+        """
+        return Attached(self, target, held)
+
+    def _link(self, db: Any) -> Link:
+        raise NotImplementedError
+
+    def _protected_by(self) -> tuple[str, list[str]]:
+        """Returns the cluster ID and the locks for the triggers of a table."""
+        if patterns := sorted(filter(is_pattern, self._locks)):
+            raise ValueError(f"triggers need whole lock names, but {patterns[0]} is a pattern")
+        return self._cluster or connect().cluster_id(), sorted(self._locks)
+
+
+class DatabaseFence(AttachableFence):
     def claim(self, db: Any, held: Held | Sequencer) -> None:
         """Moves the high-water mark up to the token, so that earlier holders can't write. Commit this before you read."""
         with self.step(held, writes=False):
@@ -26,9 +51,37 @@ class DatabaseFence(Fence):
 
 def _driver_connection(db: Any) -> Any:
     """Returns the driver's own connection. A wrapper such as Django's has other placeholders and errors than its driver."""
-    _refuse_async(db)
+    db = _with_cursors(db)
+    if hasattr(db, "run_async"):
+        return db
     with contextlib.closing(db.cursor()) as cursor:
-        return cursor.connection
+        return _bare(cursor.connection)
+
+
+def _with_cursors(db: Any) -> Any:
+    """Returns the DB-API connection of a session, of a connection of SQLAlchemy or Django, or of a schema editor."""
+    if hasattr(db, "run_sync"):
+        raise TypeError("this method is not async; use `await db.run_sync(fence.METHOD, held)`, or AsyncPostgresFence")
+    _refuse_async(db)
+    if hasattr(db, "get_bind"):
+        db = db.connection()
+    elif hasattr(db, "collect_sql"):
+        db = db.connection
+    if hasattr(db, "exec_driver_sql"):
+        # Otherwise SQLAlchemy would know of no transaction, and skip the commit.
+        if not db.in_transaction():
+            db.begin()
+        return _bare(db.connection.dbapi_connection)
+    if hasattr(db, "ensure_connection"):
+        db.ensure_connection()
+        return _bare(db.connection)
+    if not hasattr(db, "cursor"):
+        raise TypeError(f"this needs a connection or a session, but got {type(db).__name__}")
+    return _bare(db)
+
+
+def _bare(db: Any) -> Any:
+    return db._raw if isinstance(db, FencedConnection) else db
 
 
 def _refuse_async(db: Any) -> None:

@@ -21,6 +21,7 @@ RESPONSES = {
     "WRONG_MODE": (403, "wrong_mode"),
     "CONTENDED": (409, "undecided"),  # Another transaction wrote at the same time.
     "CANNOT_DECIDE": (500, "undecided"),
+    "REFUSED": (500, "undecided"),  # `attach` can't check a statement.
 }
 
 
@@ -35,10 +36,14 @@ class FenceError(PalisadeError):
     def problem(self) -> dict[str, Any]:
         """Returns the problem document (RFC 9457) for the caller of a service. It leaves out internal details."""
         detail = f"{self.detail}. {self.advice}" if self.advice else self.detail
-        if self.name == "CANNOT_DECIDE":
+        if self.name in ("CANNOT_DECIDE", "REFUSED"):
             detail = "the resource cannot check tokens at the moment; its admin has to repair it"
         kind = self.name.lower().replace("_", "-")
         return {"type": f"urn:palisade:{kind}", "title": self.name, "status": self.status, "detail": detail}
+
+
+def refused(what: str, advice: str = "Use a connection that isn't attached.") -> FenceError:
+    return FenceError("REFUSED", f"the fence cannot check {what}", advice)
 
 
 class StaleToken(FenceError, LockLost):

@@ -1,6 +1,8 @@
 """Compares tokens in MySQL and MariaDB. mysql.sql does the comparison."""
 
 import contextlib
+import functools
+import hashlib
 import re
 import warnings
 from importlib.resources import files
@@ -15,24 +17,29 @@ from ._databases import (
     _no_marks,
     _no_share,
     _no_transaction,
-    _refuse_async,
     _stale,
     _unsafe,
+    _with_cursors,
 )
 from ._errors import FenceError
+from ._gate import unclaimed
+from ._link import Link
 from ._sequencer import Sequencer
 
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
 MISSING_PROCEDURE = 1305
+# The bit of the server's status.
+IN_TRANSACTION = 1
 
 
 class MysqlFence(DatabaseFence):
-    """A fence for MySQL 8.0.29 and MariaDB 10.11 or newer. `db` is a connection of PyMySQL, Connector/Python or Django.
+    """A fence for MySQL 8.0.29 and MariaDB 10.11 or newer. `db` is a connection of PyMySQL, Connector/Python, SQLAlchemy or Django.
 
     Unlike the other fences, it rolls the transaction back if the database doesn't accept the token.
     """
 
+    _KIND = "mysql"
     SCHEMA = files(__package__).joinpath("mysql.sql").read_text("utf-8")
     # Only the program `mysql` understands DELIMITER. A driver needs one statement at a time.
     STATEMENTS = tuple(part.strip() for part in SCHEMA.split("DELIMITER //")[1].split("//\n")[:-1])
@@ -41,7 +48,7 @@ class MysqlFence(DatabaseFence):
     @classmethod
     def create(cls, db: Any) -> None:
         """Creates the table of high-water marks and commits. Call it once for a new database. It fails if the table exists."""
-        _refuse_async(db)
+        db = _with_cursors(db)
         statements = [statement for statement in cls.STATEMENTS if re.search("^CREATE ", statement, re.MULTILINE)]
         marks = next(statement for statement in statements if "TABLE IF NOT EXISTS palisade_marks" in statement)
         statements.remove(marks)
@@ -52,6 +59,34 @@ class MysqlFence(DatabaseFence):
                 for statement in statements:
                     cursor.execute(statement.replace("/*M! OR REPLACE */ PROCEDURE", "PROCEDURE IF NOT EXISTS"))
             cursor.execute(marks.replace("IF NOT EXISTS ", ""))
+
+    @classmethod
+    def install(cls, db: Any) -> None:
+        """Creates or upgrades the tables and the procedures, for example in a migration. It keeps the marks, and commits."""
+        link = MysqlLink(_with_cursors(db))
+        for statement in cls.STATEMENTS:
+            link.run(statement)
+
+    def protect(self, db: Any, *tables: str) -> None:
+        """Gives the tables triggers that refuse each write without a current token of this fence's lock, and commits.
+
+        For a group of shards, name the lock `GROUP/shards`.
+        """
+        cluster, locks = self._protected_by()
+        if len(locks) > 1:
+            raise ValueError(f"the triggers of MySQL accept one lock, but this fence has {len(locks)}")
+        link = MysqlLink(_with_cursors(db))
+        require = f"CALL palisade_require('{cluster}', _utf8mb4 X'{locks[0].encode().hex()}')"
+        for table in tables:
+            quoted = table.replace("`", "``")
+            for event in ("INSERT", "UPDATE", "DELETE"):
+                # A name has at most 64 characters.
+                trigger = f"palisade_{event.lower()}_{hashlib.sha256(table.encode()).hexdigest()[:16]}"
+                link.run(f"DROP TRIGGER IF EXISTS {trigger}")
+                link.run(f"CREATE TRIGGER {trigger} BEFORE {event} ON `{quoted}` FOR EACH ROW {require}")
+
+    def _link(self, db: Any) -> Link:
+        return MysqlLink(db)
 
     def share(self, db: Any, held: Held | Sequencer) -> None:
         """Works like `admit`, but lets the transactions of one holder run side by side. It needs an earlier `claim`."""
@@ -68,30 +103,88 @@ class MysqlFence(DatabaseFence):
         self._call(db, "palisade_admit" if writes else "palisade_claim", held)
 
     def _call(self, db: Any, procedure: str, held: Held | Sequencer) -> None:
-        _refuse_async(db)
-        with contextlib.closing(db.cursor()) as cursor:
-            try:
-                cursor.execute(f"CALL {procedure}(%s, %s, %s, %s)", (self._cluster, held.name, held.slot, held.token))
-            except Exception as error:
-                # The procedures roll back by themselves, but a missing one can't.
-                if error.args[:1] == (MISSING_PROCEDURE,):
-                    cursor.execute("ROLLBACK")
-                if rejection := _rejection(error, held):
-                    raise rejection from error
-                # Connector/Python can raise warnings, although the call has succeeded.
-                if error.args[:1] != (MISSING_TRIGGERS,):
-                    raise
+        with contextlib.closing(_with_cursors(db).cursor()) as cursor:
+            _call_with(cursor, procedure, self._cluster_of(held), held)
 
     def _warn_once(self, db: Any) -> None:
         """Passes on the warning about missing triggers, which most drivers hide."""
         if self._has_looked_for_warning:
             return
         self._has_looked_for_warning = True
-        with contextlib.closing(db.cursor()) as cursor:
+        with contextlib.closing(_with_cursors(db).cursor()) as cursor:
             cursor.execute("SELECT CAST(@palisade_warning AS char) AS warning")
             (row,) = cursor.fetchall()
         if message := row["warning"] if isinstance(row, dict) else row[0]:
             warnings.warn(message, RuntimeWarning, stacklevel=3)
+
+
+class MysqlLink(Link):
+    """The drivers don't update the server's status after each statement, so this class follows the transaction itself."""
+
+    STORE = "mysql"
+
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        self._is_open = False
+
+    @functools.cached_property
+    def _cursor(self) -> Any:
+        """Returns the cursor of all checks. The drivers are written in Python, where a new one for each check is slow."""
+        return self.own("cursor")()
+
+    def look(self) -> None:
+        status = getattr(self.driver, "server_status", 0) or 0
+        self._is_open = bool(status & IN_TRANSACTION or getattr(self.driver, "in_transaction", False))
+
+    def in_transaction(self) -> bool:
+        return self._is_open
+
+    def note(self, *, is_open: bool) -> None:
+        self._is_open = is_open
+
+    def begins_itself(self, sql: str) -> bool:
+        getter = getattr(self.driver, "get_autocommit", None)
+        return not (getter() if getter else self.driver.autocommit)
+
+    def address(self) -> object:
+        names = ("host", "port", "unix_socket", "db")
+        if hasattr(self.driver, "server_host"):
+            names = ("server_host", "server_port", "unix_socket", "database")
+        address = tuple(getattr(self.driver, name, None) for name in names)
+        return address if address[-1] else self.raw
+
+    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+        # This fails inside a transaction that the driver hasn't noticed, which the claim would otherwise commit.
+        try:
+            self.run("SET TRANSACTION READ WRITE")
+        except Exception as error:
+            if error.args[:1] == (1568,):
+                raise unclaimed() from error
+            raise
+        fence._call(self.raw, "palisade_claim", held)
+        self.end("commit")
+
+    def check(self, fence: Any, held: Held | Sequencer) -> bool:
+        _call_with(self._cursor, "palisade_share", fence._cluster_of(held), held)
+        self._is_open = True
+        return True
+
+
+def _call_with(cursor: Any, procedure: str, cluster: str, held: Held | Sequencer) -> None:
+    try:
+        # Parameters would be slower, because the drivers escape them in Python. The cluster ID has only hex digits.
+        cursor.execute(
+            f"CALL {procedure}('{cluster}', _utf8mb4 X'{held.name.encode().hex()}', {int(held.slot)}, {int(held.token)})"
+        )
+    except Exception as error:
+        # The procedures roll back by themselves, but a missing one can't.
+        if error.args[:1] == (MISSING_PROCEDURE,):
+            cursor.execute("ROLLBACK")
+        if rejection := _rejection(error, held):
+            raise rejection from error
+        # Connector/Python can raise warnings, although the call has succeeded.
+        if error.args[:1] != (MISSING_TRIGGERS,):
+            raise
 
 
 def _rejection(error: Exception, held: Held | Sequencer) -> FenceError | None:

@@ -8,6 +8,7 @@ from typing import Any
 
 from .._held import Held
 from ._databases import (
+    AttachableFence,
     DatabaseFence,
     _contended,
     _driver_connection,
@@ -19,24 +20,44 @@ from ._databases import (
     _stale,
     _unsafe,
 )
-from ._fence import Fence
+from ._link import Link
 from ._sequencer import Sequencer
 
 POSTGRES_IN_TRANSACTION = 2
+POSTGRES_IN_FAILED_TRANSACTION = 3
+PSYCOPG2_HAS_BEGUN = 2
 # Without this setting, the schema also succeeds if the marks exist, and then replaces the functions.
 MUST_BE_NEW = "SET LOCAL palisade.must_be_new = 'on'; "
+HAS_WRITTEN = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
 
 
 class PostgresFence(DatabaseFence):
-    """A fence for PostgreSQL 13 or newer. `db` is a connection of psycopg 3, psycopg2 or Django."""
+    """A fence for PostgreSQL 13 or newer. `db` is a connection of psycopg 3, psycopg2, SQLAlchemy or Django, or a session."""
 
+    _KIND = "postgres"
     SCHEMA = files(__package__).joinpath("postgres.sql").read_text("utf-8")
 
     @classmethod
     def create(cls, db: Any) -> None:
         """Creates the table of high-water marks in your transaction. Call it once for a new database. A second call fails."""
-        with db.cursor() as cursor:
-            cursor.execute(MUST_BE_NEW + cls.SCHEMA)
+        PostgresLink(_driver_connection(db)).run(MUST_BE_NEW + cls.SCHEMA)
+
+    @classmethod
+    def install(cls, db: Any) -> None:
+        """Creates or upgrades the table and the functions in your transaction, for example in a migration. It keeps the marks."""
+        PostgresLink(_driver_connection(db)).run(cls.SCHEMA)
+
+    def protect(self, db: Any, *tables: str) -> None:
+        """Gives the tables triggers that refuse each write without a current token of this fence's locks."""
+        cluster, locks = self._protected_by()
+        groups = [f"{lock}/shards" for lock in locks]
+        arguments = ", ".join(map(_text, [cluster, *locks, *groups]))
+        link = PostgresLink(_driver_connection(db))
+        for table in tables:
+            link.run(f"SELECT palisade_protect({_text(table)}::regclass, {arguments})")
+
+    def _link(self, db: Any) -> Link:
+        return PostgresLink(db)
 
     def share(self, db: Any, held: Held | Sequencer) -> None:
         """Works like `admit`, but lets the transactions of one holder run side by side. It needs an earlier `claim`."""
@@ -55,14 +76,13 @@ class PostgresFence(DatabaseFence):
 
     def _call(self, db: Any, function: str, held: Held | Sequencer) -> bool:
         """Returns whether a transaction is still open after the call."""
-        db = _driver_connection(db)
-        with _postgres_errors(held), db.cursor() as cursor:
-            cursor.execute(f"SELECT {function}(%s, %s, %s, %s)", (self._cluster, held.name, held.slot, held.token))
-        return bool(db.info.transaction_status == POSTGRES_IN_TRANSACTION)
+        return PostgresLink(_driver_connection(db)).call(function, self._cluster_of(held), held)
 
 
-class AsyncPostgresFence(Fence):
-    """Works like `PostgresFence`. `db` is a connection of asyncpg, or an `AsyncConnection` of psycopg 3."""
+class AsyncPostgresFence(AttachableFence):
+    """Works like `PostgresFence`. `db` is a connection of asyncpg, or an async one of psycopg 3 or SQLAlchemy, or a session."""
+
+    _KIND = "postgres"
 
     @staticmethod
     async def create(db: Any) -> None:
@@ -82,9 +102,15 @@ class AsyncPostgresFence(Fence):
             if not await self._call(db, "palisade_share", held):
                 raise _no_transaction()
 
+    def _link(self, db: Any) -> Link:
+        return PostgresLink(db)
+
     async def _call(self, db: Any, function: str, held: Held | Sequencer) -> bool:
         """Returns whether a transaction is still open after the call."""
-        values = (self._cluster, held.name, held.slot, held.token)
+        cluster = self._cluster_of(held)
+        if hasattr(db, "run_sync"):
+            return bool(await db.run_sync(lambda own: PostgresLink(_driver_connection(own)).call(function, cluster, held)))
+        values = (cluster, held.name, held.slot, held.token)
         is_asyncpg = hasattr(db, "is_in_transaction")
         with _postgres_errors(held):
             if is_asyncpg:
@@ -94,18 +120,106 @@ class AsyncPostgresFence(Fence):
             return bool(db.info.transaction_status == POSTGRES_IN_TRANSACTION)
 
 
+class PostgresLink(Link):
+    STORE = "postgres"
+    KNOWS_ROLLBACKS = True
+
+    def in_transaction(self) -> bool:
+        return self._status() in (POSTGRES_IN_TRANSACTION, POSTGRES_IN_FAILED_TRANSACTION)
+
+    def _status(self) -> int | None:
+        driver = self.driver
+        if hasattr(driver, "pgconn"):
+            return int(driver.pgconn.transaction_status)
+        if hasattr(driver, "is_in_transaction"):
+            return POSTGRES_IN_TRANSACTION if not driver.is_closed() and driver.is_in_transaction() else None
+        return None if driver.closed else int(driver.info.transaction_status)
+
+    def begins_itself(self, sql: str) -> bool:
+        return not self.raw.autocommit
+
+    def has_written(self) -> bool:
+        # A failed transaction can't commit.
+        return self._status() == POSTGRES_IN_TRANSACTION and self.run(HAS_WRITTEN) == 1
+
+    def address(self) -> object:
+        return getattr(self.driver, "dsn", None) or self.driver.info.dsn
+
+    def run(self, sql: str) -> int:
+        with contextlib.closing(self.own("cursor")()) as cursor:
+            # psycopg 3 prepares a repeated statement under a name, which PgBouncer may not know on the next connection.
+            options = {"prepare": False} if self.driver is self.raw and hasattr(self.raw, "prepare_threshold") else {}
+            cursor.execute(sql, **options)
+            return int(cursor.rowcount)
+
+    def begin(self) -> bool:
+        self.run("BEGIN")
+        # Inside `with connection:`, psycopg2 begins a transaction even in autocommit mode, and commits it at the end.
+        return not (self.raw.autocommit and getattr(self.driver, "status", None) == PSYCOPG2_HAS_BEGUN)
+
+    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+        try:
+            if self.raw.autocommit:
+                self.run("BEGIN")
+            self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
+            self.call("palisade_claim", fence._cluster_of(held), held)
+            self.end("commit")
+        except BaseException:
+            self.abandon()
+            raise
+
+    def check(self, fence: Any, held: Held | Sequencer) -> bool:
+        share = _function_call("palisade_share", fence._cluster_of(held), held)
+        sql = f"SELECT {share} WHERE current_setting('transaction_read_only') = 'off'"
+        with _postgres_errors(held):
+            return (self._begin_with(sql) if self._sends_begin_first() else self.run(sql)) == 1
+
+    def _sends_begin_first(self) -> bool:
+        """Returns whether psycopg 3 would begin a transaction now, and has the private members that `_begin_with` needs."""
+        is_known = hasattr(self.raw, "_get_tx_start_command") and getattr(self.raw, "_autocommit", None) is False
+        return is_known and not self.in_transaction()
+
+    def _begin_with(self, sql: str) -> int:
+        """Works like `run`, but sends the driver's BEGIN in the same text. So the check adds no round trip."""
+        self.raw._autocommit = True
+        try:
+            with self.own("cursor")() as cursor:
+                cursor.execute(f"{self.raw._get_tx_start_command().decode()}; {sql}", prepare=False)
+                cursor.nextset()
+                return int(cursor.rowcount)
+        finally:
+            self.raw._autocommit = False
+
+    def call(self, function: str, cluster: str, held: Held | Sequencer) -> bool:
+        """Returns whether a transaction is still open after the call."""
+        with _postgres_errors(held):
+            self.run(f"SELECT {_function_call(function, cluster, held)}")
+        return self.in_transaction()
+
+
+def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
+    return f"{function}({_text(cluster)}, {_text(held.name)}, {int(held.slot)}, {int(held.token)})"
+
+
+def _text(value: str) -> str:
+    """Returns an expression for a text. The drivers have different placeholders, and hex needs no quoting."""
+    return f"convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8')"
+
+
 @contextlib.contextmanager
 def _postgres_errors(held: Held | Sequencer) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        fields: Any = getattr(error, "diag", error)
+        # SQLAlchemy replaces the errors of asyncpg.
+        original = error.__cause__ if hasattr(error.__cause__, "sqlstate") else error
+        fields: Any = getattr(original, "diag", original)
         message = getattr(fields, "message_primary", None) or str(error)
         match getattr(fields, "sqlstate", None):
             case "PF412":
                 # postgres.sql raises PF412 for a stale token, and PF500 for an unsafe setting.
                 detail = getattr(fields, "message_detail", None) or fields.detail
-                raise _stale(held, json.loads(detail)["mark"]) from None
+                raise _stale(held, json.loads(detail)["mark"]) from error
             case "PF500":
                 raise _unsafe(message) from error
             case "PF400":

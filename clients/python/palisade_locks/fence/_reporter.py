@@ -1,6 +1,7 @@
 """Adds up rejections, and reports them to the cluster in the background."""
 
 import asyncio
+import time
 from collections import Counter
 from dataclasses import dataclass, field
 
@@ -10,11 +11,15 @@ from .._errors import PalisadeError
 from .._held import Held
 from .._http import Document
 from .._log import log
+from .._nodes import Link
+from .._outcome import Outcome
 from ._sequencer import Sequencer, claims_of
 
 # The cluster accepts at most this many stale holders in one report.
 STALE_HOLDERS_MAX = 256
 REPORT_SECONDS = 1
+# The time limit for the report of a fence without a `Reporter`.
+OWN_REPORT_SECONDS = 2
 
 
 @dataclass
@@ -33,7 +38,7 @@ class Reporter:
     """Reports the rejections of fences at most once a second, for `palisade who` and `palisade incidents`.
 
     `resource` names what the fences protect, for example "orders-db". These commands show it with each rejection.
-    The client needs the access right `fence`. A failed report is logged and dropped.
+    The client needs the access right `fence`; for stale tokens alone, `acquire` is enough. A failed report is logged and dropped.
     """
 
     def __init__(self, client: Client | AsyncClient, resource: str) -> None:
@@ -42,9 +47,7 @@ class Reporter:
         self._batch: Batch | None = None
 
     def _count_stale(self, held: Held | Sequencer, lowest_accepted: int) -> None:
-        claims = claims_of(held.sequencer)
-        holder: Document = {"lock": held.name, "slot": held.slot, "token": held.token, "client": held.client}
-        holder |= {"session": claims.get("sid", 0), "number": claims.get("num", 0)}
+        holder = _describe(held)
 
         def count() -> None:
             batch, key = self._open_batch(), tuple(holder.values())
@@ -54,10 +57,10 @@ class Reporter:
             else:
                 batch.unnamed += 1
 
-        engine().loop.call_soon_threadsafe(count)
+        engine().call(count)
 
     def _count_other(self, reason: str) -> None:
-        engine().loop.call_soon_threadsafe(lambda: self._open_batch().others.update([reason]))
+        engine().call(lambda: self._open_batch().others.update([reason]))
 
     def _open_batch(self) -> Batch:
         """Returns the current batch. Starts one and schedules its report if there is none, or only one from before a fork."""
@@ -75,3 +78,35 @@ class Reporter:
             await self._nodes.ask("report_rejections", report, is_idempotent=False)
         except PalisadeError as error:
             log.warning("could not report the rejected writes of %s: %s", self._resource, error)
+
+
+def report_own_rejection(held: Held, resource: str, lowest_accepted: int) -> None:
+    """Reports through the hold's client. It waits, because the program may end without its exit handlers."""
+    if not held._nodes:
+        return
+    link = Link(held._nodes)
+    stale = _describe(held) | {"lowest_accepted": lowest_accepted, "count": 1}
+    report = {"resource": resource, "stale": [stale], "unnamed": 0, "others": []}
+    done: Outcome[None] = Outcome()
+
+    async def send() -> None:
+        try:
+            async with asyncio.timeout(OWN_REPORT_SECONDS):
+                await link.ask("report_rejections", report, is_idempotent=False)
+        except (PalisadeError, TimeoutError) as error:
+            log.warning("could not report the rejected write of %s: %s", resource, str(error) or "no node answered in time")
+        finally:
+            done.succeed(None)
+
+    engine().call(lambda: engine().finish_before_exit(send()))
+    try:
+        # An event loop must not wait. The engine finishes the report before the process exits.
+        asyncio.get_running_loop()
+    except RuntimeError:
+        done.wait(time.monotonic() + OWN_REPORT_SECONDS)
+
+
+def _describe(held: Held | Sequencer) -> Document:
+    claims = claims_of(held.sequencer)
+    holder: Document = {"lock": held.name, "slot": held.slot, "token": held.token, "client": held.client}
+    return holder | {"session": claims.get("sid", 0), "number": claims.get("num", 0)}

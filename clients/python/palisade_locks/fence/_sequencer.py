@@ -21,6 +21,7 @@ class Sequencer:
     client: str
     sequencer: str = field(repr=False)
     _is_rejected: bool = field(default=False, init=False, repr=False)
+    _claims: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def check(self) -> None:
         """Raises a `FenceError` if a fence has already rejected this token."""

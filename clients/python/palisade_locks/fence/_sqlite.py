@@ -3,24 +3,27 @@
 import contextlib
 import functools
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from importlib.resources import files
 from typing import Any
 
 from .._held import Held
 from ._databases import DatabaseFence, _contended, _driver_connection, _no_marks, _no_transaction, _stale, _unsafe
 from ._errors import FenceError
+from ._fence import is_pattern
+from ._link import Link
 from ._reporter import Reporter
 from ._sequencer import Sequencer
 from ._sqlite_transaction import confined, deny_after_rollback
 from ._sqlite_triggers import guard_all_tables, guard_tables, present, quoted
+from ._statements import first_word
 
 # The values of PRAGMA synchronous.
 FULL, EXTRA = 2, 3
 
 
 class SqliteFence(DatabaseFence):
-    """A fence for SQLite 3.37 or newer. `db` is a connection of `sqlite3` or of Django.
+    """A fence for SQLite 3.37 or newer. `db` is a connection of `sqlite3`, SQLAlchemy or Django, or a session.
 
     Args:
         tables: The tables whose writes check the token again after `admit`. The default is all tables.
@@ -28,19 +31,29 @@ class SqliteFence(DatabaseFence):
     The other arguments are those of `Fence`.
     """
 
+    _KIND = "sqlite"
     SCHEMA = files(__package__).joinpath("sqlite.sql").read_text("utf-8")
 
     def __init__(
         self,
         lock: str,
         *more_locks: str,
-        cluster: str,
+        cluster: str | None = None,
         capacity: int = 1,
         shared_writers: bool = False,
         reporter: Reporter | None = None,
+        resource: str | None = None,
         tables: Iterable[str] = (),
     ) -> None:
-        super().__init__(lock, *more_locks, cluster=cluster, capacity=capacity, shared_writers=shared_writers, reporter=reporter)
+        super().__init__(
+            lock,
+            *more_locks,
+            cluster=cluster,
+            capacity=capacity,
+            shared_writers=shared_writers,
+            reporter=reporter,
+            resource=resource,
+        )
         self._tables = [tables] if isinstance(tables, str) else list(tables)
 
     @classmethod
@@ -52,6 +65,15 @@ class SqliteFence(DatabaseFence):
                 cursor.row_factory = None
                 _strengthen(cursor, "main")
             connection.executescript(f"SAVEPOINT palisade; {cls.SCHEMA}; RELEASE palisade")
+
+    @classmethod
+    def install(cls, db: Any) -> None:
+        """Works like `create`, but does nothing if the table exists."""
+        if not _driver_connection(db).execute("PRAGMA table_info(palisade_marks)").fetchall():
+            cls.create(db)
+
+    def _link(self, db: Any) -> Link:
+        return SqliteLink(db)
 
     @contextlib.contextmanager
     def transaction(self, db: Any, held: Held | Sequencer) -> Iterator[None]:
@@ -86,10 +108,11 @@ class SqliteFence(DatabaseFence):
         """Checks the settings and creates the triggers. Returns whether any trigger was missing."""
         database = _require_durable(cursor)
         if self._tables:
-            has_created = guard_tables(cursor, self._tables, self._cluster, self._locks)
+            locks = {held.name, *(lock for lock in self._locks if not is_pattern(lock))}
+            has_created = guard_tables(cursor, self._tables, self._cluster_of(held), locks)
         else:
             has_created = guards_all and guard_all_tables(cursor, database)
-        present(cursor, self._cluster, held)
+        present(cursor, self._cluster_of(held), held)
         return has_created
 
     def _check(self, cursor: Any, held: Held | Sequencer, *, guards_all: bool) -> None:
@@ -99,16 +122,85 @@ class SqliteFence(DatabaseFence):
             # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
             cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")
         has_created = self._prepare(cursor, held, guards_all=guards_all)
-        key = (self._cluster, held.name, held.slot)
-        try:
-            cursor.execute("INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, ?, ?)", (*key, held.token))
-        except connection.DatabaseError as error:
-            if "palisade: stale token" not in str(error):
-                raise
-            cursor.execute("SELECT mark FROM palisade_marks WHERE cluster = ? AND lock = ? AND slot = ?", key)
-            raise _stale(held, cursor.fetchone()[0]) from None
+        _admit(cursor, self._cluster_of(held), held)
         if was_open and has_created:
             deny_after_rollback(connection, self._tables)
+
+
+class SqliteLink(Link):
+    STORE = "sqlite"
+
+    def in_transaction(self) -> bool:
+        return bool(self.driver.in_transaction)
+
+    def begins_itself(self, sql: str) -> bool:
+        is_automatic = getattr(self.driver, "autocommit", None) is True or self.driver.isolation_level is None
+        return not is_automatic and first_word(sql, self.STORE) in ("INSERT", "UPDATE", "DELETE", "REPLACE", "SAVEPOINT")
+
+    def address(self) -> object:
+        with _cursor(self.raw) as cursor:
+            return _texts(cursor, "PRAGMA database_list")[0][2] or self.raw
+
+    def prepare(self) -> None:
+        if not self.in_transaction():
+            self.begin()
+
+    def begin(self) -> bool:
+        def begin(cursor: Any) -> None:
+            _require_durable(cursor)
+            cursor.execute("BEGIN IMMEDIATE")
+
+        self._with_cursor(begin)
+        return True
+
+    def may_claim(self) -> bool:
+        # With `autocommit=False`, a transaction is always open.
+        return not self.in_transaction() or getattr(self.driver, "autocommit", None) is False
+
+    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+        try:
+            self.prepare()
+            self.check(fence, held)
+            self.end("commit")
+        except BaseException:
+            self.abandon()
+            raise
+
+    def check(self, fence: Any, held: Held | Sequencer) -> bool:
+        cluster = fence._cluster_of(held)
+
+        def check(cursor: Any) -> None:
+            # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
+            cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")
+            _require_durable(cursor)
+            present(cursor, cluster, held)
+            _admit(cursor, cluster, held)
+
+        self._with_cursor(check)
+        # A check needs no round trip, and `sqlite3` can commit unseen. So each statement is checked.
+        return False
+
+    def _with_cursor(self, work: Callable[[Any], None]) -> None:
+        def run(connection: Any) -> None:
+            with _cursor(connection) as cursor:
+                work(cursor)
+
+        if self.driver is self.raw:
+            run(self.raw)
+        else:
+            # aiosqlite uses its connection in a thread of its own.
+            self.raw.run_async(lambda driver: driver._execute(run, driver._conn))
+
+
+def _admit(cursor: Any, cluster: str, held: Held | Sequencer) -> None:
+    key = (cluster, held.name, held.slot)
+    try:
+        cursor.execute("INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES (?, ?, ?, ?)", (*key, held.token))
+    except cursor.connection.DatabaseError as error:
+        if "palisade: stale token" not in str(error):
+            raise
+        cursor.execute("SELECT mark FROM palisade_marks WHERE cluster = ? AND lock = ? AND slot = ?", key)
+        raise _stale(held, cursor.fetchone()[0]) from error
 
 
 @functools.cache

@@ -1,11 +1,11 @@
 //! A bucket in a local directory, so that the example needs no object store.
 //!
-//! The local store of `object_store` doesn't support conditional updates, so this module adds them. Unlike in a real object
-//! store, a writer that is paused during a request blocks all others.
+//! The local store of `object_store` doesn't support conditional updates, so this module adds them. It uses no file lock: as in
+//! a real object store, a writer that is paused during a request must not block the others.
 
 use std::fmt;
-use std::fs::File;
-use std::path::{Path as FsPath, PathBuf};
+use std::hash::{BuildHasher, RandomState};
+use std::path::Path as FsPath;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -16,14 +16,16 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use tokio::sync::Mutex;
 
-/// The name of the lock file, which is next to the folder with the objects.
-const LOCK: &str = ".lock";
+/// New content waits below this folder until it replaces its object.
+const DRAFTS: &str = "drafts";
 
 #[derive(Debug)]
 pub(crate) struct Bucket {
     objects: LocalFileSystem,
-    lock: PathBuf,
+    /// The requests of one process take turns. Otherwise they could keep deleting each other's drafts.
+    turn: Mutex<()>,
 }
 
 impl Bucket {
@@ -32,24 +34,45 @@ impl Bucket {
         let objects = directory.join("objects");
         std::fs::create_dir_all(&objects)?;
         let objects = LocalFileSystem::new_with_prefix(objects)?.with_fsync(true);
-        Ok(Arc::new(Self { objects, lock: directory.join(LOCK) }))
+        Ok(Arc::new(Self { objects, turn: Mutex::default() }))
     }
 
-    /// Waits until no other process writes. The lock ends when the returned file is dropped.
-    async fn lock_writes(&self) -> Result<File> {
-        let path = self.lock.clone();
-        let locked = tokio::task::spawn_blocking(move || {
-            let file = File::create(path)?;
-            file.lock()?;
-            Ok::<_, std::io::Error>(file)
-        });
-        let locked = locked.await.map_err(|error| failed(error.into()))?;
-        locked.map_err(|error| failed(error.into()))
+    /// Replaces an object by renaming a draft. Returns `None` if another writer has deleted the draft meanwhile.
+    ///
+    /// Each writer deletes the drafts of the others before it checks the condition. So of two writers, either the later one sees
+    /// the new object, or the rename of the earlier one fails.
+    async fn replace(&self, at: &Path, payload: PutPayload, mode: &PutMode) -> Result<Option<PutResult>> {
+        let draft = Path::from(format!("{DRAFTS}/{}", RandomState::new().hash_one(at)));
+        let written = self.objects.put(&draft, payload).await?;
+        for other in self.objects.list_with_delimiter(Some(&DRAFTS.into())).await?.objects {
+            if other.location != draft {
+                if_found(self.objects.delete(&other.location).await)?;
+            }
+        }
+        if let Err(error) = self.check(at, mode).await {
+            if_found(self.objects.delete(&draft).await)?;
+            return Err(error);
+        }
+        Ok(if_found(self.objects.rename(&draft, at).await)?.map(|()| written))
+    }
+
+    async fn check(&self, at: &Path, mode: &PutMode) -> Result<()> {
+        let PutMode::Update(expected) = mode else { return Ok(()) };
+        if self.objects.head(at).await?.e_tag == expected.e_tag {
+            return Ok(());
+        }
+        Err(Error::Precondition {
+            path: at.to_string(),
+            source: "another write has changed the object".into(),
+        })
     }
 }
 
-fn failed(source: Box<dyn std::error::Error + Send + Sync>) -> Error {
-    Error::Generic { store: "bucket", source }
+fn if_found(result: Result<()>) -> Result<Option<()>> {
+    match result {
+        Err(Error::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 impl fmt::Display for Bucket {
@@ -60,17 +83,16 @@ impl fmt::Display for Bucket {
 
 #[async_trait]
 impl ObjectStore for Bucket {
-    async fn put_opts(&self, at: &Path, payload: PutPayload, mut options: PutOptions) -> Result<PutResult> {
-        let _lock = self.lock_writes().await?;
-        if let PutMode::Update(expected) = &options.mode {
-            let current = self.objects.head(at).await?;
-            if current.e_tag != expected.e_tag {
-                let (path, source) = (at.to_string(), "another write has changed the object".into());
-                return Err(Error::Precondition { path, source });
-            }
-            options.mode = PutMode::Overwrite;
+    async fn put_opts(&self, at: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        if options.mode == PutMode::Create {
+            return self.objects.put_opts(at, payload, options).await;
         }
-        self.objects.put_opts(at, payload, options).await
+        let _turn = self.turn.lock().await;
+        loop {
+            if let Some(written) = self.replace(at, payload.clone(), &options.mode).await? {
+                return Ok(written);
+            }
+        }
     }
 
     async fn put_multipart_opts(
@@ -98,7 +120,6 @@ impl ObjectStore for Bucket {
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        let _lock = self.lock_writes().await?;
         self.objects.copy_opts(from, to, options).await
     }
 }

@@ -93,7 +93,7 @@ impl Job<'_> {
         let current = self.manifest.claim(self.held).await?;
         let mut segment = String::new();
         if merge {
-            segment = read(&*self.store, &current).await?;
+            segment = self.read_segments(&current).await?;
         }
         for line in lines {
             segment += &format!("{} {line}\n", self.held.token());
@@ -102,6 +102,15 @@ impl Job<'_> {
         let names = if merge { format!("{at}\n") } else { format!("{current}{at}\n") };
         self.manifest.replace(self.held, &names, &self.pause).await?;
         self.delete_unused(&names).await
+    }
+
+    /// A newer holder deletes the segments that it has merged. So if one is missing, another claim tells whether this job is stale.
+    async fn read_segments(&self, names: &str) -> anyhow::Result<String> {
+        let text = read(&*self.store, names).await;
+        if text.is_err() {
+            self.manifest.claim(self.held).await?;
+        }
+        text
     }
 
     /// Uploads a segment under the first unused number, and returns its path. The path contains the token, so a number can only

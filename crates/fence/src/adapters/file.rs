@@ -8,6 +8,8 @@
 //!
 //! A process that is suspended during a write keeps the file lock. Others get [`FenceError::Busy`], by default after 10 s. Never
 //! delete `data.lock`: a new file would have a lock of its own. So only `create` creates it.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("file.md"))]
 
 mod lock;
 mod marks;

@@ -1,5 +1,7 @@
 //! Connects fences to stores. Each adapter keeps the highest accepted tokens (high-water marks) in the same store as the data.
 //! To add a store, implement `FenceStore`.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("mod.md"))]
 
 pub mod file;
 mod folders;
@@ -31,7 +33,7 @@ pub use crate::aliases::adapters::*;
 /// A store that keeps data together with the high-water marks of its locks.
 ///
 /// The store only has to run `step` atomically. [`Fence`](crate::fence::Fence) does everything else: it checks cluster, lock,
-/// slot and mode, looks up the token floor, counts decisions, and reports rejected holders. `docs/fence/adapters/README.md` shows a
+/// slot and mode, looks up the token floor, counts decisions, and reports rejected holders. The [module](self) shows a
 /// complete implementation.
 ///
 /// `T` is what callers pass to each step, usually their own database transaction. It is `()` if the store runs its own.

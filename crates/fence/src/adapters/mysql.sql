@@ -306,26 +306,29 @@ take_over: BEGIN
     END IF;
 END//
 
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check */ //
+
 -- Accepts or rejects a token. The kind is 'claim', 'share' or 'admit'. Use the three procedures with these names instead.
 --
 -- All parameters are long texts. Otherwise a server without strict mode would cut a name, or turn '12abc' into 12. The character
 -- set gives a name the same bytes, whichever character set the client uses.
-CREATE PROCEDURE IF NOT EXISTS palisade_check(
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check(
     of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
     presented longtext CHARACTER SET utf8mb4, kind varbinary(5)
 )
-BEGIN
+checking: BEGIN
     DECLARE cluster_bytes varbinary(64);
     DECLARE lock_bytes varbinary(512);
     DECLARE slot_number int unsigned;
     DECLARE token, known bigint;
     DECLARE checked varbinary(512);
     DECLARE is_in_transaction boolean DEFAULT kind <> 'claim';
+    DECLARE is_read_only boolean DEFAULT FALSE;
     DECLARE message varchar(128) CHARACTER SET utf8mb4;
     -- An error alone would leave the transaction open, and the triggers would still accept the previous token of this connection.
     DECLARE EXIT HANDLER FOR SQLEXCEPTION
     BEGIN
-        SET @palisade_writer = NULL, @palisade_checked_for = NULL;
+        SET @palisade_writer = NULL, @palisade_checked_for = NULL, @palisade_shared_for = NULL;
         ROLLBACK;
         RESIGNAL;
     END;
@@ -362,6 +365,16 @@ BEGIN
         END;
     END IF;
     IF kind = 'share' THEN
+        -- A read-only transaction can't take a seat, and needs no check. No variable shows START TRANSACTION READ ONLY.
+        BEGIN
+            DECLARE EXIT HANDLER FOR 1792 SET is_read_only = TRUE;
+            UPDATE palisade_marks SET calls = calls WHERE FALSE;
+        END;
+        IF is_read_only THEN
+            -- Without autocommit, a transaction starts at its first table. Until then, SET TRANSACTION could make it writable.
+            SELECT min(mark) INTO known FROM palisade_marks WHERE FALSE;
+            LEAVE checking;
+        END IF;
         SELECT max(mark) INTO known FROM palisade_marks
             WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number LOCK IN SHARE MODE;
     ELSEIF is_in_transaction THEN
@@ -389,6 +402,8 @@ BEGIN
     IF is_in_transaction THEN
         CALL palisade_announce(cluster_bytes, lock_bytes, slot_number, token, kind);
     END IF;
+    SET @palisade_shared_for = IF(kind = 'share',
+        CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary), NULL);
     IF kind <> 'claim' AND @palisade_warning IS NULL AND (@palisade_protected = 0 OR @palisade_gap IS NOT NULL) THEN
         SET message = left(concat('palisade: ', coalesce(@palisade_gap,
             'found no trigger that calls palisade_require, so a stale write after an implicit commit is accepted')), 128);
@@ -400,6 +415,49 @@ BEGIN
     END IF;
 END//
 
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check_again */ //
+
+-- Does the work of palisade_share. Each statement of a procedure is slow. So a call that repeats the last check of its connection
+-- only locks the mark and the seat. If anything else has changed, or the token isn't the mark, palisade_check decides.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check_again(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    presented longtext CHARACTER SET utf8mb4
+)
+checking: BEGIN
+    IF @palisade_shared_for <=> CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary)
+        AND @palisade_gap IS NULL AND is_used_lock(concat('palisade seat ', coalesce(@palisade_seat, 0))) = connection_id()
+        AND @@global.innodb_flush_log_at_trx_commit = 1 AND (@@global.sync_binlog = 1 OR NOT @@global.log_bin)
+        /*M! AND @@idle_write_transaction_timeout + @@idle_transaction_timeout > 0 */
+    THEN
+        BEGIN
+            -- No transaction is open, or it is read-only.
+            DECLARE EXIT HANDLER FOR 1305, 1792 BEGIN END;
+            DECLARE EXIT HANDLER FOR SQLEXCEPTION
+            BEGIN
+                SET @palisade_writer = NULL, @palisade_checked_for = NULL, @palisade_shared_for = NULL;
+                ROLLBACK;
+                RESIGNAL;
+            END;
+            IF @@autocommit /*M! AND NOT @@in_transaction */ THEN
+                SAVEPOINT palisade_admit;
+                RELEASE SAVEPOINT palisade_admit;
+            END IF;
+            -- A rollback may have removed the row. An UPDATE would then lock its gap, and block other seats.
+            INSERT INTO palisade_seats (cluster, lock_name, slot, seat, session_id, token, writer, is_shared, checked_at)
+                VALUES (of_cluster, of_lock, of_slot, @palisade_seat, connection_id(), presented, @palisade_writer, TRUE,
+                    utc_timestamp(6))
+                ON DUPLICATE KEY UPDATE session_id = connection_id(), token = presented, writer = @palisade_writer, is_shared = TRUE,
+                    checked_at = utc_timestamp(6);
+            IF presented = (SELECT mark FROM palisade_marks
+                WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot LOCK IN SHARE MODE)
+            THEN
+                LEAVE checking;
+            END IF;
+        END;
+    END IF;
+    CALL palisade_check(of_cluster, of_lock, of_slot, presented, 'share');
+END//
+
 /*!80000 DROP PROCEDURE IF EXISTS palisade_require */ //
 
 -- The triggers call this. It fails unless this connection has called palisade_share for the lock, or has made its last accepted
@@ -407,36 +465,32 @@ END//
 -- error, or after a statement that commits implicitly.
 CREATE /*M! OR REPLACE */ PROCEDURE palisade_require(of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4)
 BEGIN
-    DECLARE cluster_bytes varbinary(64) DEFAULT of_cluster;
-    DECLARE lock_bytes varbinary(512) DEFAULT of_lock;
-    DECLARE own varbinary(36) DEFAULT @palisade_writer;
-    DECLARE own_seat int unsigned DEFAULT @palisade_seat;
-    DECLARE slots longblob DEFAULT @palisade_slots;
-    DECLARE slot_at, slot_number int unsigned DEFAULT 0;
-    DECLARE own_token, known bigint;
-    DECLARE has_shared, is_current boolean DEFAULT FALSE;
+    -- This runs for each row, and each variable adds to its time.
+    DECLARE slot_number int unsigned DEFAULT 0;
+    DECLARE has_shared, is_current boolean;
     DECLARE CONTINUE HANDLER FOR NOT FOUND BEGIN END;
-    IF own IS NOT NULL AND own_seat IS NULL THEN
-        -- The connection was admitted before an upgrade, or on a server without seats. With FOR UPDATE anywhere in this procedure,
-        -- MariaDB would make its shared locks exclusive too.
-        SELECT min(slot) INTO slot_number FROM palisade_marks WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND writer = own;
-        SELECT writer = own INTO is_current FROM palisade_marks
-            WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number LOCK IN SHARE MODE;
-    ELSEIF own IS NOT NULL THEN
-        IF slots <> '' THEN
-            SET slot_at = locate(concat(',', left(sha2(concat(cluster_bytes, '/', lock_bytes), 256), 16), ':'), slots);
-            SET slot_number = IF(slot_at = 0, '0', substring(slots, slot_at + 18, 9));
+    IF @palisade_seat IS NOT NULL THEN
+        IF @palisade_slots <> '' THEN
+            SET slot_number = locate(concat(',', left(sha2(concat(of_cluster, '/', of_lock), 256), 16), ':'), @palisade_slots);
+            SET slot_number = IF(slot_number = 0, '0', substring(@palisade_slots, slot_number + 18, 9));
         END IF;
         -- The locks of a refused write stay until the rollback, and would delay the current holder. So the snapshot comes first.
-        SELECT token, is_shared, (SELECT mark FROM palisade_marks
-                WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number)
-            INTO own_token, has_shared, known FROM palisade_seats
-            WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number AND seat = own_seat AND writer = own;
-        IF own_token >= coalesce(known, 0) THEN
-            SELECT m.mark = s.token AND (s.is_shared OR m.writer = own) INTO is_current
+        SELECT is_shared INTO has_shared FROM palisade_seats AS s LEFT JOIN palisade_marks AS m USING (cluster, lock_name, slot)
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number AND seat = @palisade_seat
+                AND s.writer = @palisade_writer AND s.token >= coalesce(m.mark, 0);
+        IF has_shared IS NOT NULL THEN
+            SELECT m.mark = s.token AND (s.is_shared OR m.writer = @palisade_writer) INTO is_current
                 FROM palisade_marks AS m JOIN palisade_seats AS s USING (cluster, lock_name, slot)
-                WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number AND seat = own_seat LOCK IN SHARE MODE;
+                WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number AND seat = @palisade_seat
+                LOCK IN SHARE MODE;
         END IF;
+    ELSEIF @palisade_writer IS NOT NULL THEN
+        -- The connection was admitted before an upgrade, or on a server without seats. With FOR UPDATE anywhere in this procedure,
+        -- MariaDB would make its shared locks exclusive too.
+        SELECT min(slot) INTO slot_number FROM palisade_marks
+            WHERE cluster = of_cluster AND lock_name = of_lock AND writer = @palisade_writer;
+        SELECT writer = @palisade_writer INTO is_current FROM palisade_marks
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number LOCK IN SHARE MODE;
     END IF;
     IF is_current IS NOT TRUE THEN
         SIGNAL SQLSTATE 'PF428' SET MYSQL_ERRNO = 30428,
@@ -470,12 +524,12 @@ CREATE PROCEDURE IF NOT EXISTS palisade_claim(
 CALL palisade_raise(of_cluster, of_lock, of_slot, token, FALSE)//
 
 -- Accepts or rejects the token of a transaction that writes. The holder must have claimed. The lock on the mark is shared, so it
--- delays the next claim, but not the other transactions of this holder.
+-- delays the next claim, but not the other transactions of this holder. In a read-only transaction, it does nothing.
 CREATE PROCEDURE IF NOT EXISTS palisade_share(
     of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
     token longtext CHARACTER SET utf8mb4
 )
-CALL palisade_check(of_cluster, of_lock, of_slot, token, 'share')//
+CALL palisade_check_again(of_cluster, of_lock, of_slot, token)//
 
 -- Like palisade_share, but it needs no claim, and the transactions that call it for one mark run one after the other.
 CREATE PROCEDURE IF NOT EXISTS palisade_admit(

@@ -9,6 +9,8 @@
 //!
 //! Each claim or write transfers the whole object. Keep it small, and put large data into other objects: see
 //! [`Fence::data_path`]. Before its first write, the adapter checks that the store respects conditions (`object/probe.rs`).
+//!
+#![cfg_attr(not(doctest), doc = include_str!("object.md"))]
 
 mod body;
 mod probe;

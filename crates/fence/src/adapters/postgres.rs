@@ -5,6 +5,8 @@
 //! transaction without a token.
 //!
 //! If a holder freezes inside its transaction, the next holder ends that database session after 1 s. So the frozen commit fails.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("postgres.md"))]
 
 use palisade_core::held_lock::HeldLock;
 use palisade_core::token::Token;

@@ -5,6 +5,8 @@
 //! which can be 1 h old. A failover can lose all writes that were not replicated yet. If Redis loses a raised mark in this way,
 //! it accepts the token of an earlier holder again. [`RedisMarks::open_checked`] refuses the settings that allow this in a crash.
 //! If the whole hash is missing, all calls fail.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("redis.md"))]
 #![allow(deprecated, reason = "`RedisWrite` is still the way from `Fence` to the script")]
 
 mod settings;

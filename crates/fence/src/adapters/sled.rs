@@ -4,6 +4,8 @@
 //!
 //! sled reports a commit before it is on the disk, and its own flush doesn't call `fsync`. So call [`SledMarks::make_durable`] after
 //! each transaction that claims or writes. [`SledResource`] does that itself.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("sled.md"))]
 
 mod files;
 mod flush;

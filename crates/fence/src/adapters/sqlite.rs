@@ -5,6 +5,8 @@
 //! so tokens are accepted in the order of the commits. Don't use it on network file systems: SQLite can't rely on their locks.
 //!
 //! `sqlite/settings.rs` makes sure that commits survive a power failure. `sqlite/commits.rs` refuses unchecked commits.
+//!
+#![cfg_attr(not(doctest), doc = include_str!("sqlite.md"))]
 
 mod commits;
 mod settings;

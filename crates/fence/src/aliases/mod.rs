@@ -1,4 +1,4 @@
-//! Deprecated names of the release 6f68d71 (docs/operate/upgrade.md). Each module re-exports its part.
+//! Deprecated names of the release 6f68d71 (crates/migrate/README.md). Each module re-exports its part.
 #![allow(
     deprecated,
     non_upper_case_globals,

@@ -22,7 +22,7 @@ fn scope(cluster: &SigningCluster) -> Scope {
     Scope::new(cluster.id(), LockName::new(LOCK).unwrap())
 }
 
-// docs/fence/adapters/sqlite.md shows this.
+// crates/fence/src/adapters/sqlite.md shows this.
 fn pay(orders: &Fence<SqliteResource>, held: &impl HeldLock, order: i64) -> Result<(), FenceError> {
     // This fails if a newer holder has claimed or written.
     orders.write(held, |transaction| {
@@ -54,7 +54,7 @@ fn code_in_sqlite_page_works() {
     assert_eq!(paid, 2);
 }
 
-// docs/fence/adapters/sled.md shows this.
+// crates/fence/src/adapters/sled.md shows this.
 fn sell(
     orders: &Fence<SledMarks>,
     trees: &(Tree, Tree),
@@ -85,7 +85,7 @@ fn code_in_sled_page_works() {
     assert_eq!((trees.0.len(), trees.1.len()), (1, 0));
 }
 
-// docs/fence/adapters/files.md shows this.
+// crates/fence/src/adapters/file.md shows this.
 fn add(orders: &Fence<FileResource>, held: &impl HeldLock, line: &str) -> Result<(), FenceError> {
     orders.claim_and_read(held, |file| file.read())?; // from now on, older holders are rejected
     orders.write(held, |file| file.append(line.as_bytes())) // fails if a newer holder has claimed or written

@@ -2,6 +2,7 @@
 
 import os
 import random
+import sys
 import threading
 import time
 
@@ -31,7 +32,7 @@ def note_failure(failure):
 
 with psycopg.connect(autocommit=True) as db:
     note = "INSERT INTO holders SELECT %s, count(*), %s, %s FROM writes WHERE token < %s"
-    db.execute(note, [token, os.getppid(), os.getpid(), token])
+    db.execute(note, [token, int(sys.argv[1]), os.getpid(), token])
 threading.excepthook = note_failure
 for _ in range(8):
     threading.Thread(target=write).start()

@@ -135,7 +135,7 @@ final class Attempt {
         HttpMessage message = open.post(request.operation(), nodes.members.headerFor(endpoint), request.body(),
                 2 * request.hedgeDelayMillis() + BASE_TIMEOUT_MILLIS);
         isFromFailedProxy = message.status() >= 500;
-        var response = Response.parse(sent, message.status(), message.body());
+        var response = Response.parse(sent, message.status(), message.body(), request.operation());
         if (response.kind() == Response.Kind.UNAUTHENTICATED) {
             // The idle connections use the same rejected credential. New connections read the context file again.
             nodes.closeIdle();

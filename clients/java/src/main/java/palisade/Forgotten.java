@@ -41,6 +41,12 @@ final class Forgotten {
             return;
         }
         Background.log(Level.WARNING, problem + ", so its hold ends; keep it in a try-with-resources block or a field");
+        end(session, hold, problem);
+    }
+
+    /** Ends a hold that the cluster may still have, without skipping its lock-delay. */
+    void end(Session session, Hold hold, String problem) {
+        hold.lose(problem);
         if (session.acquisitions.size() == 1) {
             session.abandon(problem);
             return;

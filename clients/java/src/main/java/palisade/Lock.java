@@ -10,7 +10,7 @@ import java.util.Objects;
  * <p>All threads may use it. It isn't a {@link java.util.concurrent.locks.Lock}, because that interface has no token and can't
  * report a loss.
  */
-public final class Lock implements AutoCloseable {
+public final class Lock extends Held implements AutoCloseable {
     /** The program may exit right after {@link #close}, so a warning gets a moment to appear. */
     private static final long WARNING_MILLIS_MAX = 200;
 
@@ -31,28 +31,33 @@ public final class Lock implements AutoCloseable {
     }
 
     /** Returns the name of the lock. */
+    @Override
     public String name() {
         return acquisition.name;
     }
 
     /** Returns the fencing token. Send it with every write, and let your storage reject tokens below the highest one so far. */
+    @Override
     public long token() {
         noteUseOfToken();
         return token;
     }
 
     /** Returns the slot of a semaphore, from 0. Each slot has its own tokens. */
+    @Override
     public int slot() {
         return slot;
     }
 
     /** Returns the signed proof of the grant, for services that verify it. It is empty if the cluster has no key. */
+    @Override
     public String sequencer() {
         noteUseOfToken();
         return sequencer;
     }
 
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */
+    @Override
     public boolean isHeld() {
         return remainingMillis() > 0;
     }
@@ -67,6 +72,7 @@ public final class Lock implements AutoCloseable {
      *
      * @throws LockLostException if the lock is lost or closed
      */
+    @Override
     public void check() {
         synchronized (session) {
             if (!isHeld()) {
@@ -103,6 +109,25 @@ public final class Lock implements AutoCloseable {
     @Override
     public String toString() {
         return "Lock[name=" + name() + ", token=" + token + ", slot=" + slot + "]";
+    }
+
+    @Override
+    boolean isShared() {
+        return Json.parse(acquisition.json).text("mode").equals("shared");
+    }
+
+    @Override
+    void lose(String reason) {
+        synchronized (session) {
+            if (isHeld()) {
+                session.forgotten.end(session, hold, reason);
+            }
+        }
+    }
+
+    @Override
+    Json ask(Question question) throws InterruptedException {
+        return question.ask(session.nodes);
     }
 
     /** Waits for the release for at most this time. It then continues in the background. */

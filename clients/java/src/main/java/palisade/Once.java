@@ -8,6 +8,8 @@ final class Once {
     /** The revisions count within one hold. They keep a delayed copy of the first request from overwriting the second. */
     private static final int RESERVE_REVISION = 1;
     private static final int RECORD_REVISION = 2;
+    /** The time for which a finished job tries to save its record. It is the same in all clients. */
+    private static final long RECORD_MILLIS_MAX = 300_000;
 
     private final Lock lock;
     private final String key;
@@ -72,7 +74,7 @@ final class Once {
         var outcome = new CompletableFuture<PalisadeException>();
         lock.session.nodes.threads.execute(() -> {
             try {
-                save(checkpoint, RECORD_REVISION, Palisade.CALL_MILLIS_MAX);
+                save(checkpoint, RECORD_REVISION, RECORD_MILLIS_MAX);
                 outcome.complete(null);
             } catch (PalisadeException error) {
                 outcome.complete(error);
@@ -80,7 +82,7 @@ final class Once {
                 outcome.complete(new PalisadeException(PalisadeException.UNAVAILABLE, error.toString(), ""));
             }
         });
-        Background.await(outcome, Palisade.CALL_MILLIS_MAX + 1_000);
+        Background.await(outcome, RECORD_MILLIS_MAX + 1_000);
         PalisadeException error = outcome.getNow(new PalisadeException(PalisadeException.UNAVAILABLE, "no response", Call.ADVICE));
         if (error == null) {
             return;
@@ -100,7 +102,8 @@ final class Once {
         Moment started = Moment.now();
         var request = Request.of(operation, Json.write(fields), lock.session.ttlMillis, Request.Kind.IMMEDIATE);
         var call = new Call(lock.session.nodes, request, Call.Persistence.WHILE_ACCEPTED, failure -> {});
-        Response response = call.sendUntil(() -> !lock.isHeld() || started.ageMillis() >= millis).orElse(null);
+        // The record continues after the local lease, because the cluster checks the token, and may have kept the hold.
+        Response response = call.sendUntil(() -> (!hasStarted && !lock.isHeld()) || started.ageMillis() >= millis).orElse(null);
         if (response == null) {
             lock.check();
             throw call.failure();

@@ -11,6 +11,7 @@ record OnceRecord(List<String> keys) {
     private static final int KEYS_MAX = 32;
     private static final int KEY_BYTES_MAX = 100;
     private static final int CHECKPOINT_BYTES_MAX = 4_096;
+    private static final int METADATA_BYTES_MAX = 4_096;
 
     static void checkKey(String key) {
         int bytes = key.getBytes(UTF_8).length;
@@ -27,6 +28,12 @@ record OnceRecord(List<String> keys) {
         if (!UTF_8.newEncoder().canEncode(key)) {
             throw PalisadeException.badArgument("the key has half of a surrogate pair");
         }
+    }
+
+    /** Adds the line to the metadata from which the cluster learns the key of a run, if it fits. */
+    static LockOptions labeled(LockOptions options, String key) {
+        String metadata = options.fields.getOrDefault("metadata", "") + "\npalisade-once: " + key;
+        return metadata.getBytes(UTF_8).length <= METADATA_BYTES_MAX ? options.metadata(metadata) : options;
     }
 
     static OnceRecord parse(String lock, String checkpoint) {

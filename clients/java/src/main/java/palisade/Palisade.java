@@ -132,7 +132,7 @@ public final class Palisade implements AutoCloseable {
         if (options.fields.containsKey("mode") || !options.fields.getOrDefault("capacity", 1).equals(1)) {
             throw PalisadeException.badArgument("`once` needs an exclusive lock with one slot; remove `shared` and `capacity`");
         }
-        Wait wait = prepare(name, toMillis(timeout), options);
+        Wait wait = prepare(name, toMillis(timeout), OnceRecord.labeled(options, key));
         Lock lock = wait.run(this::send).orElseThrow(() -> new PalisadeException("WAIT_TIMED_OUT", name + " was not free in time", ""));
         return new Once(lock, key, wait).runAndRelease(job);
     }
@@ -162,6 +162,15 @@ public final class Palisade implements AutoCloseable {
                 .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
                 .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
                 .findFirst();
+    }
+
+    /**
+     * Asks a node for the ID of its cluster.
+     *
+     * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
+     */
+    public String clusterId() throws InterruptedException {
+        return Question.STATUS.ask(nodes).text("cluster_id");
     }
 
     /**

@@ -26,11 +26,20 @@ record Response(Moment sent, int status, Json body) {
 
     /** Throws if the message comes from another server, such as a load balancer. */
     static Response parse(Moment sent, int status, String text) throws ProtocolException {
+        return parse(sent, status, text, "batch");
+    }
+
+    /** Also knows the results of the operations outside a session. */
+    static Response parse(Moment sent, int status, String text, String operation) throws ProtocolException {
         try {
             Json body = Json.parse(text);
             // Another server may give these fields other types. Reading them later would throw into the application.
             List.of("title", "detail", "advice").forEach(body::text);
-            boolean isResult = body.has("granted") || body.has("lock") || body.has("revision");
+            boolean isResult = switch (operation) {
+                case "get_status" -> !body.text("cluster_id").isEmpty();
+                case Report.OPERATION -> true;
+                default -> body.has("granted") || body.has("lock") || body.has("revision");
+            };
             if (status == 200 && isResult || status >= 400 && !body.text("title").isEmpty()) {
                 return new Response(sent, status, body);
             }

@@ -12,7 +12,7 @@ import java.util.concurrent.CompletableFuture;
 import palisade.Acquisition.Decision;
 
 /**
- * The session, in which a client holds and waits for all its locks. docs/reference/batches.md has its rules.
+ * The session, in which a client holds and waits for all its locks. docs/internals/batches.md has its rules.
  *
  * <p>{@link Outbox} sends the session's requests, and {@link Poller} renews its lease and waits for later grants. The monitor of
  * the session guards all three. Applications can't reach it, so {@code synchronized (lock)} can't block renewals.

@@ -16,7 +16,7 @@ import java.util.concurrent.ConcurrentHashMap;
 
 /**
  * Lets the conformance suite control the Java client. It reads one JSON command per line from stdin, and prints each answer as
- * a line of JSON. clients/conformance/README.md describes the commands.
+ * a line of JSON. docs/internals/conformance.md describes the commands.
  */
 final class Actor {
     private final PrintStream output = new PrintStream(System.out, true, UTF_8);

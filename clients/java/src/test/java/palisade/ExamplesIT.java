@@ -39,7 +39,7 @@ public class ExamplesIT {
     }
 
     @Test
-    public void databaseRejectsThePausedJob() throws Exception {
+    public void pausedJobCannotWrite() throws Exception {
         String url = "jdbc:sqlite:" + folder.newFile();
         var paused = new CompletableFuture<Void>();
         var resumed = new CompletableFuture<Void>();
@@ -61,11 +61,19 @@ public class ExamplesIT {
 
         // The FutureTask and reflection each wrap the job's exception.
         Throwable error = assertThrows(ExecutionException.class, stale::get).getCause().getCause();
-        assertTrue(error.toString(), error.getMessage().startsWith("the database rejected token"));
+        assertTrue(error.toString(), error instanceof StaleTokenException || error instanceof LockLostException);
         try (var database = DriverManager.getConnection(url);
              var row = database.createStatement().executeQuery("SELECT total FROM counters")) {
             assertTrue(row.next());
             assertEquals(1, row.getLong("total"));
+        }
+    }
+
+    @Test
+    public void clientAndLockKnowTheirCluster() throws Exception {
+        try (Palisade palisade = Palisade.connect(); Lock lock = palisade.lock("examples/cluster")) {
+            assertEquals(32, palisade.clusterId().length());
+            assertEquals(palisade.clusterId(), lock.clusterId());
         }
     }
 

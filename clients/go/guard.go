@@ -1,0 +1,205 @@
+// This file presents the token of one hold to a database, and handles a rejection.
+
+package palisade
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"log"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// reportWait limits how long a rejected call waits for its report. Without this wait, the program might exit before the report.
+const reportWait = 2 * time.Second
+
+var lowestAccepted = regexp.MustCompile(`(?s)^stale token .*the lowest accepted is (\d+)`)
+
+// A guard is a fence together with a hold that it accepts.
+type guard struct {
+	holdFacts
+	fence Fence
+	hold  Hold
+	// arguments are the cluster, lock, slot and token as SQL. With parameters, some drivers would prepare a named statement, which
+	// PgBouncer can lose.
+	arguments string
+}
+
+func (g *guard) requireWriter() error {
+	if g.isShared && !g.fence.SharedWriters {
+		return &Error{Name: "WRONG_MODE", Detail: g.Lock + " is held in shared mode", Advice: "Acquire it exclusively to write."}
+	}
+	return nil
+}
+
+// call runs claim, share or admit. The condition is only for PostgreSQL, and can be empty.
+func (g *guard) call(ctx context.Context, db Execer, function, condition string) (sql.Result, error) {
+	result, err := db.ExecContext(ctx, g.fence.store.call(function, g.arguments)+condition)
+	if err != nil {
+		return nil, g.translate(ctx, db, err)
+	}
+	return result, nil
+}
+
+// callDurably is like call, but also checks the settings of SQLite. The other stores check theirs in SQL.
+func (g *guard) callDurably(ctx context.Context, db Execer, function string) error {
+	if _, err := g.call(ctx, db, function, ""); err != nil || g.fence.store != sqlite {
+		return err
+	}
+	return requireDurableSQLite(ctx, db)
+}
+
+// check checks the token in a transaction of a wrapped pool. isChecked is false if PostgreSQL's transaction is read-only for now.
+func (g *guard) check(ctx context.Context, tx Execer) (isChecked bool, _ error) {
+	if err := g.requireWriter(); err != nil {
+		return false, err
+	}
+	if g.fence.store != postgres {
+		_, err := g.call(ctx, tx, "share", "")
+		return err == nil, err
+	}
+	result, err := g.call(ctx, tx, "share", " WHERE current_setting('transaction_read_only') = 'off'")
+	if err != nil {
+		return false, err
+	}
+	rows, err := result.RowsAffected()
+	return err == nil && rows > 0, nil
+}
+
+// checkLateWrite checks a transaction that was read-only at its checks, if it has written. RESET can end that mode in PostgreSQL 15.
+func (g *guard) checkLateWrite(ctx context.Context, tx Execer) error {
+	_, err := g.call(ctx, tx, "share", " WHERE pg_current_xact_id_if_assigned() IS NOT NULL")
+	return err
+}
+
+// claimAndCommit claims on a connection that has no open transaction.
+func (g *guard) claimAndCommit(ctx context.Context, conn *sql.Conn) (err error) {
+	s := g.fence.store
+	if s == sqlite {
+		restore, err := strengthenSQLite(ctx, conn)
+		if err != nil {
+			return err
+		}
+		defer restore()
+	}
+	// MySQL's claim can end the sessions of earlier holders only outside a transaction.
+	if s != mysql {
+		err = s.begin(ctx, conn, sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	}
+	if err == nil {
+		err = g.callDurably(ctx, conn, "claim")
+	}
+	if err == nil {
+		_, err = conn.ExecContext(ctx, "COMMIT")
+	}
+	if err != nil {
+		rollBack(conn)
+	}
+	return err
+}
+
+// translate explains an error of the fence's own SQL. It reads the text, because the drivers have no common type for errors.
+func (g *guard) translate(ctx context.Context, db Execer, err error) error {
+	text := err.Error()
+	_, detail, isOwn := strings.Cut(text, "palisade: ")
+	isMissing := strings.Contains(text, "not exist") || strings.Contains(text, "n't exist") || strings.Contains(text, "no such table")
+	switch {
+	case isOwn && strings.HasPrefix(detail, "stale token"):
+		return g.reject(g.lowestAccepted(ctx, db, detail))
+	case isOwn && strings.Contains(detail, "ran outside a transaction"):
+		return noTransaction()
+	case isOwn:
+		return cannotDecide(detail, "")
+	case isMissing && strings.Contains(text, "palisade_"):
+		const advice = "If the data is new or the SQL is old, call Fence.Install. If the marks are lost, restore them first."
+		return cannotDecide("the database lacks the SQL of the fence: "+text, advice)
+	}
+	return err
+}
+
+func (g *guard) lowestAccepted(ctx context.Context, db Execer, detail string) int64 {
+	lowest := g.Token + 1
+	if match := lowestAccepted.FindStringSubmatch(detail); match != nil {
+		lowest, _ = strconv.ParseInt(match[1], 10, 64)
+	} else if g.fence.store == sqlite {
+		// If this fails, the lower bound stays.
+		query := "SELECT mark FROM palisade_marks WHERE (cluster, lock, slot, " + strconv.FormatInt(g.Token, 10) + ") = (" + g.arguments + ")"
+		_ = scanRow(ctx, db, query, &lowest)
+	}
+	return lowest
+}
+
+// reject reports first, because the loss may make another goroutine end the program.
+func (g *guard) reject(lowest int64) error {
+	if err := g.report(lowest); err != nil {
+		log.Printf("palisade: could not report the rejected write to %s: %v", g.fence.Resource, err)
+	}
+	stale := &StaleTokenError{Lock: g.Lock, Slot: g.Slot, Token: g.Token, LowestAccepted: lowest}
+	g.hold.lose(stale)
+	return stale
+}
+
+func (g *guard) report(lowest int64) error {
+	nodes, err := g.nodes()
+	if err != nil {
+		return err
+	}
+	claims := claimsOf(g.Sequencer)
+	if claims.Client == "" {
+		claims.Client = g.client
+	}
+	holder := map[string]any{
+		"lock": g.Lock, "slot": g.Slot, "token": g.Token, "lowest_accepted": lowest, "count": 1,
+		"client": claims.Client, "session": claims.Session, "number": claims.Number,
+	}
+	body := toJSON(map[string]any{"resource": g.fence.Resource, "stale": []any{holder}})
+	// A second copy could count twice, so it is only sent late.
+	if _, failure := nodes.call(context.Background(), reportOperation, body, limits{hedgeDelay: reportWait / 2, timeout: reportWait}); failure != nil {
+		return failure
+	}
+	return nil
+}
+
+func isStale(err error) bool { return errors.As(err, new(*StaleTokenError)) }
+
+// A claimer claims once for all connections of a wrapped pool.
+type claimer struct {
+	fence Fence
+	hold  Hold
+	// turn is a mutex whose wait can be canceled.
+	turn    chan struct{}
+	claimed atomic.Pointer[guard]
+}
+
+func newClaimer(fence *Fence, hold Hold) *claimer {
+	return &claimer{fence: *fence, hold: hold, turn: make(chan struct{}, 1)}
+}
+
+// guard returns the guard of the hold. It calls claim, unless an earlier call has succeeded.
+func (c *claimer) guard(ctx context.Context, claim func(*guard) error) (*guard, error) {
+	if g := c.claimed.Load(); g != nil {
+		return g, nil
+	}
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if g := c.claimed.Load(); g != nil {
+		return g, nil
+	}
+	g, err := c.fence.newGuard(ctx, c.hold)
+	if err != nil {
+		return nil, err
+	}
+	if err := claim(g); err != nil {
+		return nil, err
+	}
+	c.claimed.Store(g)
+	return g, nil
+}

@@ -1,0 +1,59 @@
+package palisade;
+
+import java.lang.System.Logger.Level;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/** Calls the procedures of mysql.sql. They roll the transaction back when they fail. */
+final class MysqlStore extends Store {
+    private static final int NO_TABLE = 1146;
+    private static final int NO_PROCEDURE = 1305;
+
+    private final AtomicBoolean hasLookedForGaps = new AtomicBoolean();
+
+    MysqlStore() {
+        super(Dialect.MYSQL);
+    }
+
+    @Override
+    boolean check(Connection db, Check check, Grant grant) throws SQLException {
+        try {
+            execute(db, "CALL " + check.routine + grant.arguments("CONVERT(x'" + grant.lockInHex() + "' USING utf8mb4)"));
+            return true;
+        } catch (SQLException error) {
+            if (error.getErrorCode() == NO_PROCEDURE) {
+                execute(db, "ROLLBACK");
+            }
+            throw error;
+        }
+    }
+
+    @Override
+    void requireTransaction(Connection db) {
+        // The procedures check this themselves.
+    }
+
+    @Override
+    boolean isMissingSql(SQLException error) {
+        return error.getErrorCode() == NO_TABLE || error.getErrorCode() == NO_PROCEDURE;
+    }
+
+    /** Only the program {@code mysql} understands DELIMITER. A driver needs one statement at a time. */
+    @Override
+    void install(Connection db, String schema) throws SQLException {
+        for (String statement : schema.split("(?m)^DELIMITER .*$")[1].split("(?m)//$")) {
+            if (!statement.isBlank()) {
+                execute(db, statement);
+            }
+        }
+    }
+
+    @Override
+    void warnAboutGaps(Connection db) throws SQLException {
+        String warning = hasLookedForGaps.getAndSet(true) ? null : queryText(db, "SELECT CAST(@palisade_warning AS char)");
+        if (warning != null) {
+            Background.log(Level.WARNING, warning);
+        }
+    }
+}

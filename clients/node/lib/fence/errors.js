@@ -1,0 +1,56 @@
+// Defines the errors of a fence, and recognizes them in the errors of a driver.
+
+import { LockLost, PalisadeError } from "../errors.js";
+
+export class FenceError extends PalisadeError {
+  name = "FenceError";
+}
+
+export class StaleToken extends LockLost {
+  /** @param {{ name: string, slot: number, token: number }} hold @param {number} lowestAccepted */
+  constructor({ name, slot, token }, lowestAccepted) {
+    const detail = `stale token ${token} of ${name} (slot ${slot}), the lowest accepted is ${lowestAccepted}`;
+    super("STALE", detail, "Stop the work, and acquire the lock again.");
+    Object.assign(this, { lock: name, slot, presented: token, lowestAccepted });
+  }
+}
+
+/** @param {string} what @param {string} advice */
+export function refusal(what, advice) {
+  return new FenceError("REFUSED", `the fence cannot check ${what}`, advice);
+}
+
+/** pg has the SQLSTATE in `code`, where the drivers of MySQL have a name. */
+function stateOf(error) {
+  return error?.sqlState ?? error?.code;
+}
+
+/** Returns a `StaleToken` if the database has rejected the token of this hold. */
+export function rejectionIn(error, hold) {
+  if (stateOf(error) !== "PF412") return undefined;
+  const tokens = /stale token (\d+).*(?:the lowest accepted is|the row has) (\d+)/s.exec(error.message);
+  return Number(tokens?.[1]) === hold.token ? new StaleToken(hold, Number(tokens[2])) : undefined;
+}
+
+/** Returns whether the server has ended the session. The drivers of MySQL call such an error fatal. */
+export function endsSession(error) {
+  return error?.fatal === true || error?.errno === 1927 || /^(57P0[12]|ECONNRESET|EPIPE)$/.test(error?.code);
+}
+
+/** Explains why a claim or a check has failed. Other errors stay those of the driver, so that programs repeat them as usual. */
+export function explain(error) {
+  const state = stateOf(error);
+  const cannotDecide = (detail, advice) => Object.assign(new FenceError("CANNOT_DECIDE", detail, advice), { cause: error });
+  if (state === "PF425" || state === "25P01") {
+    const detail = "the check ran outside a transaction, so a newer holder could write between the check and your write";
+    return cannotDecide(detail, "Begin a transaction first. After a deadlock, begin it again.");
+  }
+  if (/^PF\d{3}$/.test(state)) return cannotDecide(error.message.replace(/^.*?palisade: /, ""));
+  // A function, a procedure or a table is missing.
+  if (state === "42883" || state === "42P01" || error?.errno === 1305 || error?.errno === 1146) {
+    const advice =
+      "Call `fence.install(pool)` for a new database, or after an upgrade. If the marks are lost, restore them first.";
+    return cannotDecide("the database lacks the SQL of the fence, or its high-water marks", advice);
+  }
+  return error;
+}

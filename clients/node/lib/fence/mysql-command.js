@@ -1,0 +1,71 @@
+// Implements the object that `query` and `execute` of a MySQL driver return. It ends only after the guard's commit.
+
+import { EventEmitter } from "node:events";
+import process from "node:process";
+import { Readable } from "node:stream";
+import { called } from "./facade.js";
+
+export class Command extends EventEmitter {
+  #callback;
+  /** The driver's connection, while it runs this command. */
+  #connection;
+
+  /** @param {{ sql: string, values?: unknown }} options @param {Function | undefined} callback */
+  constructor({ sql, values }, callback) {
+    super();
+    this.sql = sql;
+    this.values = values;
+    this.#callback = callback;
+  }
+
+  /** @param {(command: Command) => Promise<unknown[]>} run */
+  start(run) {
+    const finish = (...outcome) => process.nextTick(() => this.#finish(...outcome));
+    run(this).then((results) => finish(null, ...results), finish);
+    return this;
+  }
+
+  /** Starts the driver's command, and resolves with its results. Without a callback, its rows become events instead. */
+  follow(connection, send) {
+    if (this.#callback) return called(send);
+    this.#connection = connection;
+    const ended = new Promise((resolve, reject) => {
+      const command = send(undefined);
+      // After a fatal error, mysql2 tells only the connection.
+      connection.once("error", reject);
+      for (const event of ["fields", "result"]) command.on(event, (...values) => this.emit(event, ...values));
+      command.on("error", reject);
+      command.on("end", () => {
+        connection.off("error", reject);
+        resolve([]);
+      });
+    });
+    return ended.finally(() => {
+      // The commit needs the connection, even if the reader of the stream is slow.
+      connection.resume();
+      this.#connection = undefined;
+    });
+  }
+
+  /** @param {import("node:stream").ReadableOptions} [options] */
+  stream(options) {
+    const resume = () => this.#connection?.resume();
+    const stream = new Readable({ ...options, objectMode: true, read: resume });
+    stream.once("close", resume);
+    this.on("result", (row, index) => {
+      if (stream.destroyed) return;
+      if (!stream.push(row)) this.#connection?.pause();
+      stream.emit("result", row, index);
+    });
+    this.on("fields", (...values) => stream.emit("fields", ...values));
+    this.on("error", (error) => stream.destroy(error));
+    this.on("end", () => stream.push(null));
+    return stream;
+  }
+
+  #finish(error, ...results) {
+    if (this.#callback) this.#callback(error, ...results);
+    else if (error) this.emit("error", error);
+    this.emit("end");
+  }
+}

@@ -1,0 +1,1 @@
+../../../crates/fence/src/adapters/postgres.sql

@@ -1,0 +1,56 @@
+"""Defines the context manager of `attach`, which chooses the hooks for its target."""
+
+import contextlib
+from typing import Any, Generic, TypeVar
+
+from .._held import Held
+from ._gate import Attachment
+from ._plain import attach_plain
+from ._sequencer import Sequencer
+
+T = TypeVar("T")
+
+
+class Attached(Generic[T]):
+    """Works with `with` and with `async with`."""
+
+    def __init__(self, fence: Any, target: T, held: Held | Sequencer) -> None:
+        if not isinstance(held, Held | Sequencer):
+            raise TypeError(f"`attach` needs the value of a lock's block, or `run.held`, but got {type(held).__name__}")
+        self._fence = fence
+        self._target = target
+        self._held = held
+        self._stack = contextlib.ExitStack()
+
+    def __enter__(self) -> T:
+        self._fence._check_scope(self._held)
+        attachment = Attachment(self._fence, self._held, None)
+        target: T = self._stack.enter_context(_hooks(self._target, attachment))
+        self._stack.callback(setattr, attachment, "is_over", True)
+        return target
+
+    def __exit__(self, *error: Any) -> None:
+        self._stack.__exit__(*error)
+
+    async def __aenter__(self) -> T:
+        return self.__enter__()
+
+    async def __aexit__(self, *error: Any) -> None:
+        self.__exit__(*error)
+
+
+def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextManager[Any]:
+    # A framework is imported only if the target comes from it.
+    packages = {kind.__module__.partition(".")[0] for kind in type(target).__mro__}
+    if "sqlalchemy" in packages:
+        from ._sqlalchemy import attach_sqlalchemy
+
+        return attach_sqlalchemy(target, attachment)
+    if "django" in packages:
+        from ._django import attach_django
+
+        return attach_django(target, attachment)
+    if hasattr(target, "__aenter__") or hasattr(target, "is_in_transaction") or not hasattr(target, "cursor"):
+        accepted = "an engine or session of SQLAlchemy, Django's connection, or a plain connection that isn't async"
+        raise TypeError(f"`attach` needs {accepted}, but got {type(target).__name__}")
+    return attach_plain(target, attachment)

@@ -1,0 +1,63 @@
+"""Remembers the attachments of the running thread or task, and passes them on to the threads that it starts."""
+
+import contextlib
+import functools
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import Any
+
+from ._gate import Attachment
+
+_current: ContextVar[tuple[Attachment, ...]] = ContextVar("palisade_attachments", default=())
+# This guards the installation of hooks.
+installing = threading.Lock()
+
+
+def attachments_of(database: object) -> tuple[Attachment, ...]:
+    return tuple(attachment for attachment in _current.get() if attachment.database == database)
+
+
+@contextlib.contextmanager
+def in_context(attachment: Attachment) -> Iterator[None]:
+    with installing:
+        _pass_on_to_threads()
+    # A task or thread that outlives its block stays fenced, until it attaches another hold.
+    kept = [other for other in _current.get() if not (other.is_over and other.database == attachment.database)]
+    _current.set((*kept, attachment))
+    try:
+        yield
+    finally:
+        _current.set(tuple(other for other in _current.get() if other is not attachment))
+
+
+def _run_with(attachments: tuple[Attachment, ...], work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+    token = _current.set(attachments)
+    try:
+        return work(*arguments, **named)
+    finally:
+        _current.reset(token)
+
+
+@functools.cache
+def _pass_on_to_threads() -> None:
+    """Python starts a thread with an empty context, so its writes would skip the check."""
+    start = threading.Thread.start
+    submit: Any = ThreadPoolExecutor.submit
+
+    @functools.wraps(start)
+    def start_attached(thread: threading.Thread) -> None:
+        if attachments := _current.get():
+            vars(thread)["run"] = functools.partial(_run_with, attachments, thread.run)
+        start(thread)
+
+    @functools.wraps(submit)
+    def submit_attached(executor: ThreadPoolExecutor, work: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        if attachments := _current.get():
+            work = functools.partial(_run_with, attachments, work)
+        # A thread that the executor starts now will also serve other callers.
+        return _run_with((), submit, executor, work, *arguments, **named)
+
+    threading.Thread.start = start_attached  # type: ignore[method-assign,assignment]
+    ThreadPoolExecutor.submit = submit_attached  # type: ignore[method-assign,assignment]

@@ -1,0 +1,96 @@
+"""Attaches a hold to a database of Django.
+
+Each thread has its own connection object, so the hooks are on its class. While a hold is attached, the attribute `connection` is
+a `FencedConnection`. Django's own setup of connections and cursors needs the driver's object.
+"""
+
+import contextlib
+import functools
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from django.db import OperationalError
+from django.db.backends.utils import CursorWrapper
+
+from ._context import attachments_of, in_context, installing
+from ._gate import Attachment, Gate
+from ._proxies import FencedConnection, FencedCursor
+
+STORES = {"postgresql": "postgres", "mysql": "mysql", "sqlite": "sqlite"}
+
+
+@contextlib.contextmanager
+def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
+    if STORES.get(getattr(target, "vendor", "")) != attachment.fence._KIND:
+        raise TypeError(f"a {type(attachment.fence).__name__} cannot check {getattr(target, 'vendor', type(target).__name__)}")
+    # `django.db.connection` is a proxy, but its methods are bound to the real object.
+    wrapper = target.cursor.__self__
+    attachment.database = ("django", wrapper.alias)
+    with installing:
+        _hook(wrapper.__class__)
+    try:
+        with in_context(attachment):
+            yield target
+    except OperationalError as error:
+        if wrapper.vendor != "sqlite":
+            attachment.explain(error, lambda: _bare_connection(wrapper))
+        raise
+
+
+@contextlib.contextmanager
+def _bare_connection(wrapper: Any) -> Iterator[Any]:
+    with contextlib.closing(wrapper.copy()) as other:
+        other.ensure_connection()
+        yield vars(other)["connection"]
+
+
+def _gate_of(wrapper: Any) -> Gate | None:
+    state = vars(wrapper)
+    raw = state.get("connection")
+    if raw is None or state.get("_palisade_is_bare"):
+        return None
+    gate: Gate | None = state.get("_palisade_gate")
+    find = functools.partial(attachments_of, ("django", wrapper.alias))
+    if gate is None and (attachments := find()):
+        fence: Any = attachments[0].fence
+        gate = state["_palisade_gate"] = Gate(fence._link(raw), find)
+    return gate if gate and gate.is_active() else None
+
+
+def _get_connection(wrapper: Any) -> Any:
+    gate = _gate_of(wrapper)
+    return FencedConnection(gate.link.raw, gate) if gate else vars(wrapper).get("connection")
+
+
+def _set_connection(wrapper: Any, raw: Any) -> None:
+    vars(wrapper).update(connection=raw._raw if isinstance(raw, FencedConnection) else raw, _palisade_gate=None)
+
+
+def _with_bare_connection(method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(wrapper: Any, /, *arguments: Any, **named: Any) -> Any:
+        was_bare = vars(wrapper).get("_palisade_is_bare")
+        wrapper._palisade_is_bare = True
+        try:
+            return method(wrapper, *arguments, **named)
+        finally:
+            wrapper._palisade_is_bare = was_bare
+
+    return call
+
+
+def _get_cursor(cursor: Any) -> Any:
+    """Returns the driver's cursor inside one of Django's. This also fences a cursor that is older than the block."""
+    state = vars(cursor)
+    gate = _gate_of(cursor.db)
+    if gate and not isinstance(state["cursor"], FencedCursor):
+        state["cursor"] = FencedCursor(state["cursor"], gate)
+    return state["cursor"]
+
+
+@functools.cache
+def _hook(kind: Any) -> None:
+    kind.connection = property(_get_connection, _set_connection)
+    for name in ("connect", "create_cursor", "_close", "is_usable"):
+        setattr(kind, name, _with_bare_connection(getattr(kind, name)))
+    CursorWrapper.cursor = property(_get_cursor, lambda cursor, raw: vars(cursor).update(cursor=raw))

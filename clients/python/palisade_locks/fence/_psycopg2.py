@@ -1,0 +1,75 @@
+"""Sends the calls of an attached psycopg2 connection, and those of all its cursors, through its `Gate`.
+
+The objects of psycopg2 are written in C, and a program can make cursors of any subclass. So the hooks replace methods of the two
+base classes. For a connection that isn't attached, they only call the original method.
+"""
+
+import contextlib
+import ctypes
+import functools
+import gc
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from psycopg2.extensions import connection, cursor  # type: ignore[import-untyped]
+
+from ._context import installing
+from ._errors import refused
+from ._gate import Gate
+from ._proxies import BUILDING, EXECUTING, UNCHECKABLE, text_of
+
+# The gate of each attached connection, by the ID of the connection.
+_gates: dict[int, Gate] = {}
+
+
+@contextlib.contextmanager
+def guard_psycopg2(gate: Gate) -> Iterator[None]:
+    with installing:
+        _hook()
+    key = id(gate.link.raw)
+    _gates[key] = gate
+    try:
+        yield
+    finally:
+        del _gates[key]
+
+
+@functools.cache
+def _hook() -> None:
+    for name in (*EXECUTING, *BUILDING):
+        _replace(cursor, name, _execute)
+    for name in ("commit", "rollback"):
+        _replace(connection, name, _end)
+    for name in UNCHECKABLE.intersection(vars(connection)):
+        _replace(connection, name, _refuse)
+
+
+def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
+    original = getattr(kind, name)
+
+    @functools.wraps(original)
+    def call(target: Any, /, *arguments: Any, **named: Any) -> Any:
+        gate = _gates.get(id(target if kind is connection else target.connection))
+        if gate is None or gate.has_called():
+            return original(target, *arguments, **named)
+        return fenced(gate, original, target, *arguments, **named)
+
+    # `setattr` refuses a class that is written in C. Its dictionary is behind a read-only view, and Python caches its entries.
+    (methods,) = gc.get_referents(vars(kind))
+    methods[name] = call
+    ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
+    if getattr(kind, name) is not call:
+        raise refused("a connection of psycopg2 in this Python", "Use psycopg 3, or attach an engine of SQLAlchemy.")
+
+
+def _execute(gate: Gate, method: Any, target: Any, /, *arguments: Any, **named: Any) -> Any:
+    with gate.statement(text_of(gate, method.__name__, arguments, named)):
+        return method(target, *arguments, **named)
+
+
+def _end(gate: Gate, method: Any, _target: Any) -> None:
+    gate.end(method.__name__)
+
+
+def _refuse(_gate: Gate, method: Any, /, *_: Any, **__: Any) -> None:
+    raise refused(f"`{method.__name__}`")

@@ -1,0 +1,59 @@
+"""Builds and drives an actor, which is a small program around the fence of one language. README.md has the protocol."""
+
+import contextlib
+import functools
+import json
+import subprocess
+import threading
+from pathlib import Path
+
+from cluster import TARGET
+
+HERE = Path(__file__).parent
+LANGUAGES = sorted(build.parent.name for build in HERE.glob("*/build"))
+# This limit only ends a scenario that hangs.
+ANSWER_SECONDS = 60
+
+
+@functools.cache
+def built(language):
+    """Returns the folder with the programs `actor` and `example`."""
+    folder = TARGET.resolve() / "tmp/wrappers" / language
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run([HERE / language / "build", folder], check=True)
+    return folder
+
+
+class Actor(contextlib.AbstractContextManager):
+    """`launcher` is a command that runs the actor, such as `palisade lock NAME --`."""
+
+    def __init__(self, language, environment, launcher=()):
+        self.language = language
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+        self.process = subprocess.Popen([*launcher, built(language) / "actor"], env=environment, **pipes)
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+        self.process.stdout.close()
+        with contextlib.suppress(OSError):
+            self.process.stdin.close()
+
+    def ask(self, do, **fields):
+        """Returns the answer, which may be an error."""
+        print(json.dumps({"do": do} | fields), file=self.process.stdin, flush=True)
+        timer = threading.Timer(ANSWER_SECONDS, self.process.kill)
+        timer.start()
+        line = self.process.stdout.readline()
+        timer.cancel()
+        assert line, f"the actor for {self.language} has ended or hangs in {do} {fields}"
+        return json.loads(line)
+
+    def do(self, do, **fields):
+        answer = self.ask(do, **fields)
+        assert "error" not in answer, (do, fields, answer)
+        return answer
+
+    def exit(self):
+        self.process.stdin.close()
+        return self.process.wait(ANSWER_SECONDS)

@@ -1,0 +1,265 @@
+// This actor runs the scenarios with the Go client. ../README.md has its protocol.
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	_ "github.com/go-sql-driver/mysql"
+	_ "github.com/jackc/pgx/v4/stdlib"
+	_ "github.com/lib/pq"
+	_ "github.com/mattn/go-sqlite3"
+	"palisade.example/palisade"
+)
+
+type request struct {
+	Do, Store, Host, User, Database, Hold, Name, Connection, SQL, Way string
+	// Options are appended to the address of a SQLite database.
+	Options                     string
+	Port, Size, ID, Connections int
+	Seconds                     float64
+	Patterns                    []string
+	ReadOnly                    bool `json:"read_only"`
+}
+
+type answer map[string]any
+
+type hold struct {
+	palisade.Hold
+	fence *palisade.Fence
+	db    *sql.DB
+}
+
+type querier interface {
+	palisade.Execer
+	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
+}
+
+type connection struct {
+	*sql.Conn
+	tx *sql.Tx
+}
+
+func (c *connection) current() querier {
+	if c.tx != nil {
+		return c.tx
+	}
+	return c.Conn
+}
+
+func (c *connection) end(how func(*sql.Tx) error) error {
+	tx := c.tx
+	if tx == nil {
+		return sql.ErrTxDone
+	}
+	c.tx = nil
+	return how(tx)
+}
+
+var (
+	ctx         = context.Background()
+	client      = must(palisade.Connect(palisade.Config{}))
+	holds       = map[string]*hold{}
+	connections = map[string]*connection{}
+	// store and address are those of the base pool.
+	store, address string
+	pool           *sql.DB
+)
+
+// A failure is a panic that ends one request.
+type failure struct{ error }
+
+func check(err error) {
+	if err != nil {
+		panic(failure{err})
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func main() {
+	for input := json.NewDecoder(os.Stdin); input.More(); {
+		var r request
+		check(input.Decode(&r))
+		check(json.NewEncoder(os.Stdout).Encode(respond(r)))
+	}
+}
+
+func respond(r request) (result answer) {
+	defer func() {
+		switch cause := recover().(type) {
+		case nil:
+		case failure:
+			result = answer{"error": kindOf(cause.error), "message": cause.Error()}
+		default:
+			panic(cause)
+		}
+	}()
+	result = answer{}
+	perform(r, result)
+	return result
+}
+
+func kindOf(err error) string {
+	switch {
+	case errors.As(err, new(*palisade.StaleTokenError)):
+		return "stale"
+	case errors.Is(err, palisade.ErrLost), errors.Is(err, palisade.ErrUnlocked):
+		return "lost"
+	case errors.Is(err, palisade.ErrRefused):
+		return "refused"
+	case errors.As(err, new(*palisade.Error)):
+		return "fence"
+	}
+	return "database"
+}
+
+func perform(r request, result answer) {
+	h, c := holds[r.Hold], connections[r.Connection]
+	switch r.Do {
+	case "open":
+		open(r)
+	case "install":
+		check(newFence([]string{"*"}).Install(ctx, pool))
+	case "lock":
+		keep(r.Hold, must(client.Lock(ctx, r.Name)), result)
+	case "environment":
+		keep(r.Hold, must(palisade.FromEnvironment()), result)
+	case "release":
+		check(h.Hold.(*palisade.Lock).Unlock())
+	case "lost":
+		result["lost"] = errors.Is(h.Err(), palisade.ErrLost)
+	case "wrap":
+		h.fence = newFence(r.Patterns)
+		h.db = sql.OpenDB(h.fence.Connector(pool, h.Hold))
+	case "connect":
+		connections[r.Connection] = &connection{Conn: must(poolOf(h).Conn(ctx))}
+	case "execute":
+		if c != nil {
+			result["rows"] = firstColumn(c.current(), r.SQL)
+		} else {
+			result["rows"] = firstColumn(poolOf(h), r.SQL)
+		}
+	case "ways":
+		result["ways"] = namesOfWays()
+	case "write":
+		ways()[r.Way](h, r.ID)
+	case "bench":
+		result["transactions"] = bench(poolOf(h), r)
+	default:
+		performOn(c, h, r)
+	}
+}
+
+func performOn(c *connection, h *hold, r request) {
+	switch r.Do {
+	case "close":
+		_ = c.end((*sql.Tx).Rollback)
+		check(c.Close())
+	case "begin":
+		c.tx = must(c.BeginTx(ctx, &sql.TxOptions{ReadOnly: r.ReadOnly}))
+	case "commit":
+		check(c.end((*sql.Tx).Commit))
+	case "rollback":
+		check(c.end((*sql.Tx).Rollback))
+	case "claim":
+		check(newFence(r.Patterns).Claim(ctx, c.current(), h.Hold))
+	case "share":
+		check(newFence(r.Patterns).Share(ctx, c.current(), h.Hold))
+	case "admit":
+		check(newFence(r.Patterns).Admit(ctx, c.current(), h.Hold))
+	default:
+		panic("unknown request " + r.Do)
+	}
+}
+
+func open(r request) {
+	store = r.Store
+	driver := store
+	switch store {
+	case "postgres":
+		address = fmt.Sprintf("host=%s port=%d user=%s dbname=%s sslmode=disable", r.Host, r.Port, r.User, r.Database)
+	case "mysql":
+		address = fmt.Sprintf("%s@tcp(%s:%d)/%s?multiStatements=true", r.User, r.Host, r.Port, r.Database)
+	case "sqlite":
+		driver = "sqlite3"
+		address = r.Database + "?_busy_timeout=30000" + r.Options
+	}
+	pool = must(sql.Open(driver, address))
+	pool.SetMaxOpenConns(r.Size)
+	pool.SetMaxIdleConns(r.Size)
+}
+
+func keep[Lock interface {
+	palisade.Hold
+	Token() int64
+}](label string, lock Lock, result answer) {
+	holds[label] = &hold{Hold: lock}
+	result["token"] = lock.Token()
+	result["cluster"] = must(client.ClusterID(ctx))
+}
+
+func newFence(patterns []string) *palisade.Fence {
+	constructors := map[string]func(string, ...string) *palisade.Fence{
+		"postgres": palisade.PostgresFence, "mysql": palisade.MySQLFence, "sqlite": palisade.SQLiteFence,
+	}
+	return constructors[store](patterns[0], patterns[1:]...)
+}
+
+func poolOf(h *hold) *sql.DB {
+	if h == nil {
+		return pool
+	}
+	return h.db
+}
+
+// firstColumn joins all result sets.
+func firstColumn(db querier, text string) []string {
+	rows := must(db.QueryContext(ctx, text))
+	defer rows.Close()
+	found := []string{}
+	for rows.Next() || rows.NextResultSet() && rows.Next() {
+		row := make([]any, len(must(rows.Columns())))
+		for index := range row {
+			row[index] = new(sql.NullString)
+		}
+		check(rows.Scan(row...))
+		found = append(found, row[0].(*sql.NullString).String)
+	}
+	return must(found, rows.Err())
+}
+
+func bench(db *sql.DB, r request) int64 {
+	var transactions atomic.Int64
+	end := time.Now().Add(time.Duration(r.Seconds * float64(time.Second)))
+	done := make(chan struct{})
+	for worker := 0; worker < r.Connections; worker++ {
+		go func() {
+			for time.Now().Before(end) {
+				inTransaction(db, nil, func(tx *sql.Tx) { must(tx.Exec(r.SQL)) })
+				transactions.Add(1)
+			}
+			done <- struct{}{}
+		}()
+	}
+	for worker := 0; worker < r.Connections; worker++ {
+		<-done
+	}
+	return transactions.Load()
+}
+
+func inTransaction(db *sql.DB, options *sql.TxOptions, work func(*sql.Tx)) {
+	tx := must(db.BeginTx(ctx, options))
+	defer tx.Rollback()
+	work(tx)
+	check(tx.Commit())
+}

@@ -1,0 +1,213 @@
+package palisade;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.zaxxer.hikari.HikariDataSource;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
+import javax.sql.DataSource;
+
+/** Lets the scenarios control a HikariCP pool and its fence. ../README.md has the protocol. */
+final class PoolActor {
+    private static final Map<String, Object> DONE = Map.of();
+
+    private final Palisade client = Palisade.connect();
+    private final Map<String, Held> holds = new HashMap<>();
+    private final Map<String, Fence> fences = new HashMap<>();
+    private final Map<String, DataSource> wrapped = new HashMap<>();
+    private final Map<String, Connection> connections = new HashMap<>();
+    private Json address;
+    private HikariDataSource pool;
+
+    public static void main(String[] arguments) throws IOException {
+        var actor = new PoolActor();
+        var output = new PrintStream(System.out, true, UTF_8);
+        try (var input = new BufferedReader(new InputStreamReader(System.in, UTF_8))) {
+            input.lines().forEach(line -> output.println(Json.write(actor.answer(Json.parse(line)))));
+        }
+    }
+
+    private Map<String, Object> answer(Json call) {
+        try {
+            return perform(call);
+        } catch (Exception error) {
+            return Map.of("error", classify(error), "message", error.toString());
+        }
+    }
+
+    /** Spring wraps the errors of JDBC. */
+    private static String classify(Exception error) {
+        for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+            if (cause instanceof FenceException fence) {
+                return Map.of("STALE", "stale", "REFUSED", "refused").getOrDefault(fence.name(), "fence");
+            }
+            if (cause instanceof PalisadeException) {
+                return cause instanceof LockLostException ? "lost" : "fence";
+            }
+        }
+        return "database";
+    }
+
+    private Map<String, Object> perform(Json call) throws Exception {
+        String label = call.text("hold");
+        Held held = holds.get(label);
+        return switch (call.text("do")) {
+            case "open" -> {
+                address = call;
+                pool = newPool();
+                yield DONE;
+            }
+            case "lock" -> keep(label, client.lock(call.text("name"), LockOptions.defaults().lockDelay(Duration.ZERO)));
+            case "environment" -> keep(label, Held.fromEnvironment());
+            case "release" -> {
+                ((Lock) held).close();
+                yield Map.of("lost", false);
+            }
+            case "lost" -> Map.of("lost", !held.isHeld());
+            case "wrap" -> {
+                fences.put(label, fenceOf(call));
+                wrapped.put(label, fences.get(label).wrap(pool, held));
+                yield DONE;
+            }
+            case "connect" -> {
+                connections.put(call.text("connection"), poolOf(call).getConnection());
+                yield DONE;
+            }
+            case "execute" -> Map.of("rows", execute(call));
+            case "ways" -> Map.of("ways", List.copyOf(waysOf(call).list(address.text("store")).keySet()));
+            case "write" -> {
+                waysOf(call).list(address.text("store")).get(call.text("way")).write((int) call.number("id"));
+                yield DONE;
+            }
+            case "bench" -> Map.of("transactions", bench(call));
+            default -> {
+                control(call, connections.get(call.text("connection")), held);
+                yield DONE;
+            }
+        };
+    }
+
+    private void control(Json call, Connection db, Held held) throws SQLException {
+        switch (call.text("do")) {
+            case "close" -> db.close();
+            case "begin" -> {
+                db.setReadOnly(Boolean.TRUE.equals(call.fields().get("read_only")));
+                db.setAutoCommit(false);
+            }
+            case "commit", "rollback" -> end(db, call.text("do").equals("commit"));
+            case "claim" -> fenceOf(call).claim(db, held);
+            case "share" -> fenceOf(call).share(db, held);
+            case "admit" -> fenceOf(call).admit(db, held);
+            default -> throw new AssertionError("unknown command " + call);
+        }
+    }
+
+    private static void end(Connection db, boolean commits) throws SQLException {
+        if (commits) {
+            db.commit();
+        } else {
+            db.rollback();
+        }
+        db.setAutoCommit(true);
+        db.setReadOnly(false);
+    }
+
+    private HikariDataSource newPool() {
+        String server = "//" + address.text("host") + ":" + address.number("port") + "/" + address.text("database");
+        var created = new HikariDataSource();
+        created.setJdbcUrl(switch (address.text("store")) {
+            case "postgres" -> "jdbc:postgresql:" + server + "?prepareThreshold=0&sslmode=disable";
+            case "mysql" -> "jdbc:mariadb:" + server + "?allowMultiQueries=true";
+            default -> "jdbc:sqlite:" + address.text("database") + "?busy_timeout=30000";
+        });
+        created.setUsername(address.text("user"));
+        created.setMaximumPoolSize((int) address.number("size"));
+        created.setMinimumIdle(0);
+        return created;
+    }
+
+    private Map<String, Object> keep(String label, Held held) throws InterruptedException {
+        holds.put(label, held);
+        return Map.of("token", held.token(), "cluster", held.clusterId());
+    }
+
+    private Fence fenceOf(Json call) {
+        String[] patterns = call.list("patterns", String.class).toArray(String[]::new);
+        return switch (address.text("store")) {
+            case "postgres" -> Fence.postgres(patterns);
+            case "mysql" -> Fence.mysql(patterns);
+            default -> Fence.sqlite(patterns);
+        };
+    }
+
+    private DataSource poolOf(Json call) {
+        return call.has("hold") ? wrapped.get(call.text("hold")) : pool;
+    }
+
+    private Ways waysOf(Json call) {
+        String label = call.text("hold");
+        return new Ways(poolOf(call), this::newPool, other -> fences.get(label).wrap(other, holds.get(label)));
+    }
+
+    private List<String> execute(Json call) throws SQLException {
+        if (call.has("connection")) {
+            return execute(connections.get(call.text("connection")), call.text("sql"));
+        }
+        try (Connection db = poolOf(call).getConnection()) {
+            return execute(db, call.text("sql"));
+        }
+    }
+
+    private static List<String> execute(Connection db, String sql) throws SQLException {
+        var values = new ArrayList<String>();
+        try (var statement = db.createStatement()) {
+            var rows = statement.execute(sql) ? statement.getResultSet() : null;
+            while (rows != null && rows.next()) {
+                values.add(rows.getString(1));
+            }
+        }
+        return values;
+    }
+
+    private long bench(Json call) throws Exception {
+        int count = (int) call.number("connections");
+        double seconds = ((Number) call.fields().get("seconds")).doubleValue();
+        long end = System.nanoTime() + (long) (seconds * 1e9);
+        Callable<Long> worker = () -> repeat(poolOf(call), call.text("sql"), end);
+        var threads = Executors.newFixedThreadPool(count);
+        try {
+            long total = 0;
+            for (var result : threads.invokeAll(Collections.nCopies(count, worker))) {
+                total += result.get();
+            }
+            return total;
+        } finally {
+            threads.shutdown();
+        }
+    }
+
+    private static long repeat(DataSource source, String sql, long endNanos) throws SQLException {
+        long transactions = 0;
+        try (Connection db = source.getConnection()) {
+            db.setAutoCommit(false);
+            while (System.nanoTime() - endNanos < 0) {
+                execute(db, sql);
+                db.commit();
+                transactions++;
+            }
+        }
+        return transactions;
+    }
+}

@@ -1,0 +1,157 @@
+"""The actor for Python. Its pool is an engine of SQLAlchemy, and ways.py has the other targets of `attach`."""
+
+import contextlib
+import json
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import ways
+from sqlalchemy import URL, create_engine
+
+import palisade_locks
+from palisade_locks.fence import FenceError, MysqlFence, PostgresFence, SqliteFence, StaleToken
+
+FENCES = {"postgres": PostgresFence, "mysql": MysqlFence, "sqlite": SqliteFence}
+DRIVERS = {"postgres": "postgresql+psycopg", "mysql": "mysql+pymysql", "sqlite": "sqlite"}
+OPTIONS = {"postgres": {"prepare_threshold": None}, "mysql": {}, "sqlite": {"timeout": 30}}
+
+
+def first_column(db, sql):
+    result = db.exec_driver_sql(sql, execution_options={"no_parameters": True})
+    return {"rows": [str(row[0]) for row in result] if result.returns_rows else []}
+
+
+class Actor:
+    def __init__(self):
+        self.client = palisade_locks.connect(ttl=60)
+        self.holds = {}
+        self.blocks = {}
+        self.fences = {}
+        self.connections = {}
+
+    def attached(self, hold):
+        return self.fences[hold].attach(self.engine, self.holds[hold]) if hold else contextlib.nullcontext()
+
+    @contextlib.contextmanager
+    def using(self, connection):
+        db, hold = self.connections[connection]
+        with self.attached(hold):
+            yield db
+
+    def do_open(self, store, host, port, user, database, size):
+        self.store = store
+        url = URL.create(DRIVERS[store], user or None, None, host or None, port or None, database)
+        self.engine = create_engine(url, pool_size=size, max_overflow=0, connect_args=OPTIONS[store])
+
+    def do_lock(self, hold, name):
+        self.blocks[hold] = contextlib.ExitStack()
+        return self.keep(hold, self.blocks[hold].enter_context(self.client.lock(name, lock_delay=0)))
+
+    def do_environment(self, hold):
+        return self.keep(hold, palisade_locks.Held.from_environment())
+
+    def keep(self, hold, held):
+        self.holds[hold] = held
+        return {"token": held.token, "cluster": self.client.cluster_id()}
+
+    def do_release(self, hold):
+        self.blocks[hold].close()
+
+    def do_lost(self, hold):
+        return {"lost": not self.holds[hold].remaining}
+
+    def do_wrap(self, hold, patterns):
+        self.fences[hold] = FENCES[self.store](*patterns)
+
+    def do_connect(self, connection, hold):
+        with self.attached(hold):
+            self.connections[connection] = (self.engine.connect().execution_options(isolation_level="AUTOCOMMIT"), hold)
+
+    def do_close(self, connection):
+        with self.using(connection) as db:
+            db.close()
+
+    def do_execute(self, sql, connection=None, hold=None):
+        if connection:
+            with self.using(connection) as db:
+                return first_column(db, sql)
+        with self.attached(hold), self.engine.connect() as db:
+            return first_column(db.execution_options(isolation_level="AUTOCOMMIT"), sql)
+
+    def do_begin(self, connection, read_only):
+        with self.using(connection) as db:
+            db.commit()
+            db.execution_options(isolation_level=db.default_isolation_level)
+            db.begin()
+            if read_only and self.store != "sqlite":
+                db.exec_driver_sql("SET TRANSACTION READ ONLY")
+
+    def do_commit(self, connection):
+        with self.using(connection) as db:
+            try:
+                db.commit()
+            finally:
+                self.do_rollback(connection)
+
+    def do_rollback(self, connection):
+        with self.using(connection) as db:
+            db.rollback()
+            db.execution_options(isolation_level="AUTOCOMMIT")
+
+    def do_claim(self, connection, hold, patterns):
+        FENCES[self.store](*patterns).claim(self.connections[connection][0], self.holds[hold])
+
+    def do_share(self, connection, hold, patterns):
+        FENCES[self.store](*patterns).share(self.connections[connection][0], self.holds[hold])
+
+    def do_admit(self, connection, hold, patterns):
+        FENCES[self.store](*patterns).admit(self.connections[connection][0], self.holds[hold])
+
+    def do_ways(self):
+        return {"ways": list(ways.of(self.store))}
+
+    def do_write(self, hold, way, id):
+        job = ways.Job(self.store, self.engine, self.fences[hold], self.holds[hold], id)
+        ways.of(self.store)[way](job)
+
+    def do_bench(self, hold, connections, seconds, sql):
+        end = time.monotonic() + seconds
+
+        def repeat(_):
+            count = 0
+            with self.engine.connect() as db:
+                while time.monotonic() < end:
+                    with db.begin():
+                        first_column(db, sql)
+                    count += 1
+            return count
+
+        with self.attached(hold), ThreadPoolExecutor(connections) as threads:
+            return {"transactions": sum(threads.map(repeat, range(connections)))}
+
+
+def kind_of(error):
+    if isinstance(error, StaleToken):
+        return "stale"
+    if isinstance(error, palisade_locks.LockLost):
+        return "lost"
+    if isinstance(error, FenceError) and error.name == "REFUSED":
+        return "refused"
+    return "fence" if isinstance(error, palisade_locks.PalisadeError) else "database"
+
+
+def main():
+    actor = Actor()
+    for line in sys.stdin:
+        request = json.loads(line)
+        try:
+            answer = getattr(actor, "do_" + request.pop("do"))(**request) or {}
+        except (TypeError, AttributeError, KeyError):
+            raise
+        except Exception as error:
+            answer = {"error": kind_of(error), "message": str(error)}
+        print(json.dumps(answer), flush=True)
+
+
+main()

@@ -1,0 +1,81 @@
+"""Gives a test a database with the marks and the table `orders`, and direct access to it. The table has no triggers."""
+
+import contextlib
+import itertools
+import sqlite3
+
+import psycopg
+import pymysql
+from cluster import REPOSITORY
+
+numbers = itertools.count()
+ORDERS = "CREATE TABLE orders (id int, body text)"
+
+
+def schema(store):
+    return (REPOSITORY / f"crates/fence/src/adapters/{store}.sql").read_text()
+
+
+class Store:
+    """`address` has the fields of an actor's `open`."""
+
+    def sql(self, statement, *values):
+        with contextlib.closing(self.db.cursor()) as cursor:
+            cursor.execute(statement, *([values] if values else []))
+            return [row[0] for row in cursor.fetchall()] if cursor.description else []
+
+    def ids(self):
+        return self.sql("SELECT id FROM orders ORDER BY id")
+
+    def marks(self):
+        return self.sql("SELECT mark FROM palisade_marks ORDER BY mark")
+
+    def close(self):
+        self.db.close()
+
+
+class Postgres(Store):
+    kind = "postgres"
+
+    def __init__(self, port, actors_port=None):
+        name = f"shop{next(numbers)}"
+        server = {"host": "127.0.0.1", "port": port, "user": "postgres"}
+        with psycopg.connect(**server, autocommit=True) as db:
+            db.execute(f"CREATE DATABASE {name}")
+        self.db = psycopg.connect(**server, dbname=name, autocommit=True)
+        self.address = server | {"store": self.kind, "database": name, "port": actors_port or port}
+        self.variables = {"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGUSER": "postgres", "PGDATABASE": name}
+        self.sql(schema(self.kind))
+        self.sql(ORDERS)
+
+    def claim(self, *hold):
+        self.sql("SELECT palisade_claim(%s, %s, %s, %s)", *hold)
+
+
+class Mysql(Store):
+    kind = "mysql"
+
+    def __init__(self, port):
+        name = f"shop{next(numbers)}"
+        server = {"host": "127.0.0.1", "port": port, "user": "root"}
+        self.db = pymysql.connect(**server, autocommit=True)
+        self.address = server | {"store": self.kind, "database": name}
+        statements = schema(self.kind).split("DELIMITER //")[1].split("//\n")[:-1]
+        for statement in (f"CREATE DATABASE {name}", f"USE {name}", *statements, ORDERS):
+            self.sql(statement)
+
+    def claim(self, *hold):
+        self.sql("CALL palisade_claim(%s, %s, %s, %s)", *hold)
+
+
+class Sqlite(Store):
+    kind = "sqlite"
+
+    def __init__(self, folder):
+        path = str(folder / f"shop{next(numbers)}.db")
+        self.db = sqlite3.connect(path, isolation_level=None, timeout=30)
+        self.address = {"store": self.kind, "database": path, "host": "", "port": 0, "user": ""}
+        self.db.executescript(schema(self.kind) + ORDERS)
+
+    def claim(self, *hold):
+        self.sql("INSERT INTO palisade_admit VALUES (?, ?, ?, ?)", *hold)

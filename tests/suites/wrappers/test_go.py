@@ -1,0 +1,76 @@
+"""What only the wrapper for Go does: it installs the SQL, passes on rows, and checks the settings of SQLite."""
+
+import pytest
+from program import Program, insert
+
+STORES = ["postgres", "mysql", "sqlite"]
+NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 49) SELECT 50 * a.i + b.i FROM n a, n b"
+
+
+@pytest.fixture
+def fresh(new_store):
+    return new_store()
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_install_creates_the_marks_and_keeps_them(fresh, start, kind):
+    if kind == "sqlite":
+        fresh.db.executescript("DROP VIEW palisade_admit; DROP TABLE palisade_marks")
+    elif kind == "mysql":
+        name = fresh.address["database"]
+        for statement in (f"DROP DATABASE {name}", f"CREATE DATABASE {name}", f"USE {name}"):
+            fresh.sql(statement)
+    else:
+        fresh.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    program = Program(start("go"), fresh)
+    hold = program.lock()
+    assert "Fence.Install" in program.actor.ask("execute", hold=hold.label, sql="SELECT 1")["message"]
+    program.actor.do("install")
+    hold.execute("SELECT 1")
+    program.actor.do("install")
+    assert fresh.marks() == [hold.token]
+    hold.overtake()
+    rejection = program.actor.ask("execute", hold=hold.label, sql="SELECT 1")["message"]
+    assert f"the lowest accepted is {hold.token + 1000};" in rejection
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_long_and_several_results_arrive_whole(fresh, start, kind):
+    hold = Program(start("go"), fresh, size=1).lock()
+    assert sorted(map(int, hold.execute(NUMBERS))) == list(range(2500))
+    if kind != "sqlite":
+        assert hold.execute("SELECT 1 UNION ALL SELECT 2; SELECT 3, 4") == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_only_a_hidden_commit_is_refused(fresh, start):
+    program = Program(start("go"), fresh)
+    hold = program.lock()
+    for way in program.actor.do("ways")["ways"]:
+        fresh.sql("DELETE FROM orders")
+        answer = program.actor.ask("write", hold=hold.label, way=way, id=1)
+        assert answer.get("error") == ("refused" if "refused" in way else None), (way, answer)
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_commit_of_a_failed_transaction_fails(fresh, start):
+    db = Program(start("go"), fresh).lock().connect()
+    db.begin()
+    db.execute(insert(1))
+    assert db.attempt("SELECT 1 / 0") == "database"
+    assert db.fails("commit") == "database"
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+@pytest.mark.parametrize(
+    ("options", "wrapped", "plain"), [("", None, "fence"), ("&_sync=EXTRA", None, None), ("&_journal=OFF", "fence", "fence")]
+)
+def test_sqlite_must_keep_the_mark_in_a_crash(fresh, start, options, wrapped, plain):
+    program = Program(start("go"), fresh, size=1, options=options)
+    hold = program.lock()
+    assert hold.attempt(insert(1)) == wrapped
+    db = program.connect()
+    assert db.fails("admit", hold=hold.label, patterns=hold.patterns) == "fence"
+    assert db.fails("claim", hold=hold.label, patterns=hold.patterns) == wrapped
+    db.begin()
+    assert db.fails("admit", hold=hold.label, patterns=hold.patterns) == plain

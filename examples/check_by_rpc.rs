@@ -22,7 +22,7 @@ use palisade_fence::fence::{Fence, Scope};
 
 type Orders = Fence<MemoryResource<Vec<String>>>;
 
-// docs/fence/adapters/services.md shows this function.
+// crates/fence/src/service.md shows this function.
 /// Stores an order if its sender holds the lock.
 async fn store(client: &Client, orders: &Orders, sequencer: &str, order: String) -> anyhow::Result<usize> {
     match client.check(sequencer).await? {

@@ -28,7 +28,7 @@ use palisade_fence::fence::{Fence, Scope};
 use palisade_fence::keys::KeySet;
 use palisade_fence::verifier::Verifier;
 
-// docs/fence/floor-watch.md shows this function.
+// crates/fence/src/floors.md shows this function.
 fn confirm(
     client: &Client,
     floors: &FloorWatch,

@@ -32,7 +32,6 @@ async fn work(leadership: &Leadership) {
     }
 }
 
-// docs/use/locks.md shows this function.
 async fn lead(client: &Client, election: &Election, address: &str) -> Result<(), Box<dyn Error>> {
     let session = client.open_session().await?;
     loop {

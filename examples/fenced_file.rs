@@ -16,7 +16,6 @@ use palisade_client::{Client, ClientConfig, LockName};
 use palisade_fence::adapters::file::FileResource;
 use palisade_fence::fence::{Fence, Scope};
 
-// docs/fence/README.md shows this function.
 async fn append(client: &Client, file: FileResource) -> Result<(), Box<dyn Error>> {
     let lock = LockName::new("orders/shard-7")?;
     let cluster = client.status(false).await?.cluster_id.parse()?;

@@ -24,7 +24,7 @@ use palisade_fence::trusted::TrustedToken;
 
 type Orders = Fence<MemoryResource<Vec<u64>>>;
 
-// docs/fence/floor-watch.md shows this function.
+// crates/fence/src/floors.md shows this function.
 fn with_floor_watch(fence: Orders, floors: FloorWatch) -> Orders {
     fence.with_floors(move |lock, slot| match floors.floor(lock, slot) {
         // After a connection loss, the last known floor stays valid. To accept no writes until the connection is back, return
@@ -35,7 +35,7 @@ fn with_floor_watch(fence: Orders, floors: FloorWatch) -> Orders {
     })
 }
 
-// docs/fence/README.md shows this function.
+// crates/fence/src/floors.md shows this function.
 /// Reports rejected writes to the cluster, at most once a second, until the reporter is dropped.
 fn reporting(client: &Client, orders: &Orders) -> Result<RejectionReporter, NameError> {
     let stats = Arc::clone(orders.stats());

@@ -19,7 +19,6 @@ async fn work(shard: Shard) {
     println!("giving up shard {}", shard.slot());
 }
 
-// docs/use/shards.md shows this.
 async fn own_shards(client: &Client) -> Result<(), Box<dyn Error>> {
     let mut shards = client.shards("orders", 8).join().await?;
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());

@@ -11,7 +11,6 @@ use std::error::Error;
 use palisade_client::watch::{Filter, From, WatchUpdate};
 use palisade_client::{Client, ClientConfig};
 
-// docs/use/watching.md shows this function.
 async fn watch(client: &Client, prefix: &str) -> Result<(), Box<dyn Error>> {
     let mut watch = client.watch(Filter::Prefix(prefix.to_owned()), From::Snapshot);
     loop {

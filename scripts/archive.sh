@@ -26,8 +26,7 @@ folder=$work/$name
 mkdir -p "$folder/completions" "$out"
 python3 scripts/notices.py > "$folder/THIRD-PARTY-NOTICES"
 strip -o "$folder/palisade" "$program"
-cp -R README.md CHANGELOG.md SECURITY.md LICENSE-APACHE LICENSE-MIT deploy docs "$folder"
-cp --parents benches/RESULTS.md "$folder"
+python3 scripts/pages.py manual "$folder"
 sed -i "s|image: palisade:.*|image: ${PALISADE_IMAGE:-palisade:$version}|" "$folder/deploy/kubernetes/palisade.yaml"
 "$program" man --dir "$folder/man" >&2
 for shell in bash fish zsh; do

@@ -31,7 +31,8 @@ install -D -m 644 -t deb/usr/lib/systemd/system deploy/systemd/palisade.service
 sed -i 's|/usr/local/bin/|/usr/bin/|' deb/usr/lib/systemd/system/palisade.service
 docs=deb/usr/share/doc/palisade-locks
 mkdir -p "$docs"
-cp -R ./*.md LICENSE-* benches deploy docs "$docs"
+tar --extract --gzip --strip-components=1 --file "$archive" --directory "$docs"
+rm -r "${docs:?}"/{palisade,man,completions,THIRD-PARTY-NOTICES}
 # Minimal systems delete all files in /usr/share/doc but `copyright`, so this file has the notices itself.
 cat "$scripts/debian/copyright" LICENSE-MIT <(echo) THIRD-PARTY-NOTICES > "$docs/copyright"
 maintainer='Palisade developers <maintainers@users.noreply.palisade.example>'

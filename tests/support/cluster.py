@@ -1,14 +1,16 @@
 """Starts three real nodes with TLS for a test, and kills, freezes and restarts them.
 
-Tests in Python use `Cluster`. For other tests, this script starts a cluster and runs a command, which finds the cluster through
-PALISADE_CONTEXT:
+Tests in Python use `Cluster`. For other tests, this script starts a cluster of `FEW_NODES` and runs a command, which finds the
+cluster through PALISADE_CONTEXT:
 
     python3 tests/support/cluster.py COMMAND...
 
 PALISADE_BIN names the program `palisade`. The default is the debug build.
 """
 
+import collections
 import contextlib
+import functools
 import http.client
 import itertools
 import json
@@ -27,6 +29,9 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
 PROGRAM = Path(os.environ.get("PALISADE_BIN", TARGET / "debug/palisade")).resolve()
 NODES = range(3)
+IS_FULL_SCALE = bool(os.environ.get("PALISADE_FULL_SCALE"))
+# The size of a cluster for tests in which no node fails. The heartbeats of three debug builds need a tenth of a core.
+FEW_NODES = 3 if IS_FULL_SCALE else 1
 
 _reservations = []
 
@@ -60,6 +65,13 @@ def memory_folder():
     return folder if os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30 else None
 
 
+@functools.cache
+def with_priority():
+    """Returns a command that runs another one with a high priority, or an empty list if this user may not do that."""
+    command = ["nice", "-n", "-10"]
+    return [] if subprocess.run([*command, "true"], capture_output=True).stderr else command
+
+
 def wait_until(condition, what, seconds=60):
     """Calls `condition` until its result is true, and returns that result."""
     deadline = time.monotonic() + seconds
@@ -79,15 +91,15 @@ class CallFailed(Exception):
 
 
 class Cluster:
-    """Three nodes that run during a `with` block. Nodes 0 to 2 have the names n1 to n3.
+    """`size` nodes that run during a `with` block. Nodes 0 to 2 have the names n1 to n3.
 
     `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
     `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
-    `self.launcher` is a command that runs each node, such as `nice`.
+    `self.launcher` is a command that runs each node. By default, it keeps busy programs from causing elections.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 
-    def __init__(self, *options, authority=None, is_on_disk=False):
+    def __init__(self, *options, authority=None, is_on_disk=False, size=3):
         if not PROGRAM.is_file():
             raise RuntimeError(f"there is no {PROGRAM}; run `cargo build`, or set PALISADE_BIN")
         self._temporary = tempfile.TemporaryDirectory(prefix="palisade-")
@@ -95,13 +107,15 @@ class Cluster:
         self._data = tempfile.TemporaryDirectory(prefix="palisade-data-", dir=None if is_on_disk else memory_folder())
         self._authority = ["--authority", authority] if authority else []
         self._processes, self._frozen, self._numbers = {}, set(), itertools.count()
-        self.options = [list(options) for _ in NODES]
-        self.programs = [PROGRAM for _ in NODES]
-        self.launcher = []
+        self._nodes = range(size)
+        self._idle_connections = collections.defaultdict(list)
+        self.options = [list(options) for _ in self._nodes]
+        self.programs = [PROGRAM for _ in self._nodes]
+        self.launcher = with_priority()
         self.folder, self.data = Path(self._temporary.name), Path(self._data.name)
         self.key = self.folder / "cluster.key"
         self.context = self.folder / "root.json"
-        self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in NODES] for _ in range(3))
+        self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in self._nodes] for _ in range(3))
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE_")}
         self.environment |= {"PALISADE_BIN": str(PROGRAM), "XDG_CONFIG_HOME": str(self.folder / "config")}
 
@@ -111,7 +125,7 @@ class Cluster:
             self.environment["PALISADE_CONTEXT"] = str(self.context)
             self.root = json.loads(self.context.read_text())
             self.tls = ssl.create_default_context(cadata=self.root["authority"])
-            for node in NODES:
+            for node in self._nodes:
                 self.start(node)
             self.wait_ready()
         except BaseException:
@@ -133,7 +147,7 @@ class Cluster:
     def start(self, node):
         """Starts a node. It doesn't wait until the node is ready."""
         name = f"n{node + 1}"
-        members = ",".join(f"n{other + 1}={self.peers[other]}" for other in NODES)
+        members = ",".join(f"n{other + 1}={self.peers[other]}" for other in self._nodes)
         command = [*self.launcher, self.programs[node], "serve", "--name", name, "--members", members, "--key", self.key]
         command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
         command += ["--metrics-listen", self.metrics[node], "--data-dir", self.data / name, *self.options[node]]
@@ -145,11 +159,13 @@ class Cluster:
 
     def stop(self, node):
         """Stops a node with SIGTERM, as an admin does."""
+        self._close_connections(node)
         self._processes[node].terminate()
         self._processes[node].wait(60)
         del self._processes[node]
 
     def kill(self, node):
+        self._close_connections(node)
         process = self._processes.pop(node)
         process.kill()
         process.wait()
@@ -208,7 +224,8 @@ class Cluster:
         """Calls an operation as root, and repeats it after temporary errors. Raises `CallFailed` for other errors."""
         deadline = time.monotonic() + 60
         for node in itertools.cycle(self._running()):
-            status, document = self.request(node, f"/v1/{operation}", fields)
+            send = self._read if operation.startswith(("get_", "list_")) else self.request
+            status, document = send(node, f"/v1/{operation}", fields)
             if status < 300:
                 return document
             if (status < 500 and status != 429) or time.monotonic() > deadline:
@@ -250,6 +267,26 @@ class Cluster:
         logs = sorted(self.folder.glob("n?.log"))
         return "\n".join(f"{log.stem}: {line}" for log in logs for line in log.read_text().splitlines()[-8:])
 
+    def _read(self, node, path, fields):
+        """Like `request`, but reuses connections. Tests poll a lot, and a TLS handshake costs more than a read."""
+        try:
+            connection = self._idle_connections[node].pop()
+        except IndexError:
+            connection = self.connect(node)
+        try:
+            connection.request("POST", path, json.dumps(fields), self.headers())
+            response = connection.getresponse()
+            result = response.status, json.load(response)
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            return 503, {"detail": str(error)}
+        self._idle_connections[node].append(connection)
+        return result
+
+    def _close_connections(self, node):
+        for connection in self._idle_connections.pop(node, []):
+            connection.close()
+
     def _running(self):
         return sorted(self._processes.keys() - self._frozen)
 
@@ -258,5 +295,5 @@ if __name__ == "__main__":
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    with Cluster() as cluster:
+    with Cluster(size=FEW_NODES) as cluster:
         sys.exit(subprocess.run(sys.argv[1:], env=cluster.environment).returncode)

@@ -1,4 +1,4 @@
-"""Starts private PostgreSQL, MariaDB and MySQL servers for tests. Each listens only on a socket in a temporary folder."""
+"""Starts private PostgreSQL, MariaDB and MySQL servers for tests. Each has its socket in a temporary folder."""
 
 import contextlib
 import os
@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import memory_folder, wait_until
+from cluster import free_port, memory_folder, wait_until
 
 
 @contextlib.contextmanager
@@ -56,8 +56,28 @@ def _postgres(port, address):
 
 
 @contextlib.contextmanager
-def mysql():
-    """Yields the path of the socket. The server is MariaDB, unless PALISADE_MYSQLD names the `mysqld` of MySQL."""
+def pgbouncer(folder, server_port, setting=""):
+    """Yields the port of a PgBouncer in transaction mode, for the PostgreSQL with its socket in this folder."""
+    port = free_port()
+    users = Path(folder, "users.txt")
+    users.write_text('"postgres" ""\n')
+    settings = f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = trust\nauth_file = {users}"
+    file = Path(folder, "pgbouncer.ini")
+    file.write_text(
+        f"[databases]\n* = host={folder} port={server_port}\n[pgbouncer]\npool_mode = transaction\n{settings}\n{setting}\n"
+    )
+    command = [shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", "--quiet", file]
+    is_ready = ["pg_isready", "--quiet", "--host", "127.0.0.1", "--port", str(port), "--username", "postgres"]
+    with _running(command, is_ready, signal.SIGKILL, f"{folder}/pgbouncer.log", user=Path(folder).owner()):
+        yield port
+
+
+@contextlib.contextmanager
+def mysql(port=None):
+    """Yields the path of the socket. The server is MariaDB, unless PALISADE_MYSQLD names the `mysqld` of MySQL.
+
+    With a port, it also listens on 127.0.0.1.
+    """
     with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
         socket = f"{folder}/socket"
         user = ["--user=root"] if os.geteuid() == 0 else []
@@ -71,6 +91,7 @@ def mysql():
             own = ["--log-bin=binlog", "--server-id=1", "--sync-binlog=1"]
         created = subprocess.run(create, capture_output=True, text=True)
         assert created.returncode == 0, created.stdout + created.stderr
-        command = [program, *common, *own, "--skip-networking", f"--socket={socket}", f"--pid-file={folder}/pid"]
+        network = [f"--port={port}", "--bind-address=127.0.0.1"] if port else ["--skip-networking"]
+        command = [program, *common, *own, *network, f"--socket={socket}", f"--pid-file={folder}/pid"]
         with _running(command, ["test", "-S", socket], signal.SIGKILL, f"{folder}/log"):
             yield socket

@@ -10,7 +10,7 @@ import tempfile
 from cluster import REPOSITORY, TARGET
 
 FORMATS = REPOSITORY / "tests/formats"
-PROMISES = REPOSITORY / "docs/compatibility.md"
+PROMISES = REPOSITORY / "docs/guarantees.md"
 # The releases whose programs and data must work with this checkout. `just add-release` has written a folder for each of them.
 RELEASES = sorted(path.parent.name for path in FORMATS.glob("*/calls.json"))
 
@@ -57,4 +57,4 @@ def assert_kept(released, current, what):
     """Fails and lists the members of `released` that aren't in `current`."""
     assert released, f"found no {what} in the release"
     lost = sorted(set(released) - set(current))
-    assert not lost, f"these released {what} are gone or have changed (see docs/compatibility.md):\n" + "\n".join(lost)
+    assert not lost, f"these released {what} are gone or have changed (see docs/guarantees.md):\n" + "\n".join(lost)

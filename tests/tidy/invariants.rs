@@ -1,4 +1,4 @@
-//! Checks that all tests that docs/reference/invariants.md names exist.
+//! Checks that all tests that tests/INVARIANTS.md names exist.
 
 use std::fs;
 
@@ -13,15 +13,13 @@ fn test_names(page: &str) -> Vec<&str> {
 
 fn check(page: &str, code: &str) -> Vec<String> {
     let missing = test_names(page).into_iter().filter(|name| !code.contains(&format!("fn {name}(")));
-    missing
-        .map(|name| format!("docs/reference/invariants.md names the test {name}, which doesn't exist"))
-        .collect()
+    missing.map(|name| format!("tests/INVARIANTS.md names the test {name}, which doesn't exist")).collect()
 }
 
 #[test]
 fn named_tests_exist() {
-    let page = fs::read_to_string(root().join("docs/reference/invariants.md")).unwrap();
-    assert!(!test_names(&page).is_empty(), "docs/reference/invariants.md names no test");
+    let page = fs::read_to_string(root().join("tests/INVARIANTS.md")).unwrap();
+    assert!(!test_names(&page).is_empty(), "tests/INVARIANTS.md names no test");
     let code: String = ["crates", "tests"].into_iter().flat_map(texts).map(|file| file.text).collect();
     assert_none(&check(&page, &code));
 }

@@ -7,12 +7,13 @@ use super::{Text, assert_none, manifests, root, texts};
 
 const EXAMPLES: [&str; 2] = ["examples", "crates/fence/examples"];
 
-/// Returns the main pages at the top of the repository, and all pages in `docs`.
+/// Returns the main pages at the top of the repository, all pages in `docs`, and the guides in the rustdoc of the fences.
 fn pages() -> Vec<Text> {
     let top = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"].into_iter();
     let top =
         top.map(|path| Text { path: path.into(), text: fs::read_to_string(root().join(path)).unwrap() });
-    let docs = texts("docs").into_iter().filter(|page| page.path.ends_with(".md"));
+    let docs =
+        ["docs", "crates/fence/src"].into_iter().flat_map(texts).filter(|page| page.path.ends_with(".md"));
     top.chain(docs).collect()
 }
 
@@ -24,7 +25,7 @@ fn check_code(page: &Text, examples: &[Text]) -> Vec<String> {
 }
 
 /// Returns the Rust items in `text` that a page must quote, each with the path of that page. Such an item starts
-/// after a comment like `// docs/fence/README.md shows this.`, and ends at the next closing brace that isn't indented.
+/// after a comment like `// crates/fence/src/floors.md shows this.`, and ends at the next closing brace that isn't indented.
 fn quoted_items(text: &str) -> impl Iterator<Item = (&str, &str)> {
     const SHOWS: &str = ".md shows this";
     text.match_indices(SHOWS).filter_map(|(at, _)| {

@@ -39,8 +39,7 @@ fn mentioned_paths_exist() {
 
 #[test]
 fn a_missing_path_is_found() {
-    let text =
-        "See docs/spec.md, `docs/gone.md` and ../../tests/gone. Not https://example.org/docs/a or docs/*.md.";
+    let text = "See docs/README.md, `docs/gone.md` and ../../tests/gone. Not https://example.org/docs/a or docs/*.md.";
     let found = check(&Text { path: "a.rs".into(), text: text.into() });
     assert_eq!(found, ["a.rs: docs/gone.md does not exist", "a.rs: tests/gone does not exist"]);
 }

@@ -230,9 +230,12 @@ def secrets_in_logs_and_arguments():
         session = c.session("worker")
         for caller in ATTACKERS:
             c.call("acquire", **session | {"caller": caller}, lock="billing/1")  # refusals are logged
-        show = 'env; tr "\\0" "\\n" < /proc/$PPID/environ; cat /proc/$PPID/cmdline'
+        # The parent is the guard, and its parent is `palisade lock`.
+        parents = "$PPID $(cut -d' ' -f4 /proc/$PPID/stat)"
+        show = f'env; for id in {parents}; do cat /proc/$id/environ /proc/$id/cmdline | tr "\\0" "\\n"; done'
         shown = c.cli(api.lock("orders/env", "sh", "-c", show), "worker").decode()
         require("PALISADE_TOKEN" in shown, f"the command did not run: {shown}")
+        require("\nlock\n" in shown, f"the command did not show `palisade lock`: {shown}")
         texts = {"the command": shown} | {f"n{node + 1}": c.log(node).read_text() for node in NODES}
         wanted = session["secret"], *c.access_tokens.values()
         found = [name for name, text in texts.items() if any(secret in text for secret in wanted)]

@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import api
 from api import Stream
-from lab import INSIDE, assert_safe, case
+from lab import INSIDE, IS_FULL_SCALE, assert_safe, case
 from target import NODES, Cluster, require
 
 if INSIDE:  # the Python packages are installed only there
@@ -27,6 +27,8 @@ if INSIDE:  # the Python packages are installed only there
 
 # Message sizes in bytes: just below the default limit of gRPC, and just below the limit of a node.
 SIZES = (4 << 20) - 64, api.MESSAGE_BYTES_MAX - 64
+# The length of each flood of frames, and of a steady stream of large messages. An election begins after 0.6 s at the latest.
+FLOOD_SECONDS, STEADY_SECONDS = (8, 20) if IS_FULL_SCALE else (2, 5)
 
 
 # --- HTTP/2 frames
@@ -111,10 +113,10 @@ def is_open(connection):
 
 @case("H-http2")
 def http2_floods():
-    """The known floods of HTTP/2 frames: each for 8 s, with a new connection whenever the node closes one."""
+    """The known floods of HTTP/2 frames, with a new connection whenever the node closes one."""
 
     def flood(port, name, begin, frames):
-        connections, sent, end = 0, 0, time.time() + 8
+        connections, sent, end = 0, 0, time.time() + FLOOD_SECONDS
         while time.time() < end:
             with suppress(OSError), connect(port) as connection:
                 batch, connections = 0, connections + 1
@@ -198,10 +200,10 @@ def empty_items():
 
 
 def send_steadily(port, gap):
-    """Sends messages of empty items in both sizes every `gap` seconds, for 20 s."""
+    """Sends messages of empty items in both sizes every `gap` seconds."""
     with ThreadPoolExecutor(40) as pool:
         calls = []
-        for _ in range(int(20 / gap)):
+        for _ in range(int(STEADY_SECONDS / gap)):
             calls += [pool.submit(send_empty_items, port, api.STREAM, size) for size in SIZES]
             time.sleep(gap)
         return f"{len([call.result() for call in calls])} messages refused"
@@ -209,14 +211,14 @@ def send_steadily(port, gap):
 
 @case("A7-leader")
 def empty_items_to_the_leader():
-    """Sends messages of empty items to the leader, each second for 20 s, and tries to make it lose the leadership."""
+    """Sends messages of empty items to the leader each second, and tries to make it lose the leadership."""
     with Cluster() as c:
         return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 1)))
 
 
 @case("A7-all")
 def empty_items_to_all_nodes():
-    """Sends messages of empty items to each node, twice a second for 20 s, and tries to make other clients' calls fail."""
+    """Sends messages of empty items to each node twice a second, and tries to make other clients' calls fail."""
     with Cluster() as c:
         return c.assert_no_harm(c.attack(lambda port: send_steadily(port, 0.5), NODES))
 

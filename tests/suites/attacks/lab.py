@@ -24,6 +24,7 @@ DIR = Path(os.environ.get("LAB_DIR", "."))  # the temporary directory, once `mai
 BINARY = DIR / "palisade"
 CHECKOUT = DIR / "checkout"
 SECONDS_MAX = 240  # for one case
+IS_FULL_SCALE = bool(os.environ.get("PALISADE_FULL_SCALE"))  # floods then last longer
 ATTEMPTS = 3  # for a case that was disturbed, or that could not be set up
 NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 sys.path += [str(DIR / "stubs"), str(REPOSITORY / "tests/support")]
@@ -116,7 +117,7 @@ def prepare_and_enter(directory):
     temporary.mkdir(exist_ok=True)
     temporary.chmod(0o777)
     environment |= {"LAB_DIR": str(directory), "TMPDIR": str(temporary), "XDG_CONFIG_HOME": str(temporary)}
-    environment |= {"PALISADE_BIN": str(directory / "palisade")}
+    environment |= {"PALISADE_BIN": str(directory / "palisade"), "PALISADE_FULL_SCALE": "1" if IS_FULL_SCALE else ""}
     environment |= {"no_proxy": "*", "GRPC_VERBOSITY": "NONE", "GRPC_ENABLE_FORK_SUPPORT": "0"}
     return subprocess.run([*NAMESPACES, *as_root, *inside], env=environment).returncode
 

@@ -33,9 +33,8 @@ class Nodes(cluster.Cluster):
 
     def __init__(self, open_files, *options):
         super().__init__(*options, is_on_disk=True)
-        # The nodes get a higher priority, because real attackers wouldn't share their CPUs. Without root, `nice` only
-        # prints a warning.
-        self.launcher = ["nice", "-n", "-10", *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
+        # The nodes keep their higher priority, because real attackers wouldn't share their CPUs.
+        self.launcher = [*self.launcher, *(["prlimit", f"--nofile={open_files}"] if open_files else [])]
 
     def wait_ready(self):
         """Does nothing. The attacked cluster asks the nodes itself, also if they run with --insecure."""

@@ -3,6 +3,7 @@
 The help of the second program isn't read, because an old name may live on as a hidden alias.
 """
 
+import functools
 import re
 import subprocess
 
@@ -36,6 +37,7 @@ def command_lines(program, command=()):
     return lines
 
 
+@functools.cache
 def is_accepted(program, line):
     result = ask_for_help(program, line.split())
     # The program checks a value only after it has recognized the flag.

@@ -3,7 +3,7 @@
 A step is plain data, so that record.py can store it together with what a release answered:
 
 - `name` identifies the step. A later step can use its JSON as `${name.field.0.field}`.
-- `get`, `post` or `put` is a path, and `body` the JSON of the request. `run` has the arguments of `palisade`.
+- `get`, `post`, `put` or `patch` is a path, and `body` the JSON of the request. `run` has the arguments of `palisade`.
 - `background` leaves the command running until the end, and `stop_after` for this number of seconds.
 - `only_status` leaves out the fields of a document whose layout may change.
 - `pause` waits for this number of seconds first.
@@ -118,10 +118,13 @@ class Player(contextlib.ExitStack):
         return value
 
     def request(self, step):
-        method = next(method for method in ("get", "post", "put") if method in step)
+        method = next(method for method in ("get", "post", "put", "patch") if method in step)
         body = json.dumps(step["body"]) if "body" in step else None
+        headers = self.cluster.headers(step.get("token"))
+        if method == "patch":
+            headers["Content-Type"] = "application/merge-patch+json"
         with contextlib.closing(self.cluster.connect(0)) as connection:
-            connection.request(method.upper(), step[method], body, self.cluster.headers(step.get("token")))
+            connection.request(method.upper(), step[method], body, headers)
             response = connection.getresponse()
             kind = response.headers.get_content_type()
             described = {f"status {response.status}", f"content type {kind}"}

@@ -1,5 +1,6 @@
 """Checks that each library still has the public names and signatures of each release."""
 
+import functools
 import os
 import re
 import subprocess
@@ -13,6 +14,8 @@ from cluster import REPOSITORY, TARGET
 from releases import RELEASES, assert_kept, recorded, source
 
 pytestmark = pytest.mark.parametrize("release", RELEASES)
+# These tools run for seconds, so the optimizing compiler of the JVM would only cost CPU time.
+SHORT_JVM = ["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC"]
 
 
 def output(*command, **options):
@@ -45,13 +48,19 @@ def test_go(release):
     assert_kept(old, new, "Go names")
 
 
-def java_members(checkout):
+@functools.cache
+def java_listing(checkout):
     with tempfile.TemporaryDirectory() as classes:
-        output("javac", "-encoding", "UTF-8", "-d", classes, *checkout.glob("clients/java/src/main/**/*.java"))
-        listing = output("javap", "-protected", *Path(classes).rglob("*.class"))
-    for head, body in re.findall(r"^(public .*) \{\n((?:  .*\n)*)\}", listing, re.MULTILINE):
+        output("javac", *SHORT_JVM, "-encoding", "UTF-8", "-d", classes, *checkout.glob("clients/java/src/main/**/*.java"))
+        return output("javap", *SHORT_JVM, "-protected", *Path(classes).rglob("*.class"))
+
+
+def java_members(checkout):
+    for head, body in re.findall(r"^(public .*) \{\n((?:  .*\n)*)\}", java_listing(checkout), re.MULTILINE):
         kind, _, interfaces = head.partition(" implements ")
-        yield from (f"{kind}: {line.strip()}" for line in ["", *interfaces.split(","), *body.splitlines()])
+        # A class may gain a superclass, but not lose one.
+        kind, _, parent = kind.partition(" extends ")
+        yield from (f"{kind}: {line.strip()}" for line in ["", parent, *interfaces.split(","), *body.splitlines()])
 
 
 def test_java(release):

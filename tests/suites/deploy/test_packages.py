@@ -10,6 +10,7 @@ from pathlib import Path
 
 from cluster import free_port
 from machine import Machine
+from package_links import links_of
 from support import BASE_PACKAGES, REPOSITORY, Sandbox, code_blocks, packages, retry, run
 
 PAGE = code_blocks(REPOSITORY / "docs/install.md", "sh")
@@ -28,18 +29,12 @@ class Wheels(unittest.TestCase):
     def run_at_home(self, *command, **variables):
         return run(*command, cwd=self.home, env=self.environment | variables)
 
-    def test_jobs_of_the_readmes_run_and_a_test_gets_its_own_cluster(self):
+    def test_job_of_the_readme_runs_and_a_test_gets_its_own_cluster(self):
         python, page = self.home / ".venv/bin/python", code_blocks(PYTHON_CLIENT / "README.md", "python")
         command = [self.home / ".venv/bin/palisade", "dev", "--port-base", str(free_port() - 2_000)]
         dev = self.enterContext(subprocess.Popen(command, env=self.environment, stdout=subprocess.DEVNULL))
         self.addCleanup(dev.terminate)
         retry(lambda: self.assertTrue((self.home / ".config/palisade/current.json").exists()))
-        job = code_blocks(REPOSITORY / "README.md", "python")["Try it"]
-        self.assertIn("written under token", self.run_at_home(python, "-c", job))
-        self.run_at_home(
-            python, "-c", "import sqlite3; sqlite3.connect('reports.db').executescript('UPDATE reports SET token = 1e18')"
-        )
-        self.assertIn("rejected", self.run_at_home(python, "-c", job))
         self.assertIn("wrote 1 under token", self.run_at_home(python, "-c", page["A fenced job"]))
 
         (self.home / "test_job.py").write_text("import palisade_locks\n" + page["Test your program"])
@@ -49,6 +44,17 @@ class Wheels(unittest.TestCase):
         history = [self.home / ".venv/bin/palisade", "history"]
         self.assertIn("released", self.run_at_home(*history, "counter"))
         self.assertNotIn("released", self.run_at_home(*history, "cleanup"), "the test must not use the selected cluster")
+
+
+class Manual(unittest.TestCase):
+    def test_every_relative_link_leads_to_a_packaged_file(self):
+        for pattern in ("*.tar.gz", "*.deb"):
+            with self.subTest(pattern):
+                links = links_of(next(packages().glob(pattern)))
+                self.assertEqual([link for link in links if not link.resolves], [])
+                # Links to the files that users need must not have become plain text.
+                for part in ("docs/reference/", "clients/python/README.md", "deploy/", "examples/"):
+                    self.assertTrue(any(part in link.target for link in links), part)
 
 
 class DebianPackage(unittest.TestCase):

@@ -55,15 +55,8 @@ stop_dev_cluster() {
 # Starts the example service at 127.0.0.1:8080. It accepts orders only from the newest holder of orders/shard-7.
 start_example_service() {
     fenced_service --listen 127.0.0.1:8080 --lock orders/shard-7 --data orders.txt &> service.log &
-    example_service=$!
     disown
     wait_until grep 'listening on' service.log
-}
-
-# Stops the example service, and deletes its data.
-stop_example_service() {
-    stop_process "$example_service"
-    rm orders.txt* service.log
 }
 
 # Creates an executable shell script. The first argument is its name, and the second one its text.

@@ -30,9 +30,10 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns `README.md` and all pages below `docs/`.
+/// Returns `README.md`, the pages of the examples, and all pages below `docs/`.
 fn pages() -> Vec<PathBuf> {
-    let mut pages = vec![root().join("README.md")];
+    let readmes = ["README.md", "examples/README.md", "crates/fence/examples/README.md"];
+    let mut pages = Vec::from(readmes.map(|page| root().join(page)));
     let mut folders = vec![root().join("docs")];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {

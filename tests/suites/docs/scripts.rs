@@ -1,9 +1,9 @@
-//! Tests the example scripts, which hold a lock with three HTTP calls.
+//! Tests commands that need a machine of their own, but are on no page.
 
 use crate::terminal::Terminal;
 use crate::{DEFAULT_SETUP, page};
 
-/// The commands and their expected output, written like an example in the docs.
+/// The example scripts hold a lock with three HTTP calls. These are commands and their output, written like those of a page.
 ///
 /// The first command creates `short.py`, a copy of `lock.py` with a lease of 6 s. So a job of 9 s needs renewals. One job sends SIGTERM to its script, which must keep the lock
 /// until the job has ended. In the last
@@ -33,10 +33,27 @@ exit code 143
 ```
 "#;
 
-#[test]
-fn scripts_run_a_command_under_a_lock() {
+/// Without `--mount-proc`, `/proc` has the process IDs of another namespace.
+const FOREIGN_PROC: &str = r#"
+```sh
+unshare --pid --fork palisade drill nightly --when ready -- \
+    bash -c '[ $PALISADE_DRILL = second ] && exec touch ran; echo ready; until [ -e ran ]; do sleep 0.1; done; exit 4'
+```
+"#;
+
+fn run(page: &str) {
     let mut terminal = Terminal::open(DEFAULT_SETUP).unwrap_or_else(|problem| panic!("{problem}"));
-    for step in page::steps(PAGE).unwrap() {
+    for step in page::steps(page).unwrap() {
         terminal.run(&step).unwrap_or_else(|problem| panic!("{problem}"));
     }
+}
+
+#[test]
+fn scripts_run_a_command_under_a_lock() {
+    run(PAGE);
+}
+
+#[test]
+fn drill_freezes_its_command_with_a_foreign_proc() {
+    run(FOREIGN_PROC);
 }

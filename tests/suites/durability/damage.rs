@@ -1,5 +1,5 @@
 //! Damages stored files. The node must not start, and must say which file is damaged and how to rejoin the cluster
-//! (`docs/spec.md`, section 11).
+//! (`docs/internals/spec.md`, section 11).
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Checks that nodes write to disk before they acknowledge anything (`docs/spec.md`, section 11).
+//! Checks that nodes write to disk before they acknowledge anything (`docs/internals/spec.md`, section 11).
 //!
 //! Needs: strace, and user namespaces.
 //!

@@ -8,7 +8,7 @@ from nodes import ENDPOINTS, ENVIRONMENT, RELEASE
 from releases import source
 
 SEPARATOR = "--- next block"
-# The changes that docs/operate/upgrade.md asks for, as (text in a block, the block instead, its output).
+# The changes that crates/migrate/README.md asks for, as (text in a block, the block instead, its output).
 REPLACED = [
     (
         "locks/hand_over",

@@ -21,7 +21,7 @@ PARTS = ["snapshot", "log"]
 SNAPSHOT_EVERY = 1000
 LOCKS = "held pool read left right done expired broken handed downgraded taken"
 VOLATILE = {"applied", "lease_left_ms", "left_ms", "cluster_version", "newest_version"}
-# The differences that docs/operate/upgrade.md lists.
+# The differences that crates/migrate/README.md lists.
 RENAMED = {"handed over": "released", "taken over": "closed", "anonymous": "root"}
 WAIT = {"wait": "session", "poll_ms": 0}
 

@@ -13,7 +13,7 @@ from cluster import PROGRAM, REPOSITORY, Cluster, wait_until
 from nodes import ENDPOINTS, RELEASE, get, new_folder, open_session, post, request, run, running, serve_command
 from releases import assert_kept, recorded
 
-# What docs/operate/upgrade.md lists as gone. Another test checks the messages.
+# What crates/migrate/README.md lists as gone. Another test checks the messages.
 BENCH = re.compile(
     r"bench (keepalive|failover|overload|soak|scale|\w+ --"
     r"(rate|locks|hold|stale|signed|warmup|rounds|csv|svg|data-dir))|bench grant --sessions"
@@ -196,6 +196,6 @@ def test_help_docs_and_other_modules_lack_the_earlier_names():
     for pattern in ("README.md", "docs/**/*.md", "crates/**/*.rs", "crates/**/*.txt"):
         for path in REPOSITORY.glob(pattern):
             name = str(path.relative_to(REPOSITORY))
-            if not re.search(r"/(compat|aliases|migrate)\b|/tests/|docs/operate/upgrade.md", name):
+            if not re.search(r"/(compat|aliases|migrate)\b|/tests/", name):
                 texts[name] = path.read_text()
     assert {name: found[0] for name, text in texts.items() if (found := EARLIER_WORDS.search(text))} == {}

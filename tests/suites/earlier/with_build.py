@@ -17,7 +17,7 @@ from cluster import PROGRAM, REPOSITORY, TARGET
 from nodes import RECORDED, RELEASE, get, new_folder, open_session, post, run, running
 from releases import build, recorded, run_in, source
 
-# The changes to its examples that docs/operate/upgrade.md asks for.
+# The changes to its examples that crates/migrate/README.md asks for.
 CHANGES = [
     ("Client::new(", "Client::with_host("),
     ("address.as_bytes()", "address"),
@@ -129,7 +129,7 @@ def test_the_command_of_the_upgrade_page_migrates(tmp_path):
     """An optimized build would only take longer."""
     stored.unpack(RECORDED / "data.tar.xz", tmp_path / "old")
     paths = {"NEW_FOLDER": tmp_path / "new"} | {f"DATA_DIR_{node}": tmp_path / f"old/segments/n{node}" for node in (1, 2, 3)}
-    page = (REPOSITORY / "docs/operate/upgrade.md").read_text()
+    page = (REPOSITORY / "crates/migrate/README.md").read_text()
     (command,) = (line.split() for line in page.splitlines() if "palisade-migrate --" in line)
     subprocess.run([paths.get(word, word) for word in command if word != "--release"], cwd=REPOSITORY, check=True)
     with running(PROGRAM, tmp_path / "new"):

@@ -129,3 +129,15 @@ async fn drill_passes_only_with_the_fence() {
     assert_eq!(code, Some(1), "{output}");
     assert!(output.starts_with("ACCEPTED"), "{output}");
 }
+
+/// Right after this line of output, the merge is in the middle of its requests to the bucket.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drill_passes_if_the_merge_freezes_early() {
+    let live = Live::start(1).await;
+    let bucket = Bucket::new(&live, &[]).await;
+    bucket.run_ok("add", &["first"]).await;
+    let command = [bucket.program.to_str().unwrap(), "merge", bucket.path(), "--stop"];
+    let (code, output) = drill(&live, LOCK, &["--when", "holding"], &command).await;
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(bucket.read(&[]).await, Some(vec!["first".to_owned()]));
+}

@@ -37,7 +37,8 @@ async fn drill(live: &Live, lock: &str, flags: &[&str], command: &[&str]) -> (Op
     let mut drill = live.palisade();
     // The examples pause themselves with SIGSTOP right before their write. By default, the drill pauses its command after 1 s.
     // On a slow machine, that could be before the example has reached this point.
-    drill.args(["drill", lock, "--after=30s", "--rejected-exit-code", "4"]).args(flags);
+    let after = flags.iter().all(|flag| *flag != "--when").then_some("--after=30s");
+    drill.args(["drill", lock, "--rejected-exit-code", "4"]).args(after).args(flags);
     drill.arg("--").args(command).stdin(Stdio::null());
     let output = live::soon("the drill ends", tokio::process::Command::from(drill).output()).await.unwrap();
     (output.status.code(), format!("{}{}", text(&output.stdout), text(&output.stderr)))

@@ -49,7 +49,7 @@ async fn database(name: &str) -> (Arc<server::Server>, Client) {
     (server, client)
 }
 
-// docs/fence/adapters/postgresql.md shows this.
+// crates/fence/src/adapters/postgres.md shows this.
 async fn pay(
     orders: &Fence<PostgresMarks>,
     db: &mut Client,
@@ -122,7 +122,7 @@ fn code_in_postgresql_page_works() {
     });
 }
 
-// docs/fence/adapters/README.md shows this.
+// crates/fence/src/adapters/mod.md shows this.
 /// High-water marks in a table of your own: `CREATE TABLE marks (lock text PRIMARY KEY, mark bigint NOT NULL)`.
 struct TableMarks;
 
@@ -179,7 +179,7 @@ fn adapter_in_overview_page_works() {
     });
 }
 
-// docs/fence/adapters/redis.md shows this.
+// crates/fence/src/adapters/redis.md shows this.
 fn push(
     orders: &Fence<RedisMarks>,
     redis: &mut Connection,
@@ -207,7 +207,7 @@ fn code_in_redis_page_works() {
     assert!(push(&orders, &mut redis, &cluster.exclusive(LOCK, 34), "stale").unwrap_err().is_stale());
 }
 
-// docs/fence/adapters/object-stores.md shows this.
+// crates/fence/src/adapters/object.md shows this.
 async fn publish(
     manifest: &Fence<ObjectResource>,
     held: &impl HeldLock,

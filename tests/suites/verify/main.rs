@@ -31,7 +31,7 @@ const VERIFIERS: [(&str, &[&str], &str); 4] = [
     ("Python", &["/usr/bin/python3"], "verify.py"),
     ("Node", &["node"], "verify.mjs"),
     ("shell and OpenSSL", &["sh"], "verify.sh"),
-    ("Java", &["java"], "Verify.java"),
+    ("Java", &["java", "-XX:TieredStopAtLevel=1"], "Verify.java"),
 ];
 
 /// The public keys and the ID of a cluster, which a verifier needs.
@@ -81,7 +81,8 @@ impl Keys {
     }
 }
 
-/// Returns copies of a text with one character changed, one copy for each position.
+/// Returns copies of a text with one character changed, at every seventh position. `PALISADE_FULL_SCALE` changes each position;
+/// the verifier for the shell then needs a minute.
 ///
 /// The last character is also replaced by every other base64url character, and removed. Some of its bits are unused, so a
 /// lenient decoder would get the same signature from different characters.
@@ -91,8 +92,9 @@ fn altered_copies(text: &str) -> Vec<String> {
         bytes[at] = byte;
         String::from_utf8(bytes).unwrap()
     };
-    let mut texts: Vec<_> =
-        (0..text.len()).map(|at| change(at, if text.as_bytes()[at] == b'A' { b'B' } else { b'A' })).collect();
+    let step = if std::env::var_os("PALISADE_FULL_SCALE").is_some() { 1 } else { 7 };
+    let other = |at: usize| if text.as_bytes()[at] == b'A' { b'B' } else { b'A' };
+    let mut texts: Vec<_> = (0..text.len()).step_by(step).map(|at| change(at, other(at))).collect();
     let last = text.len() - 1;
     texts.extend(
         BASE64URL.iter().filter(|byte| **byte != text.as_bytes()[last]).map(|byte| change(last, *byte)),

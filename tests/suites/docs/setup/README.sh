@@ -2,6 +2,4 @@
 # `cargo run` has built.
 remove_programs_from_path
 cargo build
-add_three_machines
 run_servers_in_background
-write_script report.sh 'test -n "$PALISADE_TOKEN"'

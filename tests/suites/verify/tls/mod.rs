@@ -16,14 +16,14 @@ const CLIENTS: [&[&str]; 6] = [
     &["/usr/bin/python3", "get.py"],
     &["/usr/bin/python3", "get.py", "--strict"],
     &["node", "get.mjs"],
-    &["java", "Get.java"],
+    &["java", "-XX:TieredStopAtLevel=1", "Get.java"],
     &["go", "run", "get.go"],
 ];
 
 fn get(client: &[&str], authority: &Path, url: &str) -> Output {
     let mut command = Command::new(client[0]);
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suites/verify/tls"));
-    command.env("GOCACHE", concat!(env!("CARGO_TARGET_TMPDIR"), "/go")).env("no_proxy", "*");
+    command.env("GOCACHE", concat!(env!("CARGO_TARGET_TMPDIR"), "/go-cache")).env("no_proxy", "*");
     command.args(&client[1..]).arg(authority).arg(url).output().unwrap()
 }
 

@@ -1,2 +1,0 @@
-start_dev_cluster
-remove_programs_from_path

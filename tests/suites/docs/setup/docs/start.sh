@@ -1,3 +1,0 @@
-# Prepares the test of docs/start.md. The functions are in tests/suites/docs/machine.sh.
-add_three_machines
-run_servers_in_background

@@ -12,6 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use clap::Args;
+use nix::sys::signal::SigSet;
 
 use super::reports::{Report, Reporter};
 use crate::exit::Exit;
@@ -49,9 +50,7 @@ pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
             Exit::FAILED
         });
     }
-    let prepared =
-        die_with_parent(arguments.parent).and_then(|()| arguments.reports.map(Reporter::take).transpose());
-    let reporter = match prepared {
+    let reporter = match prepare(arguments) {
         Ok(reporter) => reporter,
         Err(error) => {
             report(error.to_string());
@@ -66,6 +65,14 @@ pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
     }
     report(format!("could not run {}: {error}", program.display()));
     if error.kind() == io::ErrorKind::NotFound { Exit::NO_SUCH_COMMAND } else { Exit::NOT_RUNNABLE }
+}
+
+/// Gives this process the state that the command must inherit. Returns the pipe of the guard, if there is one.
+fn prepare(arguments: &ExecChildArgs) -> io::Result<Option<Reporter>> {
+    die_with_parent(arguments.parent)?;
+    // A guard blocks all signals, and its child inherits that.
+    SigSet::all().thread_unblock()?;
+    arguments.reports.map(Reporter::take).transpose()
 }
 
 /// Ends this process with SIGINT. Returns only if that fails.

@@ -41,9 +41,9 @@ pub(super) fn run(arguments: &ExecChildArgs, reports: i32) -> io::Result<Exit> {
     }
     let mut command = exec_child()?;
     command.arg("--reports").arg(reports.to_string()).arg("--").args(&arguments.command).process_group(0);
-    let leader = Pid::from_child(&command.spawn()?);
-    // The command would inherit blocked signals, so this comes after its start.
+    // The command may send a signal to its parent at once. `exec-child` unblocks the signals again.
     SigSet::all().thread_block()?;
+    let leader = Pid::from_child(&command.spawn()?);
     if arguments.join_group {
         setpgid(None, Some(leader))?;
     }

@@ -132,6 +132,7 @@ struct State {
     /// True once a request has arrived or the connection was trusted. `FIRST_REQUEST_TIMEOUT` no longer applies then.
     has_request: bool,
     is_closed: bool,
+    lingers: bool,
     /// The value that was passed to `trust`. `None` for a stranger.
     permit: Option<Box<dyn Any + Send>>,
     /// The bytes that were read since the last request began.
@@ -178,6 +179,16 @@ impl ConnectionControl {
     /// Closes the connection, and drops everything that it hasn't sent yet.
     pub fn close(&self) {
         self.change(|state| state.is_closed = true);
+    }
+
+    /// Makes the end of the connection wait a moment for what the client still sends. If a socket closes with unread
+    /// data, the kernel resets the connection, and the client may never see the last response.
+    pub fn linger(&self) {
+        lock(&self.state).lingers = true;
+    }
+
+    pub(crate) fn lingers(&self) -> bool {
+        lock(&self.state).lingers
     }
 
     /// Changes the state, and wakes the task that serves the connection so that it sees the change.

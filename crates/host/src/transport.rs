@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Server};
 use tower::service_fn;
@@ -41,6 +41,8 @@ const ACCEPT_QUEUE: usize = 16;
 /// The task of a connection yields to other tasks after it has been reading for this time without having to wait.
 /// Otherwise a client that floods the node with small HTTP/2 frames would delay Raft's heartbeats.
 const READ_TIME_SLICE: Duration = Duration::from_millis(2);
+/// A connection that lingers discards what the client sends for at most this time.
+const LINGER_TIME: Duration = Duration::from_secs(2);
 /// The pause after a failed `accept`. It avoids a busy loop if the process has no free file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -131,11 +133,8 @@ impl Incoming {
                         let connection = admitted.control.clone();
                         prepare(&connection);
                         let remote = Remote { address: from, connection, name: Arc::default() };
-                        if sender
-                            .send(Connection { io, remote, admitted, reading_since: None })
-                            .await
-                            .is_err()
-                        {
+                        let accepted = Connection { io, remote, admitted, reading_since: None, linger: None };
+                        if sender.send(accepted).await.is_err() {
                             return;
                         }
                     }
@@ -197,6 +196,23 @@ pub struct Connection {
     /// The start of the current series of reads that all returned data without waiting. `None` after a read had to
     /// wait.
     reading_since: Option<Instant>,
+    /// `Some` once the server has sent everything, and lingers.
+    linger: Option<Pin<Box<Sleep>>>,
+}
+
+impl Connection {
+    /// Discards what the client sends, until it closes the connection or `LINGER_TIME` has passed.
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut discarded = [0; 16 << 10];
+        while self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER_TIME))).as_mut().poll(cx).is_pending() {
+            let mut buffer = ReadBuf::new(&mut discarded);
+            let result = ready!(Pin::new(&mut *self).poll_read(cx, &mut buffer));
+            if result.is_err() || buffer.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
 }
 
 impl Connected for Connection {
@@ -240,7 +256,13 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.admitted.check_open(cx)?;
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        if self.linger.is_none() {
+            ready!(Pin::new(&mut self.io).poll_shutdown(cx))?;
+        }
+        if self.admitted.control.lingers() {
+            ready!(self.poll_linger(cx));
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_write_vectored(

@@ -12,7 +12,7 @@ use palisade_testkit::live::{
     open_session, soon,
 };
 use serde_json::json;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Code;
 
@@ -203,4 +203,19 @@ async fn limits_requests_per_client() {
             .unwrap();
     guard.release().await.unwrap();
     client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_that_sends_a_refused_body_gets_the_response() {
+    let live = Live::start_insecure(1, &[]).await;
+    // This is more than the buffers of both sockets hold, so the client still sends when the node has answered.
+    let body = vec![b' '; 24 << 20];
+    let head = "POST /v1/lock HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+    let head = format!("{head}\r\nContent-Length: {}\r\n\r\n", body.len());
+    let mut connection = TcpStream::connect(live.address(0)).await.unwrap();
+    connection.write_all(head.as_bytes()).await.unwrap();
+    connection.write_all(&body).await.unwrap();
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
 }

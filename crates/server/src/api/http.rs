@@ -20,9 +20,7 @@ use serde_json::json;
 
 use super::document::{JSON, add_error_headers, document};
 use super::input::{self, Input};
-use super::{
-    Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse, unread_body,
-};
+use super::{Api, authenticate, batch, client_of, console, kubernetes, openapi, operations, sse};
 use crate::coordinator::Authenticated;
 use crate::{error, metrics, port};
 
@@ -51,9 +49,7 @@ pub(crate) fn routes(grpc: Routes, api: &Api, add_calls: fn(Routes, &Api) -> Rou
         )
         .with_state(api.clone());
     // These paths need no credential and have no rate limit, so that probes always work and resources always get the keys.
-    let all =
-        checked.merge(health_routes(api.clone())).merge(keys).merge(console::routes()).fallback(not_found);
-    all.layer(axum::middleware::from_fn(unread_body::announce_close))
+    checked.merge(health_routes(api.clone())).merge(keys).merge(console::routes()).fallback(not_found)
 }
 
 /// All paths of the port for metrics. They need no credential.

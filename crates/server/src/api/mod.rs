@@ -29,7 +29,6 @@ mod simple;
 mod sse;
 mod stream;
 mod table;
-mod unread_body;
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -12,13 +12,14 @@ mod exchange;
 mod items;
 mod origin;
 mod request_body;
+mod unread_body;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router as Routes;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use palisade_host::{ConnectionControl, Remote};
@@ -76,7 +77,7 @@ pub(crate) fn protect(routes: Routes, coordinator: &Coordinator, address: Socket
     let config = coordinator.config.clone();
     let origins = Origins::new(&config, address);
     let protection = Protection { config, origins, strangers: coordinator.shares.of(None) };
-    routes.layer(from_fn_with_state(Arc::new(protection), serve))
+    routes.layer(from_fn_with_state(Arc::new(protection), serve)).layer(from_fn(unread_body::announce_close))
 }
 
 async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, next: Next) -> Response {

@@ -1,6 +1,7 @@
 //! Tells an HTTP/1 client that its connection ends, if the node answers before it has read the body of the request.
 //!
-//! hyper closes such a connection without saying so. A client or a load balancer would send its next request into it.
+//! hyper closes such a connection without saying so. A client or a load balancer would send its next request into it. And a
+//! client that is still sending would get a reset instead of the response, so the connection lingers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +13,7 @@ use axum::http::{HeaderValue, Version, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
+use palisade_host::Remote;
 
 pub(super) async fn announce_close(request: Request, next: Next) -> Response {
     let headers = request.headers();
@@ -22,6 +24,7 @@ pub(super) async fn announce_close(request: Request, next: Next) -> Response {
     if request.version() >= Version::HTTP_2 || !has_body() {
         return next.run(request).await;
     }
+    let connection = request.extensions().get::<Remote>().map(|remote| remote.connection.clone());
     let was_read = Arc::new(AtomicBool::new(false));
     let at_end = Arc::clone(&was_read);
     let end = stream::poll_fn(move |_| {
@@ -32,6 +35,7 @@ pub(super) async fn announce_close(request: Request, next: Next) -> Response {
         next.run(request.map(|body| Body::from_stream(body.into_data_stream().chain(end)))).await;
     if !was_read.load(Ordering::Relaxed) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        connection.inspect(|connection| connection.linger());
     }
     response
 }

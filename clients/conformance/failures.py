@@ -8,7 +8,7 @@ import signal
 import socket
 import time
 
-from cluster import NODES, CallFailed, free_port, wait_until
+from cluster import NODES, CallFailed, free_port, freeze, wait_until
 from scenario import MEDIUM_TTL, SHORT_TTL, scenario
 
 
@@ -94,7 +94,7 @@ def outage_is_not_reported_as_a_busy_lock(test):
 def frozen_holder_detects_the_loss_when_it_resumes(test):
     a, b = test.actor(ttl=SHORT_TTL), test.actor()
     held = a.hold(test.name, lock_delay_ms=0)
-    a.process.send_signal(signal.SIGSTOP)
+    freeze(a.process)
     following = b.hold(test.name)
     # `a` is still frozen, so this request waits until `a` continues.
     check = a.check(held)
@@ -112,7 +112,7 @@ def frozen_waiter_queues_again(test):
     held = a.hold(test.name)
     waiting = b.lock(test.name)
     test.wait_for_queue(1)
-    b.process.send_signal(signal.SIGSTOP)
+    freeze(b.process)
     test.wait_for_queue(0, seconds=60)
     b.process.send_signal(signal.SIGCONT)
     test.wait_for_queue(1)
@@ -126,7 +126,7 @@ def grant_that_expired_during_a_freeze_is_not_returned(test):
     held = a.hold(test.name)
     waiting = b.lock(test.name, lock_delay_ms=0)
     test.wait_for_queue(1)
-    b.process.send_signal(signal.SIGSTOP)
+    freeze(b.process)
     a.unlock(held).result()
     # The frozen `b` is granted the lock, and the response stays unread in its socket. `a` gets the lock again when the lease of
     # `b` has expired. `b` must then ignore the old response and ask again.

@@ -10,7 +10,7 @@ import os
 import signal
 import time
 
-from cluster import CallFailed, wait_until
+from cluster import CallFailed, freeze, wait_until
 from scenario import MEDIUM_TTL, Skipped, scenario
 
 
@@ -125,7 +125,7 @@ def session_ends_with_its_last_lock(test):
 def pause_is_reported_to_the_cluster(test):
     actor = test.actor(ttl=MEDIUM_TTL)
     held = actor.hold(test.name)
-    actor.process.send_signal(signal.SIGSTOP)
+    freeze(actor.process)
     time.sleep(3)
     actor.process.send_signal(signal.SIGCONT)
 

@@ -82,6 +82,13 @@ def wait_until(condition, what, seconds=60):
     return result
 
 
+def freeze(process):
+    """Stops a child process, and waits until all its threads have stopped. On a busy machine, some run on after the signal."""
+    process.send_signal(signal.SIGSTOP)
+    if process.returncode is None:
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 class CallFailed(Exception):
     """A node has answered with an error. `problem` is the JSON body of that response."""
 
@@ -187,7 +194,7 @@ class Cluster:
         """Stops nodes with SIGSTOP until the block ends."""
         self._frozen.update(nodes)
         for node in nodes:
-            self._processes[node].send_signal(signal.SIGSTOP)
+            freeze(self._processes[node])
         try:
             yield
         finally:

@@ -27,7 +27,7 @@ from scenario import SCENARIOS, Skipped, Test
 
 
 def run_scenario(scenario, cluster, command):
-    """Runs one scenario, prints its result, and returns whether it has passed."""
+    """Runs one scenario, and prints its result. Returns the report of its failure, or `None`."""
     name, began = scenario.__name__, time.monotonic()
     with Test(name, cluster, command) as test:
         try:
@@ -35,12 +35,13 @@ def run_scenario(scenario, cluster, command):
             scenario(test)
         except Skipped as reason:
             print(f"skipped {name}: {reason}", flush=True)
-            return True
+            return None
         except Exception:
-            print(f"FAILED  {name}\n{traceback.format_exc()}{test.cluster.logs()}\n", flush=True)
-            return False
+            report = f"FAILED  {name}\n{traceback.format_exc()}"
+            print(f"{report}{test.cluster.logs()}\n", flush=True)
+            return report
     print(f"ok      {name} ({time.monotonic() - began:.1f} s)", flush=True)
-    return True
+    return None
 
 
 def main():
@@ -55,9 +56,10 @@ def main():
         parser.error("no scenario has such a name")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with Cluster() as cluster:
-        passed = sum(run_scenario(scenario, cluster, arguments.actor) for scenario in chosen)
-    print(f"{passed} passed, {len(chosen) - passed} failed")
-    sys.exit(passed < len(chosen))
+        reports = [report for scenario in chosen if (report := run_scenario(scenario, cluster, arguments.actor))]
+    # The end of the output must be enough to understand a failure.
+    print(*reports, f"{len(chosen) - len(reports)} passed, {len(reports)} failed", sep="\n")
+    sys.exit(bool(reports))
 
 
 if __name__ == "__main__":

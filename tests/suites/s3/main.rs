@@ -15,6 +15,7 @@ use palisade_fence::fence::Scope;
 use self::subject::{FencedLines, new_subject};
 
 const RUNS: u64 = 20;
+const WRITERS: u64 = 50;
 
 /// Returns a fenced object in a new folder of the bucket.
 fn new_object(scope: Scope) -> FencedLines {
@@ -32,7 +33,7 @@ fn new_object(scope: Scope) -> FencedLines {
 
 #[test]
 fn s3_passes_all_scenarios() {
-    conformance::check(new_object);
+    conformance::check_with(new_object, WRITERS);
 }
 
 #[test]

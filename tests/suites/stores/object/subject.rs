@@ -24,8 +24,8 @@ pub(crate) fn block_on<R>(work: impl Future<Output = R>) -> R {
 /// The subject of the conformance tests: an object that is written through a fence.
 pub(crate) struct FencedLines {
     pub(crate) fence: Fence<ObjectResource>,
-    scope: Scope,
-    store: Arc<dyn ObjectStore>,
+    pub(crate) scope: Scope,
+    pub(crate) store: Arc<dyn ObjectStore>,
 }
 
 pub(crate) fn new_subject(store: Arc<dyn ObjectStore>, scope: Scope) -> FencedLines {

@@ -87,7 +87,7 @@ async fn job_that_exits_with_0_after_a_signal_is_repeated() {
         job.signal(signal);
         assert_eq!(job.code().await, Some(125), "{signal:?}");
     }
-    assert_eq!(start(&live, "monday", "kill $PPID; exit 0").code().await, Some(125));
+    assert_eq!(start(&live, "monday", "trap '' TERM; kill $PPID; exit 0").code().await, Some(125));
     assert_eq!(runs([start(&live, "monday", PRINT_KEY)]).await, ["nightly:monday"]);
 }
 

@@ -174,7 +174,7 @@ class Group:
             if not page["more"]:
                 return holds[::-1]
 
-    def settle(self, members=None):
+    def settle(self, members=None, only_seated=False):
         """Waits until these members share all shards evenly and have written to each. Returns the owners."""
         members = list(members or self.members)
 
@@ -182,7 +182,8 @@ class Group:
             self.restart_unjoined()
             owners = self.owners()
             counts = collections.Counter(client for client, _ in owners.values())
-            shares = [counts[name] for name in members]
+            present = self.seated() if only_seated else members
+            shares = [counts[name] for name in members if name in present]
             written = self.store.newest_tokens()
             has_written = all(written.get(slot) == token for slot, (_, token) in owners.items())
             bad = self.poisoned is not None

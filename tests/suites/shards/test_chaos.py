@@ -35,8 +35,8 @@ def test_no_stale_write_is_accepted_and_all_good_shards_are_worked_on(new_group)
 
     group.restart_unjoined()
     assert [name for name, process in group.members.items() if process.poll() is not None] == []
-    # A member whose only shard was the poisoned one may have left for a while.
-    group.settle([name for name in group.members if name in group.seated()])
+    # A member whose only shard was the poisoned one may have left for a while, and can return at any time.
+    group.settle(only_seated=True)
     chaos.note_disturbances()
     store = group.store
     handovers = list(chaos.handovers())

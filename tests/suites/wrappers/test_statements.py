@@ -254,6 +254,8 @@ def test_read_only_mode_cannot_end_after_the_check(language, store, start):
 def test_no_other_way_skips_the_check(program, store):
     actor = program.actor
     ways = actor.do("ways")["ways"]
+    if store.kind == "mysql" and "MariaDB" not in store.sql("SELECT version()")[0]:
+        ways = [way for way in ways if way != "returning"]
     assert ways
     for way in ways:
         store.sql("DELETE FROM orders")

@@ -1,1 +1,541 @@
-../../../crates/fence/src/adapters/mysql.sql
+-- Fencing for MySQL 8.0.29 and MariaDB 10.11 or newer, from any programming language.
+--
+-- Give each table that the lock protects three triggers, for INSERT, UPDATE and DELETE:
+--
+--     CREATE TRIGGER orders_insert BEFORE INSERT ON orders FOR EACH ROW CALL palisade_require('<cluster ID>', 'orders/shard-7');
+--
+-- A new holder claims before it reads, and commits. Then it checks its token at the start of each transaction that writes:
+--
+--     CALL palisade_claim('<cluster ID>', 'orders/shard-7', 0, <token>);
+--     COMMIT;
+--
+--     START TRANSACTION;
+--     CALL palisade_share('<cluster ID>', 'orders/shard-7', 0, <token>);
+--     ... your own statements ...
+--     COMMIT;
+--
+-- If the token is stale, the procedures roll back and fail with SQLSTATE PF412. Then stop working and acquire the lock again.
+--
+-- Run this file when you start to fence a database. Run it again, as the same user, after an upgrade of Palisade: it then replaces
+-- the procedures that have changed, and keeps the marks. MySQL has to drop a procedure to replace it, so a write at that moment fails.
+DELIMITER //
+
+-- Fails if the table of the marks has disappeared. An empty one would accept each token.
+CREATE PROCEDURE IF NOT EXISTS palisade_check_not_lost()
+IF EXISTS (SELECT 1 FROM information_schema.routines WHERE routine_schema = database() AND routine_name = 'palisade_raise')
+    AND NOT EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema = database() AND table_name = 'palisade_marks')
+THEN
+    SIGNAL SQLSTATE 'PF410' SET MYSQL_ERRNO = 30410, MESSAGE_TEXT =
+        'palisade: palisade_marks was lost; stop all writers, DROP PROCEDURE palisade_raise, run this again, and set the marks';
+END IF//
+
+CALL palisade_check_not_lost()//
+
+CREATE TABLE IF NOT EXISTS palisade_marks (
+    -- The columns are binary, because the default collation treats "Orders" and "orders" as equal.
+    cluster varbinary(64) NOT NULL,
+    lock_name varbinary(512) NOT NULL,
+    slot int unsigned NOT NULL,
+    mark bigint NOT NULL CHECK (mark BETWEEN 1 AND 9007199254740991),
+    -- The random name of the connection that last called palisade_admit with this token.
+    writer varbinary(36),
+    calls bigint unsigned NOT NULL DEFAULT 0,
+    PRIMARY KEY (cluster, lock_name, slot)
+) ENGINE = InnoDB//
+
+-- Has the last accepted check of each connection for each mark. A transaction that locks a mark also locks its row here, so the next
+-- holder can find it. Each connection has the lowest free number as its seat. So new connections reuse the rows of closed ones.
+CREATE TABLE IF NOT EXISTS palisade_seats (
+    cluster varbinary(64) NOT NULL,
+    lock_name varbinary(512) NOT NULL,
+    slot int unsigned NOT NULL,
+    seat int unsigned NOT NULL,
+    session_id bigint unsigned NOT NULL,
+    token bigint NOT NULL,
+    -- The random name of the connection, or NULL if it has only claimed.
+    writer varbinary(36),
+    is_shared boolean NOT NULL,
+    checked_at datetime(6) NOT NULL,
+    PRIMARY KEY (cluster, lock_name, slot, seat)
+) ENGINE = InnoDB//
+
+-- Fails unless the table is known to use InnoDB. With another engine, a rollback could undo a raised mark and keep the write.
+CREATE PROCEDURE IF NOT EXISTS palisade_check_engine(of_table varchar(64) CHARACTER SET utf8mb4)
+BEGIN
+    DECLARE is_safe boolean;
+    DECLARE message varchar(128) CHARACTER SET utf8mb4;
+    SELECT min(engine <=> 'InnoDB') INTO is_safe FROM information_schema.tables
+        WHERE table_schema = database() AND table_name = of_table;
+    IF is_safe IS NOT TRUE THEN
+        SET message = concat('palisade: the ENGINE of ', of_table, IF(is_safe IS NULL, ' could not be read', ' is not InnoDB'));
+        SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT = message;
+    END IF;
+END//
+
+-- Checks the engines of the protected tables, and sets @palisade_protected to their number. If a write could change one of them
+-- without a trigger, @palisade_gap says how.
+CREATE PROCEDURE IF NOT EXISTS palisade_check_tables()
+BEGIN
+    DECLARE protected, parent varchar(64) CHARACTER SET utf8mb4;
+    DECLARE all_protected longblob DEFAULT '/';
+    DECLARE parents longblob DEFAULT '';
+    DECLARE own_parents longblob;
+    DECLARE event_count int;
+    DECLARE is_done boolean DEFAULT FALSE;
+    DECLARE protected_tables CURSOR FOR
+        SELECT min(event_object_table), count(DISTINCT event_manipulation) FROM information_schema.triggers
+            WHERE event_object_schema = database() AND locate('palisade_require', lower(action_statement)) > 0
+            GROUP BY hex(event_object_table);
+    DECLARE CONTINUE HANDLER FOR NOT FOUND SET is_done = TRUE;
+    SET @palisade_protected = 0, @palisade_gap = NULL;
+    OPEN protected_tables;
+    each_table: LOOP
+        FETCH protected_tables INTO protected, event_count;
+        IF is_done THEN
+            LEAVE each_table;
+        END IF;
+        CALL palisade_check_engine(protected);
+        SET @palisade_protected = @palisade_protected + 1, all_protected = concat(all_protected, hex(protected), '/');
+        IF event_count < 3 THEN
+            SET @palisade_gap = concat(protected, ' needs triggers for all of INSERT, UPDATE and DELETE');
+        END IF;
+        -- The changes that a foreign key makes run no triggers.
+        SELECT group_concat(DISTINCT hex(referenced_table_name), '/' SEPARATOR '') INTO own_parents
+            FROM information_schema.referential_constraints
+            WHERE constraint_schema = database() AND table_name = protected
+                AND (update_rule IN ('CASCADE', 'SET NULL') OR delete_rule IN ('CASCADE', 'SET NULL'));
+        SET parents = concat(parents, coalesce(own_parents, ''));
+    END LOOP;
+    WHILE parents <> '' DO
+        IF locate(concat('/', substring_index(parents, '/', 1), '/'), all_protected) = 0 THEN
+            SET parent = unhex(substring_index(parents, '/', 1));
+            SET @palisade_gap = concat(parent, ' needs the triggers, because a foreign key cascades from it');
+        END IF;
+        SET parents = substring(parents, length(substring_index(parents, '/', 1)) + 2);
+    END WHILE;
+END//
+
+-- Sets @palisade_multi_primary to whether several servers accept writes. The variables exist only on servers with these features.
+CREATE PROCEDURE IF NOT EXISTS palisade_find_other_primaries()
+BEGIN
+    SET @palisade_multi_primary = FALSE;
+    BEGIN
+        DECLARE EXIT HANDLER FOR 1193 BEGIN END;
+        PREPARE palisade_setting FROM 'SET @palisade_multi_primary = @@global.wsrep_on';
+        EXECUTE palisade_setting;
+        DEALLOCATE PREPARE palisade_setting;
+    END;
+    BEGIN
+        DECLARE EXIT HANDLER FOR 1193 BEGIN END;
+        PREPARE palisade_setting FROM
+            'SET @palisade_multi_primary = @palisade_multi_primary OR NOT @@global.group_replication_single_primary_mode';
+        EXECUTE palisade_setting;
+        DEALLOCATE PREPARE palisade_setting;
+    END;
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check_settings */ //
+
+-- Fails if a crash could undo a commit. The tables are slow to look up, so only a connection's first call with a token checks them.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check_settings(is_first_call boolean)
+BEGIN
+    DECLARE unsafe varchar(128);
+    IF @@global.innodb_flush_log_at_trx_commit NOT IN (1, 3) THEN
+        SET unsafe = 'innodb_flush_log_at_trx_commit is not 1';
+    ELSEIF @@global.log_bin AND @@global.sync_binlog <> 1 THEN
+        -- After a crash, the server rolls back the transactions that are missing from the binary log.
+        SET unsafe = 'sync_binlog is not 1';
+    END IF;
+    IF unsafe IS NOT NULL THEN
+        SET unsafe = concat('palisade: ', unsafe, ', so a crash could lose the high-water mark');
+        SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT = unsafe;
+    END IF;
+    IF is_first_call THEN
+        -- This gives a missing table its usual error.
+        SELECT min(NULL) INTO unsafe FROM palisade_marks WHERE FALSE;
+        CALL palisade_check_engine('palisade_marks');
+        CALL palisade_check_engine('palisade_seats');
+        CALL palisade_check_tables();
+        CALL palisade_find_other_primaries();
+    END IF;
+END//
+
+-- Records an accepted check in palisade_seats. The kind is 'claim', 'share' or 'admit'.
+CREATE PROCEDURE IF NOT EXISTS palisade_announce(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint, kind varbinary(5)
+)
+BEGIN
+    DECLARE slot_key varbinary(18) DEFAULT concat(',', left(sha2(concat(of_cluster, '/', of_lock), 256), 16), ':');
+    DECLARE slots longblob DEFAULT coalesce(@palisade_slots, '');
+    DECLARE own varbinary(36) DEFAULT IF(kind = 'claim', NULL, @palisade_writer);
+    DECLARE own_seat int unsigned DEFAULT @palisade_seat;
+    -- Some versions of Galera refuse GET_LOCK. The connection then has no seat.
+    DECLARE EXIT HANDLER FOR 1105, 1235 SET @palisade_seat = NULL;
+    IF NOT is_used_lock(concat('palisade seat ', coalesce(own_seat, 0))) <=> connection_id() THEN
+        SET own_seat = 0;
+        WHILE get_lock(concat('palisade seat ', own_seat), 0) = 0 DO
+            SET own_seat = own_seat + 1;
+        END WHILE;
+    END IF;
+    SET @palisade_seat = own_seat;
+    INSERT INTO palisade_seats (cluster, lock_name, slot, seat, session_id, token, writer, is_shared, checked_at)
+        VALUES (of_cluster, of_lock, of_slot, own_seat, connection_id(), presented, own, kind = 'share', utc_timestamp(6))
+        ON DUPLICATE KEY UPDATE writer = coalesce(own, IF(token = presented, writer, NULL)), token = presented,
+            is_shared = IF(own IS NULL, is_shared, kind = 'share'), session_id = connection_id(), checked_at = utc_timestamp(6);
+    -- The triggers need the slot, because a search for it could lock the rows of other slots. This list has the last 1,000 locks
+    -- whose slot isn't 0, in 27 bytes each.
+    IF own IS NOT NULL THEN
+        SET slots = insert(slots, locate(slot_key, slots), 27, '');
+        SET @palisade_slots = left(concat(IF(of_slot = 0, '', concat(slot_key, lpad(of_slot, 9, '0'))), slots), 27000);
+    END IF;
+END//
+
+-- Looks for open transactions with a lower token, and ends their sessions if asked to. `oldest` is the time of their first check,
+-- or NULL if there are none. This runs transactions of its own, because only READ UNCOMMITTED shows their tokens.
+CREATE PROCEDURE IF NOT EXISTS palisade_find_stale(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint, must_end boolean, OUT oldest datetime(6)
+)
+BEGIN
+    DECLARE stale_seat int unsigned;
+    DECLARE stale_session bigint unsigned;
+    DECLARE since datetime(6);
+    DECLARE is_unlocked, is_stale, is_done boolean DEFAULT FALSE;
+    DECLARE candidates CURSOR FOR SELECT seat, session_id, checked_at FROM palisade_seats
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND token < presented;
+    DECLARE CONTINUE HANDLER FOR NOT FOUND SET is_done = TRUE;
+    -- The session has ended by itself, or the owner of this procedure may not end it.
+    DECLARE CONTINUE HANDLER FOR 1094, 1095 BEGIN END;
+    SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+    START TRANSACTION;
+    OPEN candidates;
+    each_seat: LOOP
+        FETCH candidates INTO stale_seat, stale_session, since;
+        IF is_done THEN
+            LEAVE each_seat;
+        END IF;
+        -- The log format STATEMENT refuses FOR UPDATE under the two lower levels.
+        ROLLBACK AND NO CHAIN NO RELEASE;
+        SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;
+        START TRANSACTION;
+        SELECT count(*) INTO is_unlocked FROM palisade_seats
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat FOR UPDATE SKIP LOCKED;
+        ROLLBACK AND NO CHAIN NO RELEASE;
+        SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+        START TRANSACTION;
+        -- The connection may have got a newer token since the cursor was opened.
+        SELECT count(*) INTO is_stale FROM palisade_seats
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = stale_seat AND token < presented;
+        IF is_stale AND NOT is_unlocked AND is_used_lock(concat('palisade seat ', stale_seat)) = stale_session THEN
+            SET oldest = least(since, coalesce(oldest, since));
+            IF must_end THEN
+                KILL CONNECTION stale_session;
+            END IF;
+        END IF;
+    END LOOP;
+    ROLLBACK AND NO CHAIN NO RELEASE;
+END//
+
+-- Raises the high-water mark to the token, unless it is higher. Returns it in `known`, and leaves its row locked.
+CREATE PROCEDURE IF NOT EXISTS palisade_store(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint, own varbinary(36), OUT known bigint
+)
+BEGIN
+    -- The row changes each time. Galera and Group Replication notice a conflict between two servers only in changed rows.
+    INSERT INTO palisade_marks (cluster, lock_name, slot, mark, writer, calls) VALUES (of_cluster, of_lock, of_slot, token, own, 1)
+        ON DUPLICATE KEY UPDATE writer = IF(mark > token, writer, coalesce(own, IF(mark = token, writer, NULL))),
+            mark = greatest(mark, token), calls = calls + 1;
+    -- A plain SELECT could read an old snapshot under REPEATABLE READ.
+    SELECT mark INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
+END//
+
+-- Works like palisade_store for a claim, and ends the sessions of earlier holders that block it. It rolls back between its steps,
+-- so the caller must have no open transaction.
+CREATE PROCEDURE IF NOT EXISTS palisade_take_over(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint, OUT known bigint
+)
+take_over: BEGIN
+    DECLARE patience bigint DEFAULT @@innodb_lock_wait_timeout;
+    DECLARE began datetime(6) DEFAULT utc_timestamp(6);
+    DECLARE oldest datetime(6);
+    DECLARE EXIT HANDLER FOR SQLEXCEPTION
+    BEGIN
+        SET SESSION innodb_lock_wait_timeout = patience;
+        RESIGNAL;
+    END;
+    -- A repeated or stale claim takes only a shared lock. Otherwise it would wait for the transactions of the current holder.
+    ROLLBACK AND NO CHAIN NO RELEASE;
+    SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+    START TRANSACTION;
+    SELECT max(mark) INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot;
+    IF known >= token THEN
+        SELECT max(mark) INTO known FROM palisade_marks
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot LOCK IN SHARE MODE;
+    END IF;
+    ROLLBACK AND NO CHAIN NO RELEASE;
+    IF known >= token THEN
+        LEAVE take_over;
+    END IF;
+    -- The transactions that are open now get 1 s for their commit. This loop polls, because MySQL's lock timeout can be 1 s late.
+    CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, FALSE, oldest);
+    WHILE oldest < began AND utc_timestamp(6) < began + INTERVAL 1 SECOND DO
+        DO sleep(0.02);
+        CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, FALSE, oldest);
+    END WHILE;
+    IF oldest < began THEN
+        CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, TRUE, oldest);
+    END IF;
+    -- New shared locks queue behind this wait, so busy stale writers can't prolong it.
+    SET known = NULL;
+    SET SESSION innodb_lock_wait_timeout = 1;
+    WHILE known IS NULL DO
+        BEGIN
+            DECLARE EXIT HANDLER FOR 1205
+            BEGIN
+                IF timestampdiff(SECOND, began, utc_timestamp(6)) >= patience THEN
+                    RESIGNAL;
+                END IF;
+                ROLLBACK AND NO CHAIN NO RELEASE;
+                CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, TRUE, oldest);
+            END;
+            CALL palisade_store(of_cluster, of_lock, of_slot, token, NULL, known);
+        END;
+    END WHILE;
+    SET SESSION innodb_lock_wait_timeout = patience;
+    IF known = token THEN
+        CALL palisade_announce(of_cluster, of_lock, of_slot, token, 'claim');
+    END IF;
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check */ //
+
+-- Accepts or rejects a token. The kind is 'claim', 'share' or 'admit'. Use the three procedures with these names instead.
+--
+-- All parameters are long texts. Otherwise a server without strict mode would cut a name, or turn '12abc' into 12. The character
+-- set gives a name the same bytes, whichever character set the client uses.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    presented longtext CHARACTER SET utf8mb4, kind varbinary(5)
+)
+checking: BEGIN
+    DECLARE cluster_bytes varbinary(64);
+    DECLARE lock_bytes varbinary(512);
+    DECLARE slot_number int unsigned;
+    DECLARE token, known bigint;
+    DECLARE checked varbinary(512);
+    DECLARE is_in_transaction boolean DEFAULT kind <> 'claim';
+    DECLARE is_read_only boolean DEFAULT FALSE;
+    DECLARE message varchar(128) CHARACTER SET utf8mb4;
+    -- An error alone would leave the transaction open, and the triggers would still accept the previous token of this connection.
+    DECLARE EXIT HANDLER FOR SQLEXCEPTION
+    BEGIN
+        SET @palisade_writer = NULL, @palisade_checked_for = NULL, @palisade_shared_for = NULL;
+        ROLLBACK;
+        RESIGNAL;
+    END;
+    IF length(presented) BETWEEN 1 AND 16 AND presented NOT REGEXP '[^0-9]' THEN
+        SET token = presented;
+    END IF;
+    IF token IS NULL OR token NOT BETWEEN 1 AND 9007199254740991 THEN
+        SIGNAL SQLSTATE 'PF400' SET MYSQL_ERRNO = 30400,
+            MESSAGE_TEXT = 'palisade: the token must be a whole number from 1 to 9007199254740991';
+    END IF;
+    IF NOT coalesce(length(of_cluster) <= 64 AND length(of_lock) <= 512
+            AND length(of_slot) BETWEEN 1 AND 9 AND of_slot NOT REGEXP '[^0-9]', FALSE) THEN
+        SIGNAL SQLSTATE 'PF400' SET MYSQL_ERRNO = 30400,
+            MESSAGE_TEXT = 'palisade: this needs a cluster ID, a lock name of up to 512 bytes, and the number of a slot';
+    END IF;
+    SET cluster_bytes = of_cluster, lock_bytes = of_lock, slot_number = of_slot, checked = concat(token, '/', database());
+    -- This bounds a frozen transaction that no claim ends. Only MariaDB has a timeout for exactly this.
+    SET @palisade_writer = coalesce(@palisade_writer, uuid())
+        /*M! , SESSION idle_write_transaction_timeout = CAST(IF(@@idle_write_transaction_timeout + @@idle_transaction_timeout = 0,
+            30, @@idle_write_transaction_timeout) AS UNSIGNED) */;
+    IF kind = 'claim' THEN
+        BEGIN
+            DECLARE EXIT HANDLER FOR 1568 SET is_in_transaction = TRUE;
+            SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
+        END;
+        CALL palisade_check_settings(NOT checked <=> @palisade_checked_for);
+    ELSE
+        -- Without a transaction, the row lock would end before the caller writes. A savepoint survives only inside a transaction.
+        BEGIN
+            DECLARE EXIT HANDLER FOR 1305 SIGNAL SQLSTATE 'PF425' SET MYSQL_ERRNO = 30425, MESSAGE_TEXT = message;
+            SET message = concat('palisade: palisade_', kind, ' ran outside a transaction; start one first');
+            SAVEPOINT palisade_admit;
+            RELEASE SAVEPOINT palisade_admit;
+        END;
+    END IF;
+    IF kind = 'share' THEN
+        -- A read-only transaction can't take a seat, and needs no check. No variable shows START TRANSACTION READ ONLY.
+        BEGIN
+            DECLARE EXIT HANDLER FOR 1792 SET is_read_only = TRUE;
+            UPDATE palisade_marks SET calls = calls WHERE FALSE;
+        END;
+        IF is_read_only THEN
+            -- Without autocommit, a transaction starts at its first table. Until then, SET TRANSACTION could make it writable.
+            SELECT min(mark) INTO known FROM palisade_marks WHERE FALSE;
+            LEAVE checking;
+        END IF;
+        SELECT max(mark) INTO known FROM palisade_marks
+            WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number LOCK IN SHARE MODE;
+    ELSEIF is_in_transaction THEN
+        CALL palisade_store(cluster_bytes, lock_bytes, slot_number, token, IF(kind = 'admit', @palisade_writer, NULL), known);
+    ELSE
+        CALL palisade_take_over(cluster_bytes, lock_bytes, slot_number, token, known);
+    END IF;
+    IF known > token THEN
+        SET message = concat('palisade: stale token ', token, ', the lowest accepted is ', known, '; acquire the lock again');
+        SIGNAL SQLSTATE 'PF412' SET MYSQL_ERRNO = 30412, MESSAGE_TEXT = message;
+    ELSEIF NOT known <=> token THEN
+        SIGNAL SQLSTATE 'PF428' SET MYSQL_ERRNO = 30428,
+            MESSAGE_TEXT = 'palisade: this token has not claimed in this database; call palisade_claim and commit first';
+    END IF;
+    IF kind <> 'claim' THEN
+        -- This can take the snapshot of the transaction, so it comes after the wait for the mark.
+        CALL palisade_check_settings(NOT checked <=> @palisade_checked_for OR @palisade_gap IS NOT NULL AND kind = 'share');
+    END IF;
+    SET @palisade_checked_for = checked;
+    IF kind = 'share' AND (@palisade_multi_primary OR @palisade_gap IS NOT NULL) THEN
+        SET message = left(concat('palisade: ', coalesce(@palisade_gap,
+            'a shared lock does not reach the other primaries of Galera or Group Replication; use palisade_admit')), 128);
+        SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT = message;
+    END IF;
+    IF is_in_transaction THEN
+        CALL palisade_announce(cluster_bytes, lock_bytes, slot_number, token, kind);
+    END IF;
+    SET @palisade_shared_for = IF(kind = 'share',
+        CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary), NULL);
+    IF kind <> 'claim' AND @palisade_warning IS NULL AND (@palisade_protected = 0 OR @palisade_gap IS NOT NULL) THEN
+        SET message = left(concat('palisade: ', coalesce(@palisade_gap,
+            'found no trigger that calls palisade_require, so a stale write after an implicit commit is accepted')), 128);
+        SET @palisade_warning = message;
+        -- Some drivers turn a warning into an error, which would break the programs that call palisade_admit.
+        IF kind = 'share' THEN
+            SIGNAL SQLSTATE '01000' SET MYSQL_ERRNO = 30100, MESSAGE_TEXT = message;
+        END IF;
+    END IF;
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check_again */ //
+
+-- Does the work of palisade_share. Each statement of a procedure is slow. So a call that repeats the last check of its connection
+-- only locks the mark and the seat. If anything else has changed, or the token isn't the mark, palisade_check decides.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check_again(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    presented longtext CHARACTER SET utf8mb4
+)
+checking: BEGIN
+    IF @palisade_shared_for <=> CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary)
+        AND @palisade_gap IS NULL AND is_used_lock(concat('palisade seat ', coalesce(@palisade_seat, 0))) = connection_id()
+        AND @@global.innodb_flush_log_at_trx_commit = 1 AND (@@global.sync_binlog = 1 OR NOT @@global.log_bin)
+        /*M! AND @@idle_write_transaction_timeout + @@idle_transaction_timeout > 0 */
+    THEN
+        BEGIN
+            -- No transaction is open, or it is read-only.
+            DECLARE EXIT HANDLER FOR 1305, 1792 BEGIN END;
+            DECLARE EXIT HANDLER FOR SQLEXCEPTION
+            BEGIN
+                SET @palisade_writer = NULL, @palisade_checked_for = NULL, @palisade_shared_for = NULL;
+                ROLLBACK;
+                RESIGNAL;
+            END;
+            IF @@autocommit /*M! AND NOT @@in_transaction */ THEN
+                SAVEPOINT palisade_admit;
+                RELEASE SAVEPOINT palisade_admit;
+            END IF;
+            -- A rollback may have removed the row. An UPDATE would then lock its gap, and block other seats.
+            INSERT INTO palisade_seats (cluster, lock_name, slot, seat, session_id, token, writer, is_shared, checked_at)
+                VALUES (of_cluster, of_lock, of_slot, @palisade_seat, connection_id(), presented, @palisade_writer, TRUE,
+                    utc_timestamp(6))
+                ON DUPLICATE KEY UPDATE session_id = connection_id(), token = presented, writer = @palisade_writer, is_shared = TRUE,
+                    checked_at = utc_timestamp(6);
+            IF presented = (SELECT mark FROM palisade_marks
+                WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot LOCK IN SHARE MODE)
+            THEN
+                LEAVE checking;
+            END IF;
+        END;
+    END IF;
+    CALL palisade_check(of_cluster, of_lock, of_slot, presented, 'share');
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_require */ //
+
+-- The triggers call this. It fails unless this connection has called palisade_share for the lock, or has made its last accepted
+-- palisade_admit, and no newer holder has claimed since. It locks the mark again. So it also fences the writes after an ignored
+-- error, or after a statement that commits implicitly.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_require(of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4)
+BEGIN
+    -- This runs for each row, and each variable adds to its time.
+    DECLARE slot_number int unsigned DEFAULT 0;
+    DECLARE has_shared, is_current boolean;
+    DECLARE CONTINUE HANDLER FOR NOT FOUND BEGIN END;
+    IF @palisade_seat IS NOT NULL THEN
+        IF @palisade_slots <> '' THEN
+            SET slot_number = locate(concat(',', left(sha2(concat(of_cluster, '/', of_lock), 256), 16), ':'), @palisade_slots);
+            SET slot_number = IF(slot_number = 0, '0', substring(@palisade_slots, slot_number + 18, 9));
+        END IF;
+        -- The locks of a refused write stay until the rollback, and would delay the current holder. So the snapshot comes first.
+        SELECT is_shared INTO has_shared FROM palisade_seats AS s LEFT JOIN palisade_marks AS m USING (cluster, lock_name, slot)
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number AND seat = @palisade_seat
+                AND s.writer = @palisade_writer AND s.token >= coalesce(m.mark, 0);
+        IF has_shared IS NOT NULL THEN
+            SELECT m.mark = s.token AND (s.is_shared OR m.writer = @palisade_writer) INTO is_current
+                FROM palisade_marks AS m JOIN palisade_seats AS s USING (cluster, lock_name, slot)
+                WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number AND seat = @palisade_seat
+                LOCK IN SHARE MODE;
+        END IF;
+    ELSEIF @palisade_writer IS NOT NULL THEN
+        -- The connection was admitted before an upgrade, or on a server without seats. With FOR UPDATE anywhere in this procedure,
+        -- MariaDB would make its shared locks exclusive too.
+        SELECT min(slot) INTO slot_number FROM palisade_marks
+            WHERE cluster = of_cluster AND lock_name = of_lock AND writer = @palisade_writer;
+        SELECT writer = @palisade_writer INTO is_current FROM palisade_marks
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = slot_number LOCK IN SHARE MODE;
+    END IF;
+    IF is_current IS NOT TRUE THEN
+        SIGNAL SQLSTATE 'PF428' SET MYSQL_ERRNO = 30428,
+            MESSAGE_TEXT = 'palisade: this connection has no current token; start the transaction with palisade_share or palisade_admit';
+    END IF;
+    -- The check found no trigger, but one is running. Either it is new, or its table could not be checked.
+    IF has_shared AND @palisade_protected = 0 THEN
+        CALL palisade_check_tables();
+        IF @palisade_protected = 0 THEN
+            SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT =
+                'palisade: could not read the triggers; keep the table in the database of the marks, and grant their creator TRIGGER';
+        END IF;
+    END IF;
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_raise */ //
+
+-- palisade_claim and palisade_admit call this, so an upgrade doesn't have to drop them. That would revoke the rights on them.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_raise(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    presented longtext CHARACTER SET utf8mb4, is_write boolean
+)
+CALL palisade_check(of_cluster, of_lock, of_slot, presented, IF(is_write, 'admit', 'claim'))//
+
+-- Raises the high-water mark before a new holder reads. A claim doesn't allow writes to tables with the triggers. If no transaction
+-- is open yet, it ends the sessions of earlier holders that block it for 1 s.
+CREATE PROCEDURE IF NOT EXISTS palisade_claim(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    token longtext CHARACTER SET utf8mb4
+)
+CALL palisade_raise(of_cluster, of_lock, of_slot, token, FALSE)//
+
+-- Accepts or rejects the token of a transaction that writes. The holder must have claimed. The lock on the mark is shared, so it
+-- delays the next claim, but not the other transactions of this holder. In a read-only transaction, it does nothing.
+CREATE PROCEDURE IF NOT EXISTS palisade_share(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    token longtext CHARACTER SET utf8mb4
+)
+CALL palisade_check_again(of_cluster, of_lock, of_slot, token)//
+
+-- Like palisade_share, but it needs no claim, and the transactions that call it for one mark run one after the other.
+CREATE PROCEDURE IF NOT EXISTS palisade_admit(
+    of_cluster longtext CHARACTER SET utf8mb4, of_lock longtext CHARACTER SET utf8mb4, of_slot longtext CHARACTER SET utf8mb4,
+    token longtext CHARACTER SET utf8mb4
+)
+CALL palisade_raise(of_cluster, of_lock, of_slot, token, TRUE)//
+
+DELIMITER ;

@@ -1,7 +1,7 @@
 // Checks which holds a fence accepts. tests/suites/wrappers tests the fence with real databases.
 
 import assert from "node:assert/strict";
-import { rmSync, writeFileSync } from "node:fs";
+import { lstatSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { test } from "node:test";
@@ -67,4 +67,12 @@ test("an environment without a valid hold is an error", () => {
   assert.throws(() => holdWith({ PALISADE_LOCK: "" }), { code: "NO_HOLD" });
   assert.throws(() => holdWith({ PALISADE_LOCK: "a", PALISADE_TOKEN: "7" }, "b"), { code: "NO_HOLD" });
   assert.throws(() => holdWith({ PALISADE_LOCK: "a", PALISADE_TOKEN: "x" }), { code: "BAD_ARGUMENT" });
+});
+
+test("the SQL is a copy of that in crates/fence, because npm leaves out symbolic links", () => {
+  for (const store of ["postgres", "mysql"]) {
+    assert.ok(lstatSync(new URL(`../sql/${store}.sql`, import.meta.url)).isFile());
+    const original = new URL(`../../../crates/fence/src/adapters/${store}.sql`, import.meta.url);
+    assert.ok(Fence[store]("orders").sql === readFileSync(original, "utf8"), `copy ${original} to clients/node/sql`);
+  }
 });

@@ -146,6 +146,20 @@ class Chaos:
                 ):
                     yield hold, following, following["start"] - end < HANDOVER_SECONDS and not self.was_long_dead(following)
 
+    def describe(self, hold, following):
+        """Explains a handover. Times count from the release."""
+        end = hold["end"]
+        troubles = [
+            f"{name} {began - end:.1f} to {ended - end:.1f}"
+            for name, times in self.troubles.items()
+            for began, ended in times
+            if abs(began - end) < 4 * TTL
+        ]
+        return (
+            f"{hold['client']} released shard {hold['slot']}, {following['client']} had it from {following['start'] - end:.1f} "
+            f"to {following['end'] - end:.1f} ({following.get('ended')}); troubles: {', '.join(troubles)}"
+        )
+
     def was_long_dead(self, hold):
         name = hold["client"]
         has_worked = any((slot, token) == (hold["slot"], hold["token"]) for _, slot, token in self.group.store.accepted)

@@ -46,5 +46,6 @@ def test_no_stale_write_is_accepted_and_all_good_shards_are_worked_on(new_group)
     print("elections and pauses of the leader:", len(chaos.troubles["leader"]))
     print("longest idle time, its limit and its holders:", max(idle_times, default=None))
     assert store.stale_writes("fenced") == 0 < store.stale_writes("unfenced")
-    assert [(hold, following) for hold, following, is_taken in handovers if not is_taken] == []
+    wasted = [chaos.describe(hold, following) for hold, following, is_taken in handovers if not is_taken]
+    assert not wasted, "\n".join(wasted)
     assert [(seconds, limit, where) for seconds, limit, where in idle_times if seconds > limit] == []

@@ -23,8 +23,8 @@ const (
 	// ended early.
 	memberInterval         = time.Second
 	defaultHandoverTimeout = 30 * time.Second
-	// A member with open requests keeps a failed shard until failedHold after its grant. Otherwise one bad shard would use up all
-	// those requests before another member has seen them.
+	// A member with open requests or older work keeps a failed shard until failedHold after its grant. A request gets the lowest
+	// free shard, so one bad shard could otherwise use up the requests of all members.
 	failedHold = 3 * time.Second
 )
 
@@ -95,6 +95,7 @@ type claim struct {
 	// leavingSince is zero while the member wants the shard.
 	leavingSince time.Time
 	wasGranted   bool
+	hasReturned  bool
 }
 
 // A member lives from one join until it leaves or loses its seat.
@@ -308,6 +309,18 @@ func (m *member) isWaiting() bool {
 	return false
 }
 
+// hasOlderWork reports whether this member still works on a shard that it got before this one.
+func (m *member) hasOlderWork(shard *Lock) bool {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	for _, c := range m.claims {
+		if c.shard != nil && !c.hasReturned && c.shard.Token() < shard.Token() {
+			return true
+		}
+	}
+	return false
+}
+
 // oldestTokenLocked returns the lowest token among the shards of this member, or 0.
 func (m *member) oldestTokenLocked() (oldest int64) {
 	for _, c := range m.claims {
@@ -335,7 +348,8 @@ func (m *member) serve(ctx context.Context, c *claim) {
 		if ctx.Err() == nil && m.seat.Err() == nil {
 			m.work(shard.Context(ctx), shard)
 		}
-		for ctx.Err() == nil && time.Since(began) < failedHold && m.isWaiting() {
+		m.update(func() { c.hasReturned = true })
+		for ctx.Err() == nil && time.Since(began) < failedHold && (m.isWaiting() || m.hasOlderWork(shard)) {
 			sleepWithin(ctx, memberInterval/4)
 		}
 		// A member that still waits for shards hasn't had its chance yet.

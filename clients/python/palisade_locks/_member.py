@@ -28,8 +28,8 @@ MEMBERS_MAX = 1_000
 SHARDS_MAX = 10_000
 # The time between two reads of the members. It is also the pause after a failure, and after work that has ended early.
 INTERVAL_SECONDS = 1
-# A member with open requests keeps a failed shard until this time after its grant. Otherwise one bad shard would use up all those
-# requests before another member has seen them.
+# A member with open requests or older work keeps a failed shard until this time after its grant. A request gets the lowest free
+# shard, so one bad shard could otherwise use up the requests of all members.
 FAILED_HOLD_SECONDS = 3
 # After these errors, another attempt would fail in the same way.
 REFUSALS = (
@@ -230,8 +230,9 @@ class Member:
             self._owned.append(Owned(acquisition, shard, work, time.monotonic()))
 
     def _keeps_failed(self, owned: Owned, now: float) -> bool:
-        is_recent = now < owned.began + FAILED_HOLD_SECONDS
-        return bool(self._waiting) and is_recent and owned.work.get() == "failed" and not owned.shard.leaving
+        if now >= owned.began + FAILED_HOLD_SECONDS or owned.work.get() != "failed" or owned.shard.leaving:
+            return False
+        return bool(self._waiting) or any(other.shard.token < owned.shard.token and not other.work.is_done for other in self._owned)
 
     def _release_ended_work(self, now: float) -> None:
         ended = [owned for owned in self._owned if owned.work.is_done and not self._keeps_failed(owned, now)]

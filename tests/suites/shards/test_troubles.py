@@ -64,6 +64,24 @@ def test_poisoned_shard_harms_no_other_shard_and_no_member(new_group):
         assert not seats, "a member has left meanwhile"
 
 
+def test_members_do_not_take_turns_on_a_poisoned_shard_while_a_good_one_is_free(new_group):
+    # A request gets the lowest free shard.
+    groups = [new_group(6, poisoned=0) for _ in LANGUAGES]
+    for group, kind in zip(groups, LANGUAGES, strict=True):
+        for _ in range(3):
+            group.start(kind)
+    for group in groups:
+        group.wait_for_seats()
+        owners = [client for client, _ in group.settle().values()]
+        group.end(max(owners, key=owners.count))
+    for group in groups:
+        group.settle()
+        left_at = group.cluster.call("get_history", lock=f"{group.name}/members")["holds"][0]["ended_at_us"]
+        owned_at = max(hold["granted_at_us"] for hold in group.current_holds() if hold["slot"] != 0)
+        attempts = [hold for hold in group.history() if hold["slot"] == 0 and left_at < hold["granted_at_us"] < owned_at]
+        assert len(attempts) <= 4, group.members
+
+
 def test_members_of_the_first_release_share_evenly_with_new_ones(new_group):
     orders = [["old-python", "old-go", *LANGUAGES], [*LANGUAGES, "old-go", "old-python"]]
     groups = [new_group(20) for _ in orders]

@@ -20,8 +20,8 @@ use crate::session::Session;
 
 /// The capacity of `GROUP/members`. It is the same in all clients.
 const MEMBERS_MAX: u32 = 1_000;
-/// A member with open requests keeps a failed shard until this time after its grant. Otherwise one bad shard would use up all
-/// those requests before another member has seen them.
+/// A member with open requests or older work keeps a failed shard until this time after its grant. A request gets the lowest
+/// free shard, so one bad shard could otherwise use up the requests of all members.
 const FAILED_HOLD: Duration = Duration::from_secs(3);
 /// A member that leaves waits this long for the cluster to confirm that.
 const CLOSE_MAX: Duration = Duration::from_secs(4);
@@ -186,10 +186,12 @@ impl Member {
     /// Forgets the shards that the program has dropped, and pauses after work that has ended by itself.
     fn note_ended_work(&mut self, now: Instant) {
         let is_waiting = !self.wanted.is_empty();
+        let working = self.owned.iter().filter(|shard| !shard.is_leaving.is_closed());
+        let oldest_working = working.map(|shard| shard.held.token).min();
         let is_over = |shard: &mut Owned| {
             let has_failed = !matches!(shard.outcome.get(), Some(Outcome::Stopped | Outcome::Succeeded));
             let stays = has_failed
-                && is_waiting
+                && (is_waiting || oldest_working.is_some_and(|oldest| oldest < shard.held.token))
                 && shard.leaving_since.is_none()
                 && now < shard.granted + FAILED_HOLD;
             shard.is_leaving.is_closed() && !stays

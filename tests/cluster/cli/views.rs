@@ -48,6 +48,12 @@ async fn a_shard_whose_work_keeps_ending_is_failing() {
     wait_for(&live, "why orders", "Failing: the work of 1 shard (2) keeps ending").await;
     let who: Value = serde_json::from_str(&ask(&live, "who orders -o json").await.1).unwrap();
     assert_eq!((&who["group"]["failing"], &who["lock"]["name"]), (&json!([2]), &json!("orders/shards")));
+    // The member holds the shard most of the time.
+    for _ in 0..16 {
+        let metrics = live.http(0).get("/metrics").await.unwrap().body;
+        assert!(metrics.contains("\npalisade_shards_without_owner 1\n"), "{metrics}");
+        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

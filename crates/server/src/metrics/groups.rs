@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use palisade_core::event::{Event, LockEvent};
 use palisade_core::ids::{LockName, Slot, WallTime};
-use palisade_core::lock::{Lock, SlotState};
+use palisade_core::lock::{Lock, SlotState, Tenure};
+use palisade_core::reply::EndReason;
 use palisade_core::table::LockTable;
 use parking_lot::Mutex;
 
@@ -15,6 +16,8 @@ const MEMBERS_MAX: u32 = 1_000;
 const NAMES_MAX: usize = 100_000;
 /// After the last member of a group has crashed, its shards count for this time. The group may be gone on purpose.
 const ABANDONED_FOR: Duration = Duration::from_secs(3_600);
+/// A member can keep a shard whose work has failed for 3 s. So a shard that was released counts until it has been held for longer.
+const ON_TRIAL_FOR: Duration = Duration::from_secs(4);
 
 /// The names of the locks `GROUP/members` that may be in use, so that a scrape needn't read all locks. `None` if they are unknown.
 #[derive(Debug, Default)]
@@ -46,7 +49,7 @@ impl Groups {
         names.retain(|name| {
             table.lock(name).is_some_and(|lock| lock.capacity == MEMBERS_MAX && held(lock) > 0)
         });
-        let of_live_groups: u64 = names.iter().filter_map(|members| unowned(table, members)).sum();
+        let of_live_groups: u64 = names.iter().filter_map(|members| unowned(table, members, now)).sum();
         of_live_groups + abandoned(table, names, now)
     }
 }
@@ -63,9 +66,18 @@ fn sibling(name: &LockName, part: &str) -> Option<LockName> {
     LockName::new(&format!("{}/{part}", name.as_str().rsplit_once('/')?.0)).ok()
 }
 
-fn unowned(table: &LockTable, members: &LockName) -> Option<u64> {
-    if let Some(shards) = table.lock(&sibling(members, "shards")?) {
-        return Some(u64::from(shards.capacity).saturating_sub(held(shards)));
+fn is_on_trial(table: &LockTable, shards: &LockName, tenure: &Tenure, now: WallTime) -> bool {
+    let age = Duration::from_micros(now.0.saturating_sub(tenure.begun_at.0));
+    let last = || table.slot_memory(shards, tenure.slot)?.last.as_ref();
+    age < ON_TRIAL_FOR && last().is_some_and(|last| last.ended == EndReason::Released)
+}
+
+fn unowned(table: &LockTable, members: &LockName, now: WallTime) -> Option<u64> {
+    let name = sibling(members, "shards")?;
+    if let Some(shards) = table.lock(&name) {
+        let tenures = shards.slots.values().filter_map(SlotState::tenure);
+        let owned = tenures.filter(|tenure| !is_on_trial(table, &name, tenure, now)).count();
+        return Some(u64::from(shards.capacity).saturating_sub(owned as u64));
     }
     // The table has no lock for the shards while all are free. Each member has the count as metadata.
     let seats = table.lock(members)?.slots.values().filter_map(SlotState::tenure);

@@ -47,7 +47,10 @@ async fn a_flood_expires_no_session_and_fills_no_queue() {
 
     let ended = AtomicBool::new(false);
     let mut floods = JoinSet::new();
+    // The thousands of tasks need their own runtime. Otherwise the renewals of the idle clients would queue behind them.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     for number in 0..FLOOD_CLIENTS {
+        let _entered = runtime.enter();
         floods.spawn(flood(client_at(number % 3, FLOOD_TIMEOUT), number));
     }
     let watched = async {
@@ -69,6 +72,7 @@ async fn a_flood_expires_no_session_and_fills_no_queue() {
         ended.store(true, Ordering::Relaxed);
     };
     let (pending_peak, ()) = tokio::join!(watched, flooded);
+    runtime.shutdown_background();
 
     assert!(
         (PENDING_BYTES_MIN..PENDING_BYTES_MAX).contains(&pending_peak),

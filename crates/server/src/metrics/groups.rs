@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 100_000;
 /// After the last member of a group has crashed, its shards count for this time. The group may be gone on purpose.
 const ABANDONED_FOR: Duration = Duration::from_secs(3_600);
 /// A member can keep a shard whose work has failed for 3 s. So a shard that was released counts until it has been held for longer.
-const ON_TRIAL_FOR: Duration = Duration::from_secs(4);
+const ON_TRIAL_FOR: Duration = Duration::from_secs(10);
 
 /// The names of the locks `GROUP/members` that may be in use, so that a scrape needn't read all locks. `None` if they are unknown.
 #[derive(Debug, Default)]

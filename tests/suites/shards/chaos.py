@@ -163,9 +163,10 @@ class Chaos:
     def was_long_dead(self, hold):
         name = hold["client"]
         has_worked = any((slot, token) == (hold["slot"], hold["token"]) for _, slot, token in self.group.store.accepted)
-        return (
-            not has_worked and hold.get("ended") == "expired" and self.count_troubles(name, *[hold["start"] - HANDOVER_SECONDS] * 2)
-        )
+        # The trouble of a freeze includes a handover after it. A member that woke up and died again wasn't dead for long.
+        since = hold["start"] - HANDOVER_SECONDS
+        was_dead = any(began <= since and hold["start"] <= ended - HANDOVER_SECONDS for began, ended in self.troubles[name])
+        return not has_worked and hold.get("ended") == "expired" and was_dead
 
     def idle_times(self):
         """Returns each long time in which nobody worked on a good shard, with its limit and the holders meanwhile."""

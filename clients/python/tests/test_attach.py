@@ -12,7 +12,7 @@ import pytest
 from sqlalchemy import create_engine, event, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
-from support import ended_hold, run
+from support import ended_hold, output_of, run
 
 from palisade_locks.fence import AsyncPostgresFence, FenceError, PostgresFence, SqliteFence, StaleToken
 
@@ -269,6 +269,26 @@ def test_earlier_large_object_of_psycopg2_is_fenced(engine, database_url, old, o
             overtake()
             large_object.unlink()
     assert count_large_objects(engine) == 1
+
+
+def test_method_of_psycopg2_from_before_the_hooks_is_refused(engine, database_url, program):
+    code = f"""
+        import psycopg2
+        from palisade_locks.fence import FenceError, PostgresFence
+        db = psycopg2.connect({database_url!r})
+        db.autocommit = True
+        execute = db.cursor().execute
+        for attempt in range(2):
+            try:
+                with client.lock(name) as held, PostgresFence(name).attach(db, held):
+                    execute({INSERT!r})
+            except FenceError as error:
+                print(attempt, error.name)
+                execute = db.cursor().execute
+    """
+    with program(code) as process:
+        assert output_of(process) == "0 REFUSED\n"
+    assert count(engine) == 1
 
 
 def test_other_connections_of_psycopg2_stay_unfenced(engine, database_url, old, overtake):

@@ -8,7 +8,9 @@ import contextlib
 import ctypes
 import functools
 import gc
+import weakref
 from collections.abc import Callable, Iterator
+from types import BuiltinMethodType
 from typing import Any
 
 from psycopg2.extensions import connection, cursor  # type: ignore[import-untyped]
@@ -26,6 +28,7 @@ _gates: dict[int, Gate] = {}
 def guard_psycopg2(gate: Gate) -> Iterator[None]:
     with installing:
         _hook()
+        _refuse_stored_methods(gate.link.raw)
     key = id(gate.link.raw)
     _gates[key] = gate
     try:
@@ -42,6 +45,20 @@ def _hook() -> None:
         _replace(connection, name, _end)
     for name in UNCHECKABLE.intersection(vars(connection)):
         _replace(connection, name, _refuse)
+
+
+@functools.cache
+def _stored_methods() -> list[weakref.ref[Any]]:
+    """Returns the methods of cursors that the program has stored before the hooks existed. Their calls skip the gate."""
+    methods = (each for each in gc.get_objects() if type(each) is BuiltinMethodType and each.__name__ in (*EXECUTING, *BUILDING))
+    return [weakref.ref(method) for method in methods if isinstance(method.__self__, cursor)]
+
+
+def _refuse_stored_methods(raw: object) -> None:
+    for reference in _stored_methods():
+        method = reference()
+        if method and method.__self__.connection is raw and not method.__self__.closed:
+            raise refused(f"a stored `cursor.{method.__name__}`", "Store the cursor instead, or take its method inside the block.")
 
 
 def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:

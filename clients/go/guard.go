@@ -17,6 +17,9 @@ import (
 // reportWait limits how long a rejected call waits for its report. Without this wait, the program might exit before the report.
 const reportWait = 2 * time.Second
 
+// reportTimeout limits the report itself, which continues in the background. An election can take longer than reportWait.
+const reportTimeout = 10 * time.Second
+
 var lowestAccepted = regexp.MustCompile(`(?s)^stale token .*the lowest accepted is (\d+)`)
 
 // A guard is a fence together with a hold that it accepts.
@@ -135,9 +138,14 @@ func (g *guard) lowestAccepted(ctx context.Context, db Execer, detail string) in
 
 // reject reports first, because the loss may make another goroutine end the program.
 func (g *guard) reject(lowest int64) error {
-	if err := g.report(lowest); err != nil {
-		log.Printf("palisade: could not report the rejected write to %s: %v", g.fence.Resource, err)
-	}
+	waiting, endWait := context.WithTimeout(context.Background(), reportWait)
+	go func() {
+		defer endWait()
+		if err := g.report(lowest); err != nil {
+			log.Printf("palisade: could not report the rejected write to %s: %v", g.fence.Resource, err)
+		}
+	}()
+	<-waiting.Done()
 	stale := &StaleTokenError{Lock: g.Lock, Slot: g.Slot, Token: g.Token, LowestAccepted: lowest}
 	g.hold.lose(stale)
 	return stale
@@ -158,7 +166,7 @@ func (g *guard) report(lowest int64) error {
 	}
 	body := toJSON(map[string]any{"resource": g.fence.Resource, "stale": []any{holder}})
 	// A second copy could count twice, so it is only sent late.
-	if _, failure := nodes.call(context.Background(), reportOperation, body, limits{hedgeDelay: reportWait / 2, timeout: reportWait}); failure != nil {
+	if _, failure := nodes.call(context.Background(), reportOperation, body, limits{hedgeDelay: reportWait / 2, timeout: reportTimeout}); failure != nil {
 		return failure
 	}
 	return nil

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from actors import LANGUAGES
-from cluster import PROGRAM, wait_until
+from cluster import FEW_NODES, PROGRAM, wait_until
 from program import Program, insert, new_name
 
 SERVERS = ("postgres", "pgbouncer", "mysql")
@@ -149,6 +149,18 @@ def test_hold_comes_from_the_environment(language, store, start, cluster, wrappe
     assert hold.attempt(insert(2)) == "stale"
     assert store.ids() == [1]
     wait_until(lambda: cluster.call("list_rejections", prefix=lock).get("rejections"), "the rejection is reported", 20)
+
+
+@pytest.mark.stores("postgres")
+def test_report_outlasts_the_wait_of_the_rejected_call(language, store, start, cluster):
+    name = new_name()
+    program = Program(start(language, PROGRAM, "--quiet", "lock", name, "--ttl", "30s", "--"), store)
+    hold = program.from_environment(name, [name])
+    hold.execute(insert(1))
+    hold.overtake()
+    with cluster.frozen(*range(FEW_NODES)):
+        assert hold.attempt(insert(2)) == "stale"
+    wait_until(lambda: cluster.call("list_rejections", prefix=name).get("rejections"), "the rejection is reported", 20)
 
 
 @pytest.mark.stores("postgres", "mysql")

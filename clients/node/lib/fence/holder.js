@@ -1,11 +1,14 @@
 // Presents the token of one hold to one fence, and handles a rejection.
 
 import process from "node:process";
+import { setTimeout as sleep } from "node:timers/promises";
 import { claimsOf, clusterIdOf } from "../hold.js";
 import { explain, FenceError, rejectionIn } from "./errors.js";
 
 /** A rejection reaches the program only after its report, because the program may exit at once. This limits the delay. */
-const REPORT_MS = 1_900;
+const REPORT_WAIT_MS = 1_900;
+/** The report continues in the background, because an election can take longer. */
+const REPORT_MS = 10_000;
 
 export class Holder {
   #grant;
@@ -70,7 +73,7 @@ export class Holder {
   async noteRejection(error) {
     const rejection = rejectionIn(error, this.#grant);
     if (!rejection) return error;
-    this.#grant.report = this.#report(rejection);
+    this.#grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, undefined, { ref: false })]);
     this.#grant.lose(rejection);
     await this.#grant.report;
     return rejection;

@@ -18,8 +18,10 @@ from ._sequencer import Sequencer, claims_of
 # The cluster accepts at most this many stale holders in one report.
 STALE_HOLDERS_MAX = 256
 REPORT_SECONDS = 1
-# The time limit for the report of a fence without a `Reporter`.
-OWN_REPORT_SECONDS = 2
+# How long a fence without a `Reporter` waits for its report.
+OWN_WAIT_SECONDS = 2
+# That report continues in the background, because an election can take longer.
+OWN_REPORT_SECONDS = 10
 
 
 @dataclass
@@ -103,7 +105,7 @@ def report_own_rejection(held: Held, resource: str, lowest_accepted: int) -> Non
         # An event loop must not wait. The engine finishes the report before the process exits.
         asyncio.get_running_loop()
     except RuntimeError:
-        done.wait(time.monotonic() + OWN_REPORT_SECONDS)
+        done.wait(time.monotonic() + OWN_WAIT_SECONDS)
 
 
 def _describe(held: Held | Sequencer) -> Document:

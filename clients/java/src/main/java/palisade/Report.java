@@ -9,14 +9,14 @@ import java.util.concurrent.CompletableFuture;
 final class Report {
     static final String OPERATION = "report_rejections";
     private static final long WAIT_MILLIS_MAX = 2_000;
-    /** Leaves time to log a failure before the caller continues. */
-    private static final long CALL_MILLIS_MAX = 1_800;
+    /** The report outlasts the wait, because an election or the first TLS handshake of a JVM can take longer. */
+    private static final long CALL_MILLIS_MAX = 10_000;
     /** The cluster counts each copy of a report, so the next node gets one only after a long silence. */
     private static final long HEDGE_DELAY_MILLIS = 1_200;
 
     private Report() {}
 
-    /** Waits for the response, because a stale holder usually exits next. A failure is only logged. */
+    /** Waits a moment for the response, because a stale holder usually exits next. A failure is only logged. */
     static void send(String resource, Held held, long lowestAccepted) {
         Json claims = held.claims();
         Map<String, Object> stale = Map.of("lock", held.name(), "slot", held.slot(), "token", held.token(),

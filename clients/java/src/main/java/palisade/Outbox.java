@@ -109,6 +109,8 @@ final class Outbox {
             result.accept(settlement);
             requeue(settlement);
         }
+        // Callers that woke up while this thread had the monitor would block again with their next request.
+        settlement.released.forEach(acquisition -> acquisition.released.complete(null));
         limit = settlement.isSplit ? (batch.size() + 1) / 2 : Math.min(2 * limit, REQUESTS_MAX);
         if (settlement.retry.size() > 0 && !settlement.isSplit) {
             Thread.sleep(RETRY_MILLIS);

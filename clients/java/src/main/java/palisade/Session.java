@@ -129,8 +129,8 @@ final class Session {
         fail(acquisition, canceled());
     }
 
-    /** Returns the granted lock. From now on, only the application refers to it. */
-    synchronized Lock handOver(Acquisition acquisition) {
+    /** Returns the granted lock. From now on, only the application refers to it. No other thread uses the field after the grant. */
+    Lock handOver(Acquisition acquisition) {
         Lock lock = acquisition.lock;
         acquisition.lock = null;
         return lock;

@@ -1,8 +1,10 @@
 package palisade;
 
 import java.lang.System.Logger.Level;
+import java.util.ArrayList;
 import java.util.EnumSet;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import palisade.Acquisition.Decision;
 import palisade.Outcome.Action;
@@ -14,6 +16,8 @@ import palisade.Outcome.Scope;
 final class Settlement {
     /** The requests that must be sent again. */
     final Batch retry = Batch.empty();
+    /** The releases that have succeeded. Their callers are still waiting. */
+    final List<Acquisition> released = new ArrayList<>();
     boolean isSplit;
     private final Session session;
     private final Batch batch;
@@ -99,7 +103,7 @@ final class Settlement {
         PalisadeException error = result.error();
         Action action = decide(result, acquisition, Item.RELEASE);
         switch (action) {
-            case DONE -> acquisition.released.complete(null);
+            case DONE -> released.add(acquisition);
             case LOST -> acquisition.released.complete(describe(error));
             case SPLIT, REPEAT -> retry.releases().add(acquisition);
             case FAIL -> report(acquisition, error);

@@ -1,7 +1,7 @@
 //! Three workloads that show what security costs:
 //!
 //! - `compare` measures the throughput with TLS and access rules, and without them.
-//! - `failover` kills the leader, so that many clients must make new TLS connections at once.
+//! - `failover` kills the leader, so that many clients must change to another node at once.
 //! - `rotate` rotates the cluster key under load.
 //!
 //! A *cycle* is one acquire and one release.
@@ -20,9 +20,10 @@ use super::print_table;
 use super::soak::lock_of;
 
 const WARMUP: Duration = Duration::from_millis(500);
-/// `compare` measures each cluster for this time in each round. `failover` waits this long before each kill, and `rotate`
-/// measures twice as long after each step.
+/// `compare` measures each cluster for this time in each round. `rotate` measures twice as long after each step.
 const TIME: Duration = Duration::from_secs(2);
+/// `failover` waits this long before each kill, so that all clients are at the leader and have their standby.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of sessions that are opened or renewed at the same time.
 const AT_ONCE: usize = 256;
 /// Maximum number of attempts for one step of a key rotation, with 1 s between them.
@@ -88,7 +89,7 @@ pub(crate) async fn failover(arguments: &FailoverArgs) -> Result<()> {
     let session = sessions.last().context("there must be at least one session")?;
     let mut times = Vec::new();
     for _ in 0..arguments.rounds {
-        sleep(TIME).await;
+        sleep(SETTLING_TIME).await;
         let leader = nodes.until("there is a leader", |status| status.serving).await?.leader;
         let leader =
             nodes.cluster.nodes().iter().position(|node| node.name == leader).context("no leader")?;

@@ -14,8 +14,10 @@ use std::collections::BTreeSet;
 use palisade_proto::v1;
 use tokio::time::Instant;
 
+use super::leader_probe::is_known;
 use super::record::Stage;
 use super::request_queue::Op;
+use super::standby::Standby;
 use super::{Driver, Reconnect};
 use crate::error::LostReason;
 
@@ -83,9 +85,9 @@ impl Driver {
     /// all sessions again, even if it stays on this stream.
     pub(super) fn handle_leader(&mut self, leader: &v1::Leader) {
         let now = Instant::now();
-        let is_known = leader.is_self || !leader.client_address.is_empty();
+        let is_known = is_known(leader);
         if is_known {
-            (self.token_base, self.leader_term) = (leader.token_base, leader.term);
+            self.token_base = leader.token_base;
         }
         if let Err(status) = self.settings.nodes.record_token_base(leader.token_base) {
             return self.leave_stream(&status);
@@ -97,10 +99,18 @@ impl Driver {
         }
         self.route.record_leader(is_known, now);
         let can_follow = is_known && !leader.is_self && self.settings.follow_leader;
-        if can_follow && self.route.follow(&leader.client_address, now) {
+        let address = self.standby.delay_move(can_follow.then_some(&leader.client_address));
+        if address.is_some_and(|address| self.route.follow(address, now)) {
             tracing::debug!(node = leader.client_address, "connecting to the leader");
             self.reconnect = Some(Reconnect::ToSelected);
             return;
+        }
+        // A client that leaves keeps the earlier term, so that the same news from its standby still counts as newer.
+        if is_known {
+            self.leader_term = leader.term;
+        }
+        if leader.is_self && self.settings.follow_leader {
+            self.standby = Standby::wanted(self.jitter);
         }
         if self.leader_generation.replace(leader.generation).is_some() {
             self.unbind();

@@ -2,7 +2,7 @@
 //!
 //! A connection to a stopped or isolated node looks intact for a long time. So if a request has no response for
 //! [`RESPONSE_DELAY_MAX`], the client opens a stream to another node. That node names the leader immediately, and again after
-//! each change. The client moves to that leader if its term is later than that of the leader that the client knows.
+//! each change. The client moves to that node if the term is later than that of the leader that the client knows.
 //! Otherwise the client stays, so that a slow leader keeps its clients. Only one other node is asked at a time.
 //!
 //! A request in the queue of a lock already has a response, which says that it is queued. So while the client waits for a lock,
@@ -20,7 +20,8 @@ use tokio::time::Instant;
 use tonic::Streaming;
 
 use super::link::{Link, LinkEvent, Opened, Route};
-use super::{Driver, Reconnect, TICK};
+use super::standby::Standby;
+use super::{Driver, TICK};
 
 /// The client asks another node if a response is missing for this long, multiplied by a random factor of 1 to 1.5. The factor
 /// keeps the clients of one leader from all asking at the same moment.
@@ -42,6 +43,8 @@ const TIME_PER_NODE_MAX: Duration = Duration::from_secs(8);
 const KEEP_OPEN: Duration = Duration::from_secs(10);
 /// The client keeps asking for this time after the error `NO_QUORUM`. It is longer than the pause before a repeated request.
 const NO_QUORUM_COUNTS_FOR: Duration = Duration::from_secs(2);
+/// After the other node has lost its leader, a client without a stream waits this long for the next one before it connects.
+const ELECTION_WAIT: Duration = Duration::from_millis(750);
 
 /// A stream to another node. The client only reads from it who the leader is.
 pub(super) struct LeaderProbe {
@@ -51,6 +54,8 @@ pub(super) struct LeaderProbe {
     stream: Option<OpenStream>,
     /// The leader that the node named last.
     leader: Option<v1::Leader>,
+    /// When the node lost its leader, unless it has named one since.
+    leaderless_since: Option<Instant>,
     /// Selects the node to ask, and increases to select the next one: see [`Route::other`].
     number: usize,
     /// When to ask the next node, if a response is still missing.
@@ -85,6 +90,7 @@ impl LeaderProbe {
             address: String::new(),
             stream: None,
             leader: None,
+            leaderless_since: None,
             number,
             next_node_at: now,
             time_per_node: TIME_PER_NODE_MIN,
@@ -113,8 +119,9 @@ impl LeaderProbe {
                 self.leader = first.leader;
             }
             LinkEvent::Frame(frame) => {
-                if frame.leader.is_some() {
-                    self.leader = frame.leader;
+                if let Some(leader) = frame.leader {
+                    self.leaderless_since = (!is_known(&leader)).then_some(now);
+                    self.leader = Some(leader);
                 }
             }
             LinkEvent::Failed(status) => {
@@ -127,6 +134,27 @@ impl LeaderProbe {
                 // so skip a node.
                 self.next_node_at = until + TICK;
             }
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.link.is_none()
+    }
+
+    /// Returns whether the other node has just lost its leader, and so will probably name the next one soon.
+    pub(super) fn expects_leader(&self) -> bool {
+        self.is_open() && self.leaderless_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT)
+    }
+
+    /// Keeps the stream as a standby, unless it leads to the leader as well, for example through a load balancer.
+    pub(super) fn keep(&mut self, now: Instant) {
+        self.last_needed = now;
+        if self.leader.as_ref().is_some_and(|leader| leader.is_self) {
+            self.close();
         }
     }
 
@@ -166,7 +194,7 @@ impl LeaderProbe {
             self.time_per_node = (self.time_per_node * 2).min(TIME_PER_NODE_MAX);
             self.close();
         }
-        self.link.is_none()
+        self.is_unused()
     }
 
     /// Takes the stream out of the probe. `None` if it isn't open.
@@ -199,27 +227,23 @@ impl Driver {
     ) {
         let now = Instant::now();
         if !self.is_response_late(now, outbound.is_some()) {
+            self.keep_standby(probe, now);
             return probe.handle_idle(now);
         }
-        if probe.should_begin(self.route.address(), now)
-            && let Some(address) = self.route.other(probe.number)
-        {
-            tracing::debug!(
-                node = self.route.address(),
-                other = address,
-                "the node does not respond; asking another one for the leader"
-            );
-            let link = Route::connect_to(&address, &self.host, &self.settings);
-            probe.begin(now, address, link);
+        if probe.should_begin(self.route.address(), now) {
+            self.begin_probe(probe, now);
         }
         self.move_to_newer_leader(probe, link, outbound);
     }
 
-    /// If the other node has named a newer leader, moves to that leader.
-    ///
-    /// If the other node is that leader itself, the client takes over the stream of the probe, and sends its requests there. It
-    /// does the same if it has no stream of its own, or if it may not connect to the leader (`follow_leader` is off, or
-    /// `Route::follow` declines). The other node then forwards the requests.
+    pub(super) fn begin_probe(&self, probe: &mut LeaderProbe, now: Instant) {
+        let Some(address) = self.route.other(probe.number) else { return };
+        tracing::debug!(node = self.route.address(), other = address, "asking another node for the leader");
+        let link = Route::connect_to(&address, &self.host, &self.settings);
+        probe.begin(now, address, link);
+    }
+
+    /// If the other node has named a newer leader, takes over the stream of the probe, and sends the requests there.
     pub(super) fn move_to_newer_leader(
         &mut self,
         probe: &mut LeaderProbe,
@@ -230,18 +254,20 @@ impl Driver {
         let newer = probe.leader.take_if(|leader| self.is_newer(leader, now, outbound.is_some()));
         let Some(leader) = newer else { return };
         tracing::debug!(node = probe.address, term = leader.term, "another node has named a newer leader");
-        let can_follow = outbound.is_some() && !leader.is_self && self.settings.follow_leader;
-        if can_follow && self.route.follow(&leader.client_address, now) {
-            self.reconnect = Some(Reconnect::ToSelected);
-        } else if let Some(stream) = probe.take_stream() {
-            self.unbind();
-            self.route.switch_to(&stream.address, now);
-            *outbound = Some(stream.outbound);
-            *link = Link::Up(stream.inbound);
-            self.last_received = now;
-            self.begin_stream(stream.window);
-            self.handle_leader(&leader);
+        let Some(stream) = probe.take_stream() else { return };
+        if self.is_response_late(now, outbound.is_some()) {
+            self.route.avoid(now);
         }
+        self.unbind();
+        self.route.switch_to(&stream.address);
+        self.standby = Standby::in_use(self.jitter);
+        // In the same tick, the client may have decided to leave the old stream.
+        self.reconnect = None;
+        *outbound = Some(stream.outbound);
+        *link = Link::Up(stream.inbound);
+        self.last_received = now;
+        self.begin_stream(stream.window);
+        self.handle_leader(&leader);
     }
 
     /// Returns whether a response or a new stream takes too long. `is_up` says whether there is a stream.
@@ -254,14 +280,18 @@ impl Driver {
 
     /// Returns whether to move to this leader. `is_up` says whether the client has a stream of its own.
     ///
-    /// With a stream, the leader's term must be later than that of the current leader. Comparing terms is enough, because nodes
+    /// The leader's term must be later than that of the current leader. Comparing terms is enough, because nodes
     /// only name a leader that serves requests, and each term has at most one leader. Without a stream, any leader will do,
     /// once the client has tried for too long to open one.
     fn is_newer(&self, leader: &v1::Leader, now: Instant, is_up: bool) -> bool {
-        let is_known = leader.is_self || !leader.client_address.is_empty();
         // Terms start again when the cluster is bootstrapped again. The token base is then higher, so it is compared first.
         let is_later = (leader.token_base, leader.term) > (self.token_base, self.leader_term);
         let is_current = self.settings.nodes.check_incarnation(leader.token_base).is_ok();
-        is_known && is_current && if is_up { is_later } else { self.is_response_late(now, is_up) }
+        is_known(leader) && is_current && (is_later || !is_up && self.is_response_late(now, is_up))
     }
+}
+
+/// Returns false if the message says that the node knows no leader.
+pub(super) fn is_known(leader: &v1::Leader) -> bool {
+    leader.is_self || !leader.client_address.is_empty()
 }

@@ -157,10 +157,13 @@ impl Route {
         Some(others.swap_remove(number.checked_rem(others.len())?))
     }
 
-    /// Makes `address` the current node, and avoids the old node for some time. The old node didn't respond, so `leader_probe`
-    /// opened a second stream to `address`. The client now uses that stream for its requests.
-    pub(super) fn switch_to(&mut self, address: &str, now: Instant) {
+    /// Avoids the current node for some time, because it doesn't respond.
+    pub(super) fn avoid(&mut self, now: Instant) {
         self.avoided = Some((self.address().to_owned(), now + AVOID_FOR));
+    }
+
+    /// Makes `address` the current node, because the client now uses the stream that `leader_probe` has opened there.
+    pub(super) fn switch_to(&mut self, address: &str) {
         self.leader = None;
         self.leaderless_since = None;
         address.clone_into(&mut self.endpoint);

@@ -10,7 +10,7 @@
 //! - [`requests`] turns commands into requests, and [`responses`] passes the responses on: [`opening`] opens sessions,
 //!   [`grants`] acquires locks, and [`releases`] releases them.
 //! - [`binding`] resumes the sessions on a new stream or with a new leader. If the connected node doesn't respond,
-//!   [`leader_probe`] asks another node for the leader.
+//!   [`leader_probe`] asks another node for the leader. [`standby`] keeps that stream open for the next failover.
 //! - [`timers`] sends keepalives and handles timeouts. [`denial`] fails waiting calls if no node accepts this client.
 //! - [`ending`] tells all callers and guards when the task ends.
 //!
@@ -34,6 +34,7 @@ mod request_queue;
 mod requests;
 mod responses;
 mod session_state;
+mod standby;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
 use self::releases::ReleaseReply;
 use self::request_queue::RequestQueue;
+use self::standby::{NEWS_WAIT, Standby};
 
 pub(crate) use self::handle::{ClientHandle, DropQueue, Dropped, FileSession, TimedResponse};
 pub(crate) use self::held::HeldPart;
@@ -132,6 +134,7 @@ pub(crate) struct Driver {
     next_opening: u64,
     queue: RequestQueue,
     route: Route,
+    standby: Standby,
     denials: Denials,
     /// By the number of the keepalive, which comes from `next_renewal`.
     renewals: BTreeMap<u64, Renewal>,
@@ -205,6 +208,7 @@ impl Driver {
             next_opening: 1,
             queue,
             route,
+            standby: Standby::Off,
             renewals: BTreeMap::new(),
             next_renewal: 1,
             renew_wanted: false,
@@ -265,6 +269,9 @@ impl Driver {
             };
             match next {
                 Next::Nothing => {}
+                Next::Link(LinkEvent::PauseEnded) if probe.expects_leader() => {
+                    link = Link::Paused(Instant::now() + NEWS_WAIT);
+                }
                 Next::Link(event) => self.handle_link_event(event, &mut link, &mut outbound),
                 Next::Tick => self.probe_other_node(&mut probe, &mut link, &mut outbound),
                 Next::LeaderProbe(event) => {
@@ -272,7 +279,7 @@ impl Driver {
                     self.move_to_newer_leader(&mut probe, &mut link, &mut outbound);
                 }
             }
-            self.reconnect_if_needed(&mut link, &mut outbound);
+            self.reconnect_if_needed(&probe, &mut link, &mut outbound);
         }
     }
 
@@ -344,22 +351,25 @@ impl Driver {
         }
     }
 
-    fn reconnect_if_needed(&mut self, link: &mut Link, outbound: &mut Option<mpsc::Sender<v1::ClientFrame>>) {
+    fn reconnect_if_needed(
+        &mut self,
+        probe: &LeaderProbe,
+        link: &mut Link,
+        outbound: &mut Option<mpsc::Sender<v1::ClientFrame>>,
+    ) {
         let Some(reconnect) = self.reconnect.take() else { return };
         *outbound = None;
         self.unbind();
         let (now, random) = (Instant::now(), self.random());
-        *link = match reconnect {
-            Reconnect::ToSelected => match self.route.record_move(now, random) {
-                Some(pause) => pause,
-                None => self.connect(),
-            },
+        let pause = match reconnect {
+            Reconnect::ToSelected => self.route.record_move(now, random),
             Reconnect::AfterFailure(reason) => {
                 tracing::debug!(node = self.route.address(), reason, "stream was lost");
                 self.last_error = format!("{}: {reason}", self.route.address());
-                self.route.record_failure(now, random)
+                Some(self.route.record_failure(now, random))
             }
         };
+        *link = self.standby.end(probe).or(pause).unwrap_or_else(|| self.connect());
     }
 
     /// Returns a random number between 0 and 1.

@@ -134,6 +134,18 @@ async fn a_client_moves_to_the_new_leader_that_another_node_names() {
     grant_on(stream, acquiring).await;
 }
 
+/// Behind a port mapping, the client can't reach the address that the leader advertises.
+#[tokio::test]
+async fn a_client_does_not_return_to_a_frozen_leader() {
+    let (mut node, mut other) = (Node::start().await, Node::start().await);
+    let mut setup = Setup::start(&mut node, &[&other]).await;
+    let (acquiring, _) = setup.request_lock().await;
+    let stream = other.accept().await;
+    send_hello(&stream, leader(6, false, "127.0.0.1:1")).await;
+    grant_on(stream, acquiring).await;
+    assert!(!node.has_new_stream());
+}
+
 #[tokio::test]
 async fn a_client_that_does_not_follow_leaders_moves_to_another_node() {
     let (mut node, mut other) = (Node::start().await, Node::start().await);
@@ -234,6 +246,48 @@ async fn a_waiting_client_stays_until_a_keepalive_is_unanswered() {
     assert_eq!(renew.sessions, [7]);
     stream.confirm_renewal(renew.number).await;
     acquiring.abort();
+}
+
+#[tokio::test]
+async fn a_client_continues_at_its_standby_without_a_new_connection() {
+    let (mut node, mut other, mut leading) = (Node::start().await, Node::start().await, Node::start().await);
+    let mut setup = Setup::start(&mut node, &[&other]).await;
+    // No response is late, so this stream is the standby.
+    let mut standby = other.accept().await;
+    send_hello(&standby, leader(5, false, &node.address)).await;
+    expect_silence(&mut standby).await;
+    standby.send_leader(leader(0, false, "")).await;
+    let _acquiring = setup.request_lock().await;
+    drop(setup.stream);
+    standby.send_leader(leader(6, false, &leading.address)).await;
+    standby.bind(Vec::new()).await;
+    assert!(!other.has_new_stream() && !node.has_new_stream());
+    // The client doesn't stay at a node that only forwards its requests.
+    leading.accept().await;
+}
+
+#[tokio::test]
+async fn a_client_connects_again_if_its_standby_has_no_news() {
+    let (mut node, mut other) = (Node::start().await, Node::start().await);
+    let mut setup = Setup::start(&mut node, &[&other]).await;
+    let mut standby = other.accept().await;
+    send_hello(&standby, leader(5, false, &node.address)).await;
+    expect_silence(&mut standby).await;
+    let (acquiring, _) = setup.request_lock().await;
+    drop(setup.stream);
+    let stream = other.accept().await;
+    send_hello(&stream, leader(6, true, "")).await;
+    grant_on(stream, acquiring).await;
+}
+
+#[tokio::test]
+async fn a_client_replaces_a_standby_that_leads_to_its_own_leader() {
+    let (mut node, mut balancer) = (Node::start().await, Node::start().await);
+    let _setup = Setup::start(&mut node, &[&balancer]).await;
+    let standby = balancer.accept().await;
+    send_hello(&standby, leader(5, true, "")).await;
+    standby.closed().await;
+    balancer.accept().await;
 }
 
 /// The first node accepts the connection, but never sends the first frame of the stream.

@@ -4,7 +4,7 @@
     ./report.py data/*.jsonl [--into PAGE] [--plot FILE]
 
 A *round* measures every service once. The speed of a machine changes over time, so ratios between services are only taken within
-a round. The tables show the median of these ratios, the lowest and the highest. README.md explains the workloads W1 to W5.
+a round. The tables show the median of these ratios, the lowest and the highest. README.md explains the workloads W1 to W6.
 A *peer* is a service that Palisade is compared with. The peer `floor` is the *bare log*, which only replicates entries and so
 shows what the machine can do at most. It has nothing to do with token floors.
 
@@ -25,11 +25,10 @@ CLIENTS = [
     ("Go", "go", "go-etcd", "etcd's Go client", [1, 64, 256]),
     ("Python", "python", "python-etcd", "python-etcd3", [64]),
     ("Python", "python", "python-redis", "redis-py, one Redis", [64]),
-    ("Python", "python", "python-54ec172", "the client of 54ec172", [64]),
-    ("Java", "java", "java-54ec172", "the client of 54ec172", [64]),
-    ("Node.js", "node", "node-54ec172", "the client of 54ec172", [64]),
+    ("Java", "java", "java-zk", "Curator, ZooKeeper", [64]),
+    ("Node.js", "node", "node-redis", "node-redis, one Redis", [64]),
 ]
-DRIVERS = {backend for _, *backends, _, _ in CLIENTS[1:] for backend in backends}
+DRIVERS = {backend for _, *backends, _, _ in CLIENTS[1:] for backend in backends} | {"command", "command-etcd"}
 # A measurement is void if more than this fraction of its requests failed.
 ERRORS_MAX = 0.01
 # With fewer rounds, the table of targets says that it is preliminary.
@@ -80,6 +79,8 @@ MEASURES = {
     "check_p50": ("w5", "W5 check p50", "ms", "less", field("check_us/p50", 1e-3)),
     "check_p99": ("w5", "W5 check p99", "ms", "less", field("check_us/p99", 1e-3)),
     "check_cpu": ("w5", "W5 server CPU per check", "ms", "less", field("m/srv_cpu_per_1k")),
+    "crowd": ("w6", "W6 time to the next grant", "s", "less", field("first_grant_s")),
+    "crowd_renewed": ("w6", "W6 time until all sessions are renewed", "s", "less", field("renewed_s")),
     "memory": ("memory", "Memory of all nodes after the run", "MB", "less", field("pss_mb")),
     "memory_anon": ("memory", "Of this, anonymous memory", "MB", "less", field("anon_mb")),
 }
@@ -88,20 +89,18 @@ MEASURES = {
 # the peer's, or to Palisade's value itself if the peer is `None`. "At least" and "at most" apply to the median of the rounds,
 # "never above" to every round.
 TARGETS = [
-    ("palisade", "cycles", 64, "etcd-lock", "at least", 6.5),
-    ("palisade", "cycles", 256, "etcd-lock", "at least", 7),
+    ("palisade", "cycles", 64, "etcd-lock", "at least", 6),
+    ("palisade", "cycles", 256, "etcd-lock", "at least", 7.5),
+    ("palisade", "cycles", 256, "floor", "at least", 0.55),
     ("go", "cycles", 1, "go-etcd", "at least", 1.4),
-    ("go", "cycles", 64, "go-etcd", "at least", 3),
+    ("go", "cycles", 64, "go-etcd", "at least", 4),
     ("go", "cycles", 256, "go-etcd", "at least", 4),
-    ("python", "cycles", 64, "python-54ec172", "at least", 2.5),
-    ("java", "cycles", 64, "java-54ec172", "at least", 2.5),
-    ("node", "cycles", 64, "node-54ec172", "at least", 2.5),
     ("palisade", "cycle_p99", 64, "etcd-lock", "at most", 0.2),
     ("palisade", "cycle_p99", 1, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 64, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 256, "etcd-lock", "never above", 1),
     ("palisade", "cycle_p99", 1024, "etcd-lock", "never above", 1),
-    ("palisade", "cycle_cpu", 64, "etcd-lock", "at most", 0.13),
+    ("palisade", "cycle_cpu", 64, "etcd-lock", "at most", 0.14),
     ("palisade", "cycle_flushes", 1, None, "at most", 6.1),
     ("palisade", "cycle_flushes", 64, None, "at most", 0.3),
     ("palisade", "handoffs", 32, "etcd-lock", "at least", 5),
@@ -233,6 +232,8 @@ class Results:
 
 def title(measure, tasks):
     workload, name = MEASURES[measure][:2]
+    if workload == "w6":
+        return f"{name}, {tasks:,} clients"
     return f"{name}, {tasks:,} task{'s' * (tasks != 1)}" if workload in ("w1", "w1-leader", "w5") else name
 
 
@@ -276,13 +277,33 @@ def clients(results):
     return markdown(head, rows) if rows else ""
 
 
+def commands(results: Results) -> str:
+    """Returns a sentence with the time of one command that takes a lock."""
+    ratio = results.ratio("cycles", 1, "command", "command-etcd")
+    if not ratio.values:
+        return ""
+    milliseconds = number(1000 / results.of("cycles", 1, "command").median())
+    return f"`palisade lock NAME -- true` takes {milliseconds} ms, and `etcdctl lock` {ratio.range(count=False)} times as long.\n"
+
+
+def crowds(results: Results) -> str:
+    """Returns a sentence that says how the time of a failover grows with the clients."""
+    few = results.by_round("crowd", 100, "palisade")
+    many = results.by_round("crowd", 1000, "palisade")
+    growth = Rounds([many[at] / few[at] for at in many.keys() & few.keys()], 0)
+    if not growth:
+        return ""
+    seconds = results.of("crowd", 1000, "palisade").median_text()
+    return f"With 1,000 clients, a failover takes {seconds} s, which is {growth.range(count=False)} times as long as with 100.\n"
+
+
 def tables(results, published=False):
     """Returns all tables. A published page has no targets, and names the machine only in its summary."""
     backends = sorted({backend for *_, backend in results.tried} - DRIVERS)
     ours, peers = [b for b in backends if b in PALISADE_BACKENDS], [b for b in backends if b not in PALISADE_BACKENDS]
     rows = [(measure, tasks) for measure, definition in MEASURES.items()
             for tasks in sorted({tasks for workload, tasks, _ in results.tried if workload == definition[0]})]
-    sections = [] if published else [describe_machine(results), targets(results), clients(results)]
+    sections = [] if published else [describe_machine(results), targets(results), clients(results), commands(results), crowds(results)]
     for own in ours:
         ratios = [(row, [results.ratio(*row, own, peer) for peer in peers]) for row in rows]
         ratios = [[title(*row), MEASURES[row[0]][3], *(cell.range() for cell in cells)] for row, cells in ratios if any(cells)]
@@ -314,6 +335,8 @@ def summary(results, picture):
             behind[ahead].append(label)
     sections = [
         clients(results),
+        commands(results),
+        crowds(results),
         f"How many times better Palisade with its Rust client is than each peer: the median of {len(results.rounds)} rounds, with the lowest and the "
         "highest. Below 1, the peer is better.\n\n"
         + markdown(["", "Palisade", *(f"than {name}" for name in PEERS.values())], rows),

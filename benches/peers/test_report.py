@@ -38,9 +38,9 @@ class Report(unittest.TestCase):
     def test_targets_are_reached_or_not(self):
         def row(own):
             text = report.targets(report.Results([line("palisade", own), line("etcd-lock", 10)]))
-            return next(row for row in text.splitlines() if row.startswith("| palisade: W1 cycles, 64 tasks | at least 6.5 × etcd"))
+            return next(row for row in text.splitlines() if row.startswith("| palisade: W1 cycles, 64 tasks | at least 6 × etcd"))
         self.assertTrue(row(100).endswith("| 10.0 (10.0–10.0; 1) | reached |"), row(100))
-        self.assertTrue(row(64).endswith("| **not reached** |"))
+        self.assertTrue(row(59).endswith("| **not reached** |"))
 
     def test_published_tables_have_no_targets(self):
         results = report.Results([line("palisade", 100), line("etcd-lock", 10)])
@@ -59,6 +59,15 @@ class Report(unittest.TestCase):
     def test_each_client_is_compared_with_its_own_peer(self):
         results = report.Results([line("go", 90), line("go-etcd", 30), line("etcd-lock", 10)])
         self.assertIn("| Go | 64 | 90.0 | etcd's Go client | 3.00 (3.00–3.00) |", report.clients(results))
+
+    def test_a_command_is_shown_as_a_time(self):
+        results = report.Results([line("command", 50, tasks=1), line("command-etcd", 25, tasks=1)])
+        self.assertIn("takes 20.0 ms, and `etcdctl lock` 2.00 (2.00–2.00) times as long", report.summary(results, None))
+
+    def test_failovers_of_two_sizes_are_compared(self):
+        times = {100: 0.2, 1000: 0.5}
+        results = report.Results([line("palisade", 0, workload="w6", tasks=size, first_grant_s=times[size]) for size in times])
+        self.assertIn("takes 0.50 s, which is 2.50 (2.50–2.50) times", report.summary(results, None))
 
     def test_blocks_of_a_page_are_replaced(self):
         text = "a\n<!-- compare summary: begin -->\nold\n<!-- compare summary: end -->\nb\n"

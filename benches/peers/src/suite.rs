@@ -29,6 +29,8 @@ const HANDOFF_SESSIONS: usize = 32;
 /// Number of tasks that run while the leader fails in W4. This only labels the results, and must equal the number that
 /// `work::failover` computes.
 const FAILOVER_TASKS: usize = 24;
+/// Numbers of clients in W6.
+const CROWDS: [usize; 2] = [100, 1_000];
 /// Maximum duration of the measurement of checks.
 const CHECK_MAX: Duration = Duration::from_secs(2);
 /// Tasks during the warm-up.
@@ -102,6 +104,8 @@ enum Workload {
     W4,
     /// Check whether a token is still current
     W5,
+    /// Failover with many clients; only for Palisade
+    W6,
 }
 
 /// The kind of a measurement. A workload can consist of several, for example one for each way to stop the leader.
@@ -112,6 +116,7 @@ enum Kind {
     Keepalives,
     Failover(Signal),
     Checks,
+    Crowd,
     /// Memory of the nodes after all other measurements.
     Memory,
 }
@@ -122,7 +127,7 @@ struct Measurement {
     kind: Kind,
     /// The value of `workload` in the results.
     name: &'static str,
-    /// The number of tasks. For W2 it is the number of sessions, for W3 that of leases, and for the memory 0.
+    /// The number of tasks. For W2 it is the number of sessions, for W3 that of leases, for W6 that of clients, and for the memory 0.
     tasks: usize,
 }
 
@@ -149,7 +154,7 @@ pub(crate) struct SuiteArgs {
     /// Numbers of concurrent tasks for W5, one measurement for each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     checks: Vec<usize>,
-    /// Number of leases for W3
+    /// Number of leases for W3 and W6
     #[arg(long, default_value_t = 10_000)]
     leases: usize,
     /// Number of this round, stored in the results; the report compares only results of the same round
@@ -196,7 +201,10 @@ impl SuiteArgs {
                 };
                 [killed, stopped, ended].concat()
             }
-            Workload::W4 => Vec::new(),
+            Workload::W6 if self.backend == BackendName::Palisade => {
+                per_task_count(Kind::Crowd, "w6", &CROWDS)
+            }
+            Workload::W4 | Workload::W6 => Vec::new(),
             Workload::W5 => per_task_count(Kind::Checks, "w5", &self.checks),
         }
     }
@@ -287,6 +295,10 @@ impl Suite<'_> {
             Kind::Keepalives => work::keepalive(backend, &self.cluster, tasks, TTL).await,
             Kind::Failover(signal) => work::failover(backend, &mut self.cluster, signal, &tag).await,
             Kind::Checks => work::check(backend, &self.cluster, tasks, duration.min(CHECK_MAX), &tag).await,
+            Kind::Crowd => {
+                let crowd = work::Crowd { clients: tasks, sessions: self.arguments.leases, ttl: TTL };
+                crowd.fail_over(backend.as_ref(), &mut self.cluster).await
+            }
             Kind::Memory => Ok(memory(&sample(&self.cluster.pids()))),
         }
     }

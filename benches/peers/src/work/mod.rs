@@ -1,7 +1,8 @@
-//! The workloads, which are the same for every service: `grant` (W1), `handoff` (W2), `keepalive` (W3), `failover` (W4) and
-//! `check` (W5). Each returns its results as a JSON object, which `report.py` reads.
+//! The workloads, which are the same for every service: `grant` (W1), `handoff` (W2), `keepalive` (W3), `failover` (W4),
+//! `check` (W5) and `crowd` (W6). Each returns its results as a JSON object, which `report.py` reads.
 
 mod check;
+mod crowd;
 mod driver;
 mod failover;
 mod grant;
@@ -10,6 +11,7 @@ mod keepalive;
 mod tasks;
 
 pub(crate) use check::check;
+pub(crate) use crowd::Crowd;
 pub(crate) use driver::drive;
 pub(crate) use failover::failover;
 pub(crate) use grant::{ConnectTo, grant};

@@ -14,9 +14,10 @@ COPY . .
 # scripts/image.sh puts a compiled program and its licenses into prebuilt/. Otherwise they are made here.
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
-        cargo build --release --locked -p palisade \
+        rustup component add llvm-tools \
+        && program=$(scripts/optimize.sh) \
         && python3 scripts/notices.py > prebuilt/THIRD-PARTY-NOTICES \
-        && cp target/release/palisade LICENSE-APACHE LICENSE-MIT prebuilt/; \
+        && cp "$program" LICENSE-APACHE LICENSE-MIT prebuilt/; \
     fi
 
 FROM ${BASE_IMAGE}

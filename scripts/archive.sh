@@ -2,7 +2,7 @@
 # Builds palisade-VERSION-PROCESSOR-linux.tar.gz and its checksum, and prints the path of the archive.
 # docs/operate/systemd.md lists the contents.
 #
-#   scripts/archive.sh OUT_DIR [PROGRAM]      [default: compile the program with `cargo build --release -p palisade`]
+#   scripts/archive.sh OUT_DIR [PROGRAM]      [default: compile the program with scripts/optimize.sh]
 #
 # PALISADE_IMAGE replaces the name of the image in the Kubernetes manifest.
 #
@@ -14,8 +14,7 @@ program=${2:+$(realpath -e "$2")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 if [[ -z $program ]]; then
-    cargo build --release --locked -p palisade
-    program=${CARGO_TARGET_DIR:-target}/release/palisade
+    program=$(scripts/optimize.sh)
 fi
 version=$("$program" --version | cut -d ' ' -f 2)
 name=palisade-$version-$(uname -m)-linux

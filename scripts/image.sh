@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the container image without a registry, with the Dockerfile of this repository. The script assembles the Dockerfile's
-# two base images from files of the host. The program must already be built.
+# two base images from files of the host. The program must already be built, at best by scripts/optimize.sh.
 #
 #   scripts/image.sh [PROGRAM [IMAGE]]      [default: target/release/palisade palisade]
 #

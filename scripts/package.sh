@@ -2,7 +2,7 @@
 # Builds the archive, the Debian package and the wheel of the program, all from one binary, and prints their paths.
 # docs/install.md says what each has. clients/package builds the packages of the clients.
 #
-#   scripts/package.sh OUT_DIR [PROGRAM]      [default: compile the program with `cargo build --release -p palisade`]
+#   scripts/package.sh OUT_DIR [PROGRAM]      [default: compile the program with scripts/optimize.sh]
 #
 # Needs: cargo, binutils, dpkg-deb and python3.
 set -euo pipefail

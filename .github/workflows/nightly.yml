@@ -29,4 +29,5 @@ jobs:
       - run: |
           "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge just micromamba
           echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
+      - run: rustup component add llvm-tools
       - run: just nightly ${{ matrix.steps }}

@@ -34,12 +34,13 @@ jobs:
       # container of an old system, with the Rust toolchain of the runner.
       - name: Build the program
         run: |
+          rustup component add llvm-tools
           docker run --rm --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" ubuntu:22.04 sh -ec '
               apt-get update -qq
-              apt-get install -y -qq --no-install-recommends build-essential ca-certificates
-              PATH=/rust/bin:$PATH cargo build --release --locked -p palisade'
+              apt-get install -y -qq --no-install-recommends build-essential ca-certificates python3
+              PATH=/rust/bin:$PATH scripts/optimize.sh'
       - name: Build the archive, the Debian package and the wheel
-        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/release/palisade
+        run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/*/dist/palisade
       - name: Build the image with the program of the archive
         run: |
           mkdir -p image/prebuilt

@@ -23,7 +23,7 @@ const WARMUP: Duration = Duration::from_millis(500);
 /// `compare` measures each cluster for this time in each round. `rotate` measures twice as long after each step.
 const TIME: Duration = Duration::from_secs(2);
 /// `failover` waits this long before each kill, so that all clients are at the leader and have their standby.
-const SETTLING_TIME: Duration = Duration::from_secs(5);
+const SETTLING_TIME: Duration = Duration::from_secs(7);
 /// Maximum number of sessions that are opened or renewed at the same time.
 const AT_ONCE: usize = 256;
 /// Maximum number of attempts for one step of a key rotation, with 1 s between them.

@@ -26,7 +26,8 @@ use super::{Driver, TICK};
 /// The client asks another node if a response is missing for this long, multiplied by a random factor of 1 to 1.5. The factor
 /// keeps the clients of one leader from all asking at the same moment.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_millis(250);
-/// Replaces `RESPONSE_DELAY_MAX` while the client has no stream and waits for one to open.
+/// Replaces `RESPONSE_DELAY_MAX` while the client has no stream and waits for one to open, and right after a failover. The new
+/// leader is busy then, and further handshakes would only delay it.
 const OPENING_DELAY_MAX: Duration = Duration::from_millis(750);
 /// Time limit for opening the stream to the first node that is asked. It doubles with each further node, up to 2 s. With a
 /// fixed short limit, many clients would keep overloading a slow node with TLS handshakes that they abandon.
@@ -272,8 +273,8 @@ impl Driver {
 
     /// Returns whether a response or a new stream takes too long. `is_up` says whether there is a stream.
     fn is_response_late(&self, now: Instant, is_up: bool) -> bool {
-        let limit =
-            if is_up { RESPONSE_DELAY_MAX } else { OPENING_DELAY_MAX }.mul_f64(1.0 + self.jitter / 2.0);
+        let delay = if is_up && !self.standby.is_in_use() { RESPONSE_DELAY_MAX } else { OPENING_DELAY_MAX };
+        let limit = delay.mul_f64(1.0 + self.jitter / 2.0);
         self.unanswered_since.is_some_and(|since| now >= since + limit)
             || self.no_quorum_at.is_some_and(|at| now < at + NO_QUORUM_COUNTS_FOR)
     }

@@ -59,7 +59,7 @@ use self::process_health::ProcessHealth;
 use self::record::{Opening, SessionRecord};
 use self::releases::ReleaseReply;
 use self::request_queue::RequestQueue;
-use self::standby::{NEWS_WAIT, Standby};
+use self::standby::Standby;
 
 pub(crate) use self::handle::{ClientHandle, DropQueue, Dropped, FileSession, TimedResponse};
 pub(crate) use self::held::HeldPart;
@@ -270,7 +270,7 @@ impl Driver {
             match next {
                 Next::Nothing => {}
                 Next::Link(LinkEvent::PauseEnded) if probe.expects_leader() => {
-                    link = Link::Paused(Instant::now() + NEWS_WAIT);
+                    link = Link::Paused(Instant::now() + TICK);
                 }
                 Next::Link(event) => self.handle_link_event(event, &mut link, &mut outbound),
                 Next::Tick => self.probe_other_node(&mut probe, &mut link, &mut outbound),
@@ -369,7 +369,7 @@ impl Driver {
                 Some(self.route.record_failure(now, random))
             }
         };
-        *link = self.standby.end(probe).or(pause).unwrap_or_else(|| self.connect());
+        *link = self.standby.end(probe, self.settings.ttl).or(pause).unwrap_or_else(|| self.connect());
     }
 
     /// Returns a random number between 0 and 1.

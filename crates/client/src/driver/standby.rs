@@ -17,9 +17,11 @@ const OPEN_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The pause doubles up to this limit while no standby lasts.
 const OPEN_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The time that the standby gets to notice the leader's failure. Without news, the client assumes that only its connection broke.
-pub(super) const NEWS_WAIT: Duration = Duration::from_millis(100);
-/// A client stays at a node that it has changed to for one to five times this long.
-const STAY_MIN: Duration = Duration::from_millis(500);
+const NEWS_WAIT_MAX: Duration = Duration::from_millis(400);
+/// That wait takes at most the TTL divided by this number.
+const NEWS_WAIT_FRACTION: u32 = 25;
+/// A client stays at a node that it has changed to for one to four times this long.
+const STAY_MIN: Duration = Duration::from_secs(1);
 
 /// What the client plans to do while it has its current stream.
 pub(super) enum Standby {
@@ -43,7 +45,11 @@ impl Standby {
     }
 
     pub(super) fn in_use(jitter: f64) -> Self {
-        Self::InUse { until: Instant::now() + STAY_MIN.mul_f64(1.0 + 4.0 * jitter), leader: None }
+        Self::InUse { until: Instant::now() + STAY_MIN.mul_f64(1.0 + 3.0 * jitter), leader: None }
+    }
+
+    pub(super) fn is_in_use(&self) -> bool {
+        matches!(self, Self::InUse { .. })
     }
 
     /// Returns the leader's address if the client should move there now. Otherwise keeps it for later.
@@ -54,9 +60,10 @@ impl Standby {
     }
 
     /// Called when the client leaves its stream. Returns a pause if the standby may name a new leader in a moment.
-    pub(super) fn end(&mut self, probe: &LeaderProbe) -> Option<Link> {
+    pub(super) fn end(&mut self, probe: &LeaderProbe, ttl: Duration) -> Option<Link> {
+        let wait = NEWS_WAIT_MAX.min(ttl / NEWS_WAIT_FRACTION);
         let was_wanted = matches!(std::mem::replace(self, Self::Off), Self::Wanted { .. });
-        (was_wanted && probe.is_open()).then(|| Link::Paused(Instant::now() + NEWS_WAIT))
+        (was_wanted && probe.is_open()).then(|| Link::Paused(Instant::now() + wait))
     }
 }
 

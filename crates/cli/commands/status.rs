@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use palisade_client::{CallError, Client};
+use palisade_client::{CallError, Client, Discovery};
 use palisade_proto::v1;
 use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::node::Role;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::columns::Columns;
 use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client, client_config, columns};
+use super::{Failure, client_config, columns};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, Tone, span};
@@ -58,7 +58,12 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exit, Failure> {
-    let client = client(globals)?;
+    let mut config = client_config(globals, None)?;
+    if arguments.local && config.endpoints.len() == 1 {
+        // Otherwise a saved member would answer for a node that is down, and call it ready.
+        config.discovery = Discovery::Off;
+    }
+    let client = Client::new(config)?;
     let ask = async || {
         if arguments.local { Ok(client.status(true).await?) } else { of_cluster(globals, &client).await }
     };

@@ -65,6 +65,24 @@ async fn status_names_dead_voters_and_says_what_to_do() {
     wait_ready(&live).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_other_member_gives_the_local_status_of_a_dead_node() {
+    let mut live = Live::prepare(3);
+    live.cluster.start_all().unwrap();
+    wait_ready(&live).await;
+    let path = live.cluster.directory().join("n1.json");
+    let mut context = live.cluster.root_context();
+    context.endpoints.truncate(1);
+    context.write(&path).unwrap();
+    let at_n1 = |command: &str| format!("--context {} {command}", path.display());
+    // This command saves the other members next to the context.
+    wait_for_output(&live, &at_n1("lock x true"), 0, &[]).await;
+    live.cluster.kill(0);
+    wait_for_output(&live, &at_n1("status"), 0, &["Degraded: n1 "]).await;
+    let (code, text) = run(&live, &at_n1("status --local --timeout 2s")).await;
+    assert_eq!(code, 3, "{text}");
+}
+
 /// n3 misses 3,000 grants while it is down. After its restart, it may report that it is ready only when it has applied them all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_is_ready_only_with_all_grants() {

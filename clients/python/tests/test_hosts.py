@@ -68,12 +68,16 @@ def test_requests_keep_their_locks_and_timeouts(cluster, client, name, tmp_path,
 def test_time_limits_of_celery_leave_no_lock(cluster, client, name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     app = Celery(broker="filesystem://")
-    app.conf.broker_transport_options = {"data_folder_in": ".", "data_folder_out": "."}
+    app.conf.broker_transport_options = {"data_folder_in": ".", "data_folder_out": "outbox"}
+    (tmp_path / "outbox").mkdir()
     results = (tmp_path / f"result-{number}" for number in itertools.count())
 
     def task(kind, *arguments, **options):
         result = next(results)
         app.send_task(kind, [name, *arguments, str(result)], **options)
+        # This broker creates the file of a message before it writes it, and an empty one would end the worker.
+        for message in (tmp_path / "outbox").iterdir():
+            message.rename(tmp_path / message.name)
         return wait_until(lambda: result.exists() and result.read_text(), "the task has ended", HANG_SECONDS)
 
     command = f"{sys.executable} -m celery -A hosted_tasks worker --pool prefork -c 1 --without-mingle --without-gossip"

@@ -262,6 +262,8 @@ async fn a_client_continues_at_its_standby_without_a_new_connection() {
     standby.send_leader(leader(6, false, &leading.address)).await;
     standby.bind(Vec::new()).await;
     assert!(!other.has_new_stream() && !node.has_new_stream());
+    let renew = standby.next_renewal().await;
+    standby.confirm_renewal(renew.number).await;
     // The client doesn't stay at a node that only forwards its requests.
     leading.accept().await;
 }

@@ -61,9 +61,24 @@ impl Compact<'_> {
     }
 }
 
+/// The first part of a text. It is the same for all sequencers of one key.
+#[derive(Clone, Debug)]
+pub struct EncodedHeader(String);
+
+impl EncodedHeader {
+    pub fn new(header: &SequencerHeader) -> Self {
+        Self(encode_part(header))
+    }
+
+    /// Like [`unsigned`], without encoding the header again.
+    pub fn unsigned(&self, claims: &SequencerClaims) -> String {
+        with_part(&self.0, json(claims).as_bytes())
+    }
+}
+
 /// Returns `header.claims` of a sequencer, which is the input for its signature.
 pub fn unsigned(header: &SequencerHeader, claims: &SequencerClaims) -> String {
-    format!("{}.{}", encode_part(header), encode_part(claims))
+    EncodedHeader::new(header).unsigned(claims)
 }
 
 /// Returns `header.claims` of a token floor, which is the input for its signature.
@@ -73,7 +88,16 @@ pub fn unsigned_floor(header: &SequencerHeader, claims: &FloorClaims) -> String 
 
 /// Returns the complete text, made of the signed part and its signature.
 pub fn attach(signing_input: &str, signature: &[u8; 64]) -> String {
-    format!("{signing_input}.{}", URL_SAFE_NO_PAD.encode(signature))
+    with_part(signing_input, signature)
+}
+
+/// Returns a text with one more part.
+fn with_part(start: &str, part: &[u8]) -> String {
+    let mut text = String::with_capacity(start.len() + 1 + part.len().div_ceil(3) * 4);
+    text.push_str(start);
+    text.push('.');
+    URL_SAFE_NO_PAD.encode_string(part, &mut text);
+    text
 }
 
 /// Splits a text into its parts and decodes them.

@@ -2,6 +2,7 @@
 //!
 //! All nodes derive the same signing key from the cluster key. The key is never in the log or in a snapshot.
 
+mod key;
 mod verifier;
 
 use base64::Engine;
@@ -11,56 +12,54 @@ use palisade_core::lock::SlotState;
 use palisade_core::sequencer::{
     ALGORITHM, FLOOR_TYPE, SEQUENCER_TYPE, Sequencer, SequencerClaims, SequencerHeader,
 };
-use palisade_core::sequencer_text;
+use palisade_core::sequencer_text::{self, EncodedHeader};
 use palisade_core::signed_floor::{FloorClaims, FloorStatement};
 use palisade_core::table::LockTable;
-use ring::signature::{Ed25519KeyPair, KeyPair};
 use sha2::{Digest, Sha256};
 
+use self::key::SigningKey;
 pub(crate) use self::verifier::{KeySet, SequencerError, SequencerVerifier, Verified};
 
-/// One Ed25519 signing key. ring signs faster than ed25519-dalek, which verifies more strictly.
+/// One Ed25519 signing key.
 pub(crate) struct Signer {
-    key: Ed25519KeyPair,
-    public: [u8; 32],
+    key: SigningKey,
     /// The thumbprint of the public key (RFC 7638). It is the `kid` in the header of each JWT.
     id: KeyId,
+    /// The header of all sequencers.
+    header: EncodedHeader,
 }
 
 impl Signer {
     pub(crate) fn new(secret: &[u8; 32]) -> Self {
-        let key = Ed25519KeyPair::from_seed_unchecked(secret).expect("any 32 bytes are a valid seed");
-        let public = key.public_key().as_ref().try_into().expect("a public key has 32 bytes");
-        let digest = Sha256::digest(sequencer_text::thumbprint_input(&public));
+        let key = SigningKey::new(secret);
+        let digest = Sha256::digest(sequencer_text::thumbprint_input(&key.public()));
         let id = KeyId::new(&URL_SAFE_NO_PAD.encode(digest)).expect("43 base64 characters are a valid ID");
-        Self { key, public, id }
+        let header = EncodedHeader::new(&header(SEQUENCER_TYPE, &id));
+        Self { key, id, header }
     }
 
     fn public(&self) -> [u8; 32] {
-        self.public
+        self.key.public()
     }
 
     /// Returns a signed sequencer, as a compact JWS.
     pub(crate) fn sign(&self, sequencer: &Sequencer) -> String {
-        let header = self.header(SEQUENCER_TYPE);
-        self.append_signature(&sequencer_text::unsigned(&header, &SequencerClaims::from(sequencer)))
+        self.append_signature(&self.header.unsigned(&SequencerClaims::from(sequencer)))
     }
 
     /// Returns a signed floor, as a compact JWS.
     pub(crate) fn sign_floor(&self, floor: &FloorStatement) -> String {
-        let header = self.header(FLOOR_TYPE);
+        let header = header(FLOOR_TYPE, &self.id);
         self.append_signature(&sequencer_text::unsigned_floor(&header, &FloorClaims::from(floor)))
     }
 
-    fn header(&self, purpose: &str) -> SequencerHeader {
-        let kid = self.id.as_str().to_owned();
-        SequencerHeader { alg: ALGORITHM.to_owned(), typ: purpose.to_owned(), kid }
-    }
-
     fn append_signature(&self, input: &str) -> String {
-        let signature = self.key.sign(input.as_bytes());
-        sequencer_text::attach(input, signature.as_ref().try_into().expect("a signature has 64 bytes"))
+        sequencer_text::attach(input, &self.key.sign(input.as_bytes()))
     }
+}
+
+fn header(purpose: &str, key: &KeyId) -> SequencerHeader {
+    SequencerHeader { alg: ALGORITHM.to_owned(), typ: purpose.to_owned(), kid: key.as_str().to_owned() }
 }
 
 /// Returns a sequencer for each slot that an acquisition holds, in the order of its grant.

@@ -152,7 +152,7 @@ fn altered_sequencers_are_rejected() {
         let kid = signer.id.as_str().to_owned();
         let header = SequencerHeader { alg: alg.to_owned(), typ: typ.to_owned(), kid };
         let input = sequencer_text::unsigned(&header, &SequencerClaims::from(&sequencer));
-        let signature = <[u8; 64]>::try_from(signer.key.sign(input.as_bytes()).as_ref()).unwrap();
+        let signature = signer.key.sign(input.as_bytes());
         assert!(forged(&sequencer_text::attach(&input, &signature)), "{alg} {typ}");
     }
 
@@ -163,9 +163,8 @@ fn altered_sequencers_are_rejected() {
 #[test]
 fn another_key_with_the_same_id_is_rejected() {
     let (signer, keys) = signer();
-    let forger = Signer::new(&[6; 32]);
     let sequencer = held_sequencer();
-    let forger = Signer { id: signer.id.clone(), ..forger };
+    let forger = Signer { key: SigningKey::new(&[6; 32]), ..signer };
     let result = SequencerVerifier::new(16).verify(&forger.sign(&sequencer), &keys);
     assert!(matches!(result, Err(SequencerError::Forged(_))), "{result:?}");
 }

@@ -173,7 +173,7 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
 	reply := &response{sent: sent}
-	if status == http.StatusOK && json.Unmarshal(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil || reply.ClusterID != "") {
+	if status == http.StatusOK && unmarshalResponse(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil || reply.ClusterID != "") {
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}

@@ -4,6 +4,7 @@
     ./pair.py BUILD BUILD ... [--tasks 64,256] [--secs 8] [--rounds 4] [--data data]
 
 Each BUILD is a folder with the programs `palisade` and `bench-peers` of one commit. The first build is the baseline.
+To measure an HTTP client instead of the Rust client, add a link `driver` to a program that drivers/build has written.
 
 All builds start the workload W1 (each task acquires and releases its own lock) at the same time. Each build has its own network
 namespace, because all use the same ports. Only one build runs at any moment: the others are stopped with SIGSTOP, and after 45 ms
@@ -74,6 +75,8 @@ def measure(builds, options, number):
         results.append(out)
         command = [build / "bench-peers", "suite", "--backend=palisade", "--workloads=w1", f"--concs={options.tasks}",
                    f"--secs={options.secs}", f"--round={number}", f"--palisade={build / 'palisade'}", f"--data={data}", f"--out={out}"]
+        if (build / "driver").exists():
+            command.append(f"--driver={build / 'driver'}")
         # The high priority keeps other programs on the machine from disturbing the measurement.
         wrapper = ["nice", "-n", "-15", "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
         with open(data / "log", "w") as log:

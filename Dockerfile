@@ -9,13 +9,18 @@ ARG BUILD_IMAGE=rust:1.95-bookworm
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 
 FROM ${BUILD_IMAGE} AS build
+# With `no`, the build takes a third of the time, and the program is slower (docs/performance.md).
+ARG PGO=yes
 WORKDIR /src
 COPY . .
 # scripts/image.sh puts a compiled program and its licenses into prebuilt/. Otherwise they are made here.
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
-        rustup component add llvm-tools \
-        && program=$(scripts/optimize.sh) \
+        if [ "$PGO" = no ]; then \
+            cargo build --release --locked -p palisade && program=target/release/palisade; \
+        else \
+            rustup component add llvm-tools && program=$(scripts/optimize.sh); \
+        fi \
         && python3 scripts/notices.py > prebuilt/THIRD-PARTY-NOTICES \
         && cp "$program" LICENSE-APACHE LICENSE-MIT prebuilt/; \
     fi

@@ -17,7 +17,8 @@ x-container: &container
 
 x-node: &node
   <<: *container
-  build: .
+  # A trial doesn't wait for profile-guided optimization.
+  build: &build {context: ., args: {PGO: "no"}}
   command: serve
   depends_on: {context: {condition: service_completed_successfully}}
   restart: unless-stopped
@@ -61,13 +62,13 @@ services:
   # a client) with all rights.
   key:
     <<: *container
-    build: .
+    build: *build
     command: key new --if-missing /etc/palisade/key/cluster.key
     network_mode: none
     volumes: ["key:/etc/palisade/key"]
   context:
     <<: *container
-    build: .
+    build: *build
     entrypoint: palisade context new --key /etc/palisade/key/cluster.key
     command: /etc/palisade/context/root.json --force --endpoints n1:7170,n2:7170,n3:7170
     depends_on: {key: {condition: service_completed_successfully}}

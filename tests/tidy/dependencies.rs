@@ -130,6 +130,35 @@ fn cargo_run_and_cargo_test_share_dependencies() {
     assert_none(&changed.collect::<Vec<_>>());
 }
 
+/// Returns the libraries that a command of Cargo compiles, each with its debug information.
+fn libraries(command: &[&str]) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(command)
+        .args(["--offline", "--locked", "-Zunstable-options", "--unit-graph"])
+        // The graph is an unstable feature. The command compiles nothing.
+        .env("RUSTC_BOOTSTRAP", "1")
+        .env_remove("CARGO_PROFILE_DEV_DEBUG")
+        .current_dir(root())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let graph: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let units = graph["units"].as_array().unwrap().iter();
+    let libraries = units.filter(|unit| unit["mode"] == "build" && unit["target"]["kind"][0] == "lib");
+    libraries
+        .map(|unit| format!("{} with debug = {}", unit["pkg_id"], unit["profile"]["debuginfo"]))
+        .collect()
+}
+
+#[test]
+fn cargo_build_and_unit_tests_compile_no_library_again() {
+    let compiled = libraries(&["test"]);
+    assert!(!compiled.is_empty());
+    for command in [&["build"][..], &["test", "--lib"]] {
+        assert_none(&libraries(command).difference(&compiled).cloned().collect::<Vec<_>>());
+    }
+}
+
 #[test]
 fn the_package_of_the_program_has_no_features_of_the_tests() {
     let features = features("--package=palisade", "normal");

@@ -9,6 +9,7 @@ mod reuse;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -57,7 +58,11 @@ fn put_files(dir: &Path, files: &BTreeMap<String, Vec<u8>>) {
         }
     }
     for (name, bytes) in files {
-        fs::write(dir.join(name), bytes).expect("the file is written");
+        // `fs::write` would free the blocks of the file, which makes the next flush much slower.
+        let file = fs::File::options().write(true).create(true).truncate(false).open(dir.join(name));
+        let mut file = file.expect("the file opens");
+        file.write_all(bytes).expect("the file is written");
+        file.set_len(bytes.len() as u64).expect("the file is shortened");
     }
 }
 

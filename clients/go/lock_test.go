@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -102,4 +103,26 @@ func TestLogsHaveNoSecrets(t *testing.T) {
 	for _, secret := range []string{client.cluster.transport.settings.Load().token, lock.session.key, lock.Sequencer()} {
 		expect(t, "the text has a secret", strings.Contains(text, secret), false)
 	}
+}
+
+// If the nodes wrote their grants in another form, the client would only become slower, and no other test would fail.
+func TestNodesWriteGrantsInTheUsualForm(t *testing.T) {
+	client := connect(t)
+	s, err := newSession(client, false)
+	must(t, err)
+	body := `{"key":"` + s.key + `","ttl_ms":30000,"acquire":[{"number":1,"lock":"` + t.Name() + `"}]}`
+	reply, failure := client.cluster.hedge(background, limits{hedgeDelay: time.Second, timeout: callTimeout},
+		func(ctx context.Context, to *route) (*response, *Error) {
+			header := http.Header{"Content-Type": {"application/json"}}
+			raw, failure := client.cluster.transport.exchange(ctx, to, message{http.MethodPost, "/v1/batch", header, []byte(body)}, limits{})
+			if failure == nil {
+				_, failure = decode(to.endpoint, raw.StatusCode, raw.content, raw.sent)
+			}
+			return &response{raw: raw}, failure
+		})
+	if failure != nil {
+		t.Fatal(failure)
+	}
+	_, _, ok := cutGrants(reply.raw.content)
+	expect(t, "the fast path reads "+string(reply.raw.content), ok, true)
 }

@@ -42,45 +42,47 @@ async fn store(engine: Arc<dyn Engine>, snapshots: Arc<dyn SnapshotStore>) -> (L
     (LogStore::new(engine, recovered), machine)
 }
 
-struct OnDisk(EngineKind);
-
-impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<Types>> {
-        let dir = TempDir::new().expect("a temporary directory");
-        let engine = self.0.open(&dir.path().join("log")).expect("the storage opens");
-        let snapshots = FileSnapshots::open(&dir.path().join("snapshots")).expect("the storage opens");
-        let (log, machine) = store(engine, Arc::new(snapshots)).await;
-        Ok((dir, log, machine))
-    }
+/// Where the log is stored. Each type of builder would compile openraft's tests again, so all engines share this one.
+enum Storage {
+    OnDisk(EngineKind),
+    /// The field is the duration of a simulated fsync.
+    InMemory(Duration),
 }
 
-/// Builds a log in memory. The field is the duration of a simulated fsync.
-struct InMemory(Duration);
-
-impl StoreBuilder<Types, LogStore, StateMachine> for InMemory {
-    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<Types>> {
-        let (log, machine) =
-            store(Arc::new(MemoryEngine::new(self.0)), Arc::new(MemorySnapshots::default())).await;
-        Ok(((), log, machine))
+impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for Storage {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<Types>> {
+        let dir = TempDir::new().expect("a temporary directory");
+        let (log, machine) = match self {
+            Self::OnDisk(kind) => {
+                let engine = kind.open(&dir.path().join("log")).expect("the storage opens");
+                let snapshots =
+                    FileSnapshots::open(&dir.path().join("snapshots")).expect("the storage opens");
+                store(engine, Arc::new(snapshots)).await
+            }
+            Self::InMemory(fsync) => {
+                store(Arc::new(MemoryEngine::new(*fsync)), Arc::new(MemorySnapshots::default())).await
+            }
+        };
+        Ok((dir, log, machine))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn segments_pass_the_storage_tests_of_openraft() {
-    Suite::test_all(OnDisk(EngineKind::Segments)).await.expect("the storage conforms");
+    Suite::test_all(Storage::OnDisk(EngineKind::Segments)).await.expect("the storage conforms");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sled_passes_the_storage_tests_of_openraft() {
-    Suite::test_all(OnDisk(EngineKind::Sled)).await.expect("the storage conforms");
+    Suite::test_all(Storage::OnDisk(EngineKind::Sled)).await.expect("the storage conforms");
 }
 
 #[tokio::test]
 async fn memory_passes_the_storage_tests_of_openraft() {
-    Suite::test_all(InMemory(Duration::ZERO)).await.expect("the storage conforms");
+    Suite::test_all(Storage::InMemory(Duration::ZERO)).await.expect("the storage conforms");
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_memory_passes_the_storage_tests_of_openraft() {
-    Suite::test_all(InMemory(Duration::from_millis(2))).await.expect("the storage conforms");
+    Suite::test_all(Storage::InMemory(Duration::from_millis(2))).await.expect("the storage conforms");
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 async fn each_workload_is_measured_and_leaves_no_locks() {
     let live = Live::start_busy(3, &[]).await;
     for workload in ["grant", "contend", "check"] {
-        let arguments = ["-o", "json", "bench", workload, "--tasks", "1,5", "--duration", "2s"];
+        let arguments = ["-o", "json", "bench", workload, "--tasks", "1,5", "--duration", "1s"];
         let output = live.palisade().args(arguments).output().unwrap();
         assert!(output.status.success(), "{workload}: {}", String::from_utf8_lossy(&output.stderr));
         let document: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -14,7 +14,7 @@ const PAUSE_TIME: Duration = Duration::from_millis(200);
 async fn a_throttled_leader_transfers_the_leadership() {
     // These are the longest allowed election timeouts, so the followers tolerate the pauses. A leader hands over only
     // to a node that responds evenly, so other tests must not delay the followers.
-    let live = Live::start_busy(3, &["--election-min", "320ms", "--election-max", "333ms"]).await;
+    let live = Live::start_undisturbed(3, &["--election-min", "320ms", "--election-max", "333ms"]).await;
     let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
     let (mut leader, mut term) = live.leader_and_term().await;
     while !live.cluster.log(leader).contains("transferring the leadership") {

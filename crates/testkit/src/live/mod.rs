@@ -102,6 +102,11 @@ impl Live {
         Self::with_turn(processes(count, flags), Turn::for_cores(2)).started().await
     }
 
+    /// Like [`Live::start_with`], for nodes that have little to do, but must respond evenly. They get one core for themselves.
+    pub async fn start_undisturbed(count: usize, flags: &[&str]) -> Self {
+        Self::with_turn(processes(count, flags), Turn::for_cores(1)).started().await
+    }
+
     async fn started(mut self) -> Self {
         self.cluster.start_all().unwrap();
         self.ready().await;

@@ -8,39 +8,43 @@ use std::thread::available_parallelism;
 
 use parking_lot::{Condvar, Mutex};
 
-/// An idle node of a debug build needs about 1 % of a core. Its start, its clients and its test need the rest.
-const NODES_PER_CORE: usize = 8;
+/// A node without peers takes one place. It needs CPU time mostly for its start, its clients and its test.
+const PLACES_PER_CORE: usize = 11;
 
-static RUNNING_NODES: Mutex<usize> = Mutex::new(0);
+static TAKEN_PLACES: Mutex<usize> = Mutex::new(0);
 static TURN_ENDED: Condvar = Condvar::new();
 
 /// The permission to run some nodes. Dropping it lets other tests start theirs.
 ///
 /// A test must hold only one `Turn` at a time. Tests that each hold one and wait for a second would block each other forever.
 pub struct Turn {
-    nodes: usize,
+    places: usize,
 }
 
 impl Turn {
-    /// Waits until there is room for this number of nodes.
+    /// Waits until there is room for a cluster with this number of nodes. Nodes with peers also need time for heartbeats.
     pub fn for_nodes(nodes: usize) -> Self {
-        let nodes_max = NODES_PER_CORE * available_parallelism().map_or(1, NonZero::get);
-        let nodes = nodes.min(nodes_max);
-        let mut running = RUNNING_NODES.lock();
-        TURN_ENDED.wait_while(&mut running, |running| *running + nodes > nodes_max);
-        *running += nodes;
-        Self { nodes }
+        Self::for_places(nodes + nodes / 2)
     }
 
-    /// Waits until there is room for a test that keeps this number of cores busy.
+    /// Waits until there is room for a test that needs this number of cores for itself.
     pub fn for_cores(cores: usize) -> Self {
-        Self::for_nodes(cores * NODES_PER_CORE)
+        Self::for_places(cores * PLACES_PER_CORE)
+    }
+
+    fn for_places(places: usize) -> Self {
+        let places_max = PLACES_PER_CORE * available_parallelism().map_or(1, NonZero::get);
+        let places = places.min(places_max);
+        let mut taken = TAKEN_PLACES.lock();
+        TURN_ENDED.wait_while(&mut taken, |taken| *taken + places > places_max);
+        *taken += places;
+        Self { places }
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *RUNNING_NODES.lock() -= self.nodes;
+        *TAKEN_PLACES.lock() -= self.places;
         TURN_ENDED.notify_all();
     }
 }

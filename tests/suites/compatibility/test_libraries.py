@@ -24,7 +24,7 @@ def output(*command, **options):
 
 def test_rust(release):
     # The step `clippy` has checked the dependencies in this folder.
-    current = rust_api.public_names(REPOSITORY, TARGET.resolve())
+    current = rust_api.public_names(REPOSITORY, TARGET.resolve() / "check")
     assert_kept(recorded(release, "rust.json"), current, "Rust items")
 
 

@@ -11,6 +11,7 @@
 
 mod document;
 mod play;
+mod ports;
 mod process;
 mod render;
 mod story;
@@ -18,7 +19,6 @@ mod svg;
 mod worker;
 
 use std::io::{self, IsTerminal};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -187,7 +187,7 @@ impl Demo<'_> {
     /// Starts the cluster and runs the rounds. After an error, dropping the workers kills them.
     async fn run(&self) -> anyhow::Result<(Recording, Cluster)> {
         self.log("starting three nodes");
-        let addresses = addresses()?;
+        let addresses = ports::addresses()?;
         let started =
             start_nodes("demo", &addresses, LocalOptions { data_dir: None, is_insecure: self.is_insecure })
                 .await;
@@ -236,18 +236,6 @@ impl Demo<'_> {
             say!("palisade: {text}");
         }
     }
-}
-
-/// Returns the client and the peer address of each node, with ports that are free now.
-fn addresses() -> anyhow::Result<Vec<(String, String)>> {
-    // All listeners stay open until the last port is found, so that the ports differ.
-    let listeners: Vec<TcpListener> = (0..6)
-        .map(|_| TcpListener::bind("127.0.0.1:0"))
-        .collect::<Result<_, _>>()
-        .context("could not find free ports")?;
-    let found: Vec<String> =
-        listeners.iter().map(|port| Ok(port.local_addr()?.to_string())).collect::<io::Result<_>>()?;
-    Ok(found.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect())
 }
 
 /// Waits for SIGINT or SIGTERM, and returns an error that says which one arrived.

@@ -20,6 +20,8 @@ from typing import Any
 
 NODES = 3
 START_SECONDS = 60
+# The system takes the ports of outgoing connections from a higher range, so none of them takes a port before its node starts.
+PORTS = range(19_000, 20_000)
 # The arguments of `palisade bench`.
 BENCHMARKS = ["grant --tasks 1,16,64,256 --duration 3s", "contend --tasks 32 --duration 1s", "check --tasks 64 --duration 1s"]
 # Each size of a batch is sent to each node for this time.
@@ -33,9 +35,13 @@ def run(*command: str) -> None:
 
 
 def free_addresses(count: int) -> list[str]:
-    with contextlib.ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in listeners]
+    found: list[str] = []
+    for port in PORTS:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            found.append(f"127.0.0.1:{port}")
+        if len(found) == count:
+            return found
+    sys.exit(f"could not find {count} free ports from {PORTS[0]} to {PORTS[-1]}")
 
 
 @contextlib.contextmanager

@@ -1,7 +1,6 @@
 //! Controls the three nodes of `docker-compose.yml`. Each test run has its own Compose project name and host ports, so it
 //! doesn't collide with other clusters on the machine.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Output;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::docker::{self, clean_up, docker, output};
 use crate::image::Image;
+use crate::ports::free_ports;
 use crate::wait_until;
 
 pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     program: Vec<&'static str>,
     project: String,
     /// The client port of each node on the host, in the order of `NODES`.
-    ports: Vec<u16>,
+    ports: [u16; NODES.len()],
     /// The folder for the context files of clients.
     folder: TempDir,
     pub(crate) image: Image,
@@ -35,13 +35,10 @@ impl Cluster {
     pub(crate) async fn new(image: Image) -> Self {
         let has_plugin = docker::run("docker", &["compose", "version"], &[]).await.status.success();
         let program = if has_plugin { vec!["docker", "compose"] } else { vec!["docker-compose"] };
-        // All listeners exist at the same time, so that each one gets a different port.
-        let listeners: Vec<_> = NODES.map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).into();
-        let ports = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
         Self {
             program,
             project: format!("palisade-test-{}", std::process::id()),
-            ports,
+            ports: free_ports(),
             folder: TempDir::new().unwrap(),
             image,
         }

@@ -14,6 +14,8 @@ mod grants;
 mod image;
 mod outages;
 mod paused_worker;
+#[path = "../../support/ports.rs"]
+mod ports;
 mod restarts;
 mod service;
 

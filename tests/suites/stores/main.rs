@@ -10,6 +10,8 @@
 
 mod object;
 mod pages;
+#[path = "../../support/ports.rs"]
+mod ports;
 mod postgres;
 mod redis;
 mod relay;

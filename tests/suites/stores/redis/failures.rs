@@ -1,6 +1,5 @@
 //! Tests the adapter for Redis with values that aren't tokens, unsafe settings, limits, lost responses and concurrent setups.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use palisade_fence::fence::{Fence, Scope};
 use redis::{Commands, RedisResult, Value, cmd};
 
 use super::{FencedLines, connect, create_subject, new_subject, setup, shared_server, start, start_with};
+use crate::ports::free_ports;
 use crate::server::Server;
 use crate::{LARGE_BYTES, relay};
 
@@ -149,8 +149,7 @@ fn error_names_the_unsafe_setting() {
 
 /// Returns a server that is the only node of a Redis Cluster, once it serves all slots.
 fn start_cluster() -> Server {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let bus = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let [port, bus] = free_ports();
     let options = format!("--cluster-enabled yes --bind 127.0.0.1 --port {port} --cluster-port {bus}");
     let server = start_with(options.split(' ').map(str::to_owned).collect());
     let redis = &mut connect(&server);

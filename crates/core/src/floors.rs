@@ -65,18 +65,22 @@ impl FloorState {
 
 /// Returns the slots that an entry changed, with their state after it.
 pub fn changed_slots(events: &[Event], table: &LockTable) -> Vec<SlotFloor> {
-    let mut slots: Vec<(&LockName, Slot)> = Vec::new();
+    let slot_floor = |lock: &LockName, slot| {
+        let state = FloorState::of(table, lock, slot);
+        SlotFloor { lock: lock.clone(), slot, state }
+    };
+    let mut slots = Vec::new();
     for event in events {
         let Event::Lock(event) = event else { continue };
         match event {
             LockEvent::Granted { grant, .. } => {
-                slots.extend(grant.parts.iter().map(|part| (&part.lock, part.slot)));
+                slots.extend(grant.parts.iter().map(|part| slot_floor(&part.lock, part.slot)));
             }
             LockEvent::HoldEnded { lock, slot, .. }
             | LockEvent::DelayStarted { lock, slot, .. }
             | LockEvent::DelayEnded { lock, slot, .. }
             | LockEvent::FloorConfirmed { lock, slot, .. } => {
-                slots.push((lock, *slot));
+                slots.push(slot_floor(lock, *slot));
             }
             LockEvent::Queued { .. }
             | LockEvent::WaitEnded { .. }
@@ -85,13 +89,9 @@ pub fn changed_slots(events: &[Event], table: &LockTable) -> Vec<SlotFloor> {
             | LockEvent::CapacitySet { .. } => {}
         }
     }
-    slots.sort_unstable();
+    slots.sort_unstable_by(|one, other| (&one.lock, one.slot).cmp(&(&other.lock, other.slot)));
     slots.dedup();
-    let slot_floor = |(lock, slot): (&LockName, Slot)| {
-        let state = FloorState::of(table, lock, slot);
-        SlotFloor { lock: lock.clone(), slot, state }
-    };
-    slots.into_iter().map(slot_floor).collect()
+    slots
 }
 
 /// Returns the current floor of a slot in the table.

@@ -30,6 +30,10 @@ pub struct Label<'a> {
 impl<'a> Label<'a> {
     /// Returns the user's part of the metadata, and the label if there is one.
     pub fn split(metadata: &'a [u8]) -> (&'a [u8], Option<Self>) {
+        // Each release comes here, and most have no metadata. Preparing the search would take longer than this check.
+        if metadata.is_empty() {
+            return (metadata, None);
+        }
         let split = || {
             let (own, line) = str::from_utf8(metadata).ok()?.rsplit_once(LABEL_START)?;
             let (key, detail) = line.split_once('\t').unwrap_or((line, ""));

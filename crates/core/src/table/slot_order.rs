@@ -30,10 +30,10 @@ impl Order {
 
     /// Removes the slot with this number, and leaves an empty entry.
     pub(super) fn take(&mut self, number: u64) -> Option<(LockName, Slot)> {
-        // The numbers are consecutive unless empty entries have been removed. So try the position that follows from the
-        // number first, and search only if another entry is there.
-        let first = self.entries.front()?.0;
-        let likely = usize::try_from(number.checked_sub(first)?).ok()?;
+        // The newest numbers are consecutive, back to the last removal of empty entries. So try the position that follows from
+        // the number first, and search only if another entry is there.
+        let age = usize::try_from(self.entries.back()?.0.checked_sub(number)?).ok()?;
+        let likely = (self.entries.len() - 1).saturating_sub(age);
         let at = match self.entries.get(likely) {
             Some((found, _)) if *found == number => likely,
             _ => self.entries.binary_search_by_key(&number, |(number, _)| *number).ok()?,

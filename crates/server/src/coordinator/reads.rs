@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 
-use palisade_core::ids::{AcquisitionId, LockName, SessionId, Slot};
+use palisade_core::ids::{LockName, SessionId, Slot};
 use palisade_core::lock::Lock;
+use palisade_core::reply::Grant;
 use palisade_core::rights::{Rights, Verb};
 use palisade_core::session::Session;
 use palisade_core::table::LockTable;
@@ -184,16 +185,11 @@ impl Coordinator {
     }
 
     /// Adds a signed sequencer to each part of a grant, if this node has a cluster key.
-    pub(crate) fn add_sequencers(
-        &self,
-        grant: &mut v1::Grant,
-        table: &LockTable,
-        acquisition: AcquisitionId,
-    ) {
-        if let Some(key) = self.keyring.key() {
-            // `sequencers` returns them in the order of the parts.
-            for (part, held) in grant.parts.iter_mut().zip(signer::sequencers(table, acquisition)) {
-                part.sequencer = key.signer().sign(&held);
+    pub(crate) fn add_sequencers(&self, wire: &mut v1::Grant, table: &LockTable, grant: &Grant) {
+        let Some(key) = self.keyring.key() else { return };
+        for (wire, part) in wire.parts.iter_mut().zip(&grant.parts) {
+            if let Some(held) = signer::sequencer(table, grant, part) {
+                wire.sequencer = key.signer().sign(&held);
             }
         }
     }

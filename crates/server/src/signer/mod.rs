@@ -8,7 +8,7 @@ mod verifier;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use palisade_core::ids::{AcquisitionId, KeyId};
-use palisade_core::lock::SlotState;
+use palisade_core::reply::{Grant, GrantedPart};
 use palisade_core::sequencer::{
     ALGORITHM, FLOOR_TYPE, SEQUENCER_TYPE, Sequencer, SequencerClaims, SequencerHeader,
 };
@@ -64,27 +64,28 @@ fn header(purpose: &str, key: &KeyId) -> SequencerHeader {
 
 /// Returns a sequencer for each slot that an acquisition holds, in the order of its grant.
 pub(crate) fn sequencers(table: &LockTable, acquisition: AcquisitionId) -> Vec<Sequencer> {
-    let Some(identity) = &table.header().identity else { return Vec::new() };
-    let Some(session) = table.session(acquisition.session) else { return Vec::new() };
     let Some(grant) = table.grant(acquisition) else { return Vec::new() };
-    let parts = grant.parts.into_iter().filter_map(|part| {
-        let state = table.lock(&part.lock)?.slots.get(&part.slot)?;
-        let SlotState::Held(tenure) = state else { return None };
-        let holder = tenure.holders.get(&acquisition)?;
-        Some(Sequencer {
-            cluster: identity.cluster,
-            incarnation: identity.incarnation,
-            lock: part.lock,
-            slot: part.slot,
-            mode: part.mode,
-            token: part.token,
-            grant_index: grant.grant_index,
-            acquisition,
-            client: session.client.clone(),
-            granted_at: holder.granted_at,
-        })
-    });
-    parts.collect()
+    grant.parts.iter().filter_map(|part| sequencer(table, &grant, part)).collect()
+}
+
+/// Returns the sequencer for one part of a grant, if that part is still held.
+pub(crate) fn sequencer(table: &LockTable, grant: &Grant, part: &GrantedPart) -> Option<Sequencer> {
+    let identity = table.header().identity.as_ref()?;
+    let session = table.session(grant.acquisition.session)?;
+    let tenure = table.lock(&part.lock)?.slots.get(&part.slot)?.tenure()?;
+    let holder = tenure.holders.get(&grant.acquisition)?;
+    Some(Sequencer {
+        cluster: identity.cluster,
+        incarnation: identity.incarnation,
+        lock: part.lock.clone(),
+        slot: part.slot,
+        mode: part.mode,
+        token: part.token,
+        grant_index: grant.grant_index,
+        acquisition: grant.acquisition,
+        client: session.client.clone(),
+        granted_at: holder.granted_at,
+    })
 }
 
 #[cfg(test)]

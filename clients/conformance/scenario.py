@@ -3,7 +3,7 @@
 import contextlib
 
 from actor import Actor
-from cluster import Cluster, wait_until, with_priority
+from cluster import Cluster, wait_until
 from relay import Relay
 
 # TTLs in seconds. SHORT_TTL is for scenarios that wait until a lock is lost. MEDIUM_TTL is for scenarios in which a lock must
@@ -32,8 +32,7 @@ class Test(contextlib.ExitStack):
 
     def actor(self, context=None, ttl=LONG_TTL, wrapper=()):
         """Starts a process with a client. `context` is the path of a context file, and the default is that of root."""
-        # Beside busy programs, the first TLS handshake of a JVM can take longer than the timeout of its call.
-        command = [*with_priority(), *wrapper, *self._command]
+        command = [*wrapper, *self._command]
         actor = Actor(command, self.cluster.environment, context or self.cluster.context, ttl)
         self.callback(actor.kill)
         return actor

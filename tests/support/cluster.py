@@ -10,7 +10,6 @@ PALISADE_BIN names the program `palisade`. The default is the debug build.
 
 import collections
 import contextlib
-import functools
 import http.client
 import itertools
 import json
@@ -65,13 +64,6 @@ def memory_folder():
     return folder if os.access(folder, os.W_OK) and shutil.disk_usage(folder).free > 2 << 30 else None
 
 
-@functools.cache
-def with_priority():
-    """Returns a command that runs another one with a high priority, or an empty list if this user may not do that."""
-    command = ["nice", "-n", "-10"]
-    return [] if subprocess.run([*command, "true"], capture_output=True).stderr else command
-
-
 def wait_until(condition, what, seconds=60):
     """Calls `condition` until its result is true, and returns that result."""
     deadline = time.monotonic() + seconds
@@ -102,7 +94,7 @@ class Cluster:
 
     `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
     `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
-    `self.launcher` is a command that runs each node. By default, it keeps busy programs from causing elections.
+    `self.launcher` is a command that runs each node.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 
@@ -118,7 +110,7 @@ class Cluster:
         self._idle_connections = collections.defaultdict(list)
         self.options = [list(options) for _ in self._nodes]
         self.programs = [PROGRAM for _ in self._nodes]
-        self.launcher = with_priority()
+        self.launcher = []
         self.folder, self.data = Path(self._temporary.name), Path(self._data.name)
         self.key = self.folder / "cluster.key"
         self.context = self.folder / "root.json"

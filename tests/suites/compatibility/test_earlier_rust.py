@@ -44,6 +44,6 @@ def lost_items(released, current):
 
 
 def test_rust_items_of_6f68d71():
-    current = rust_api.public_names(REPOSITORY, TARGET.resolve() / "check")
+    current = rust_api.public_names(REPOSITORY, TARGET.resolve())
     listed = [line for line in EXCEPTIONS.read_text().splitlines() if not line.startswith("#")]
     assert lost_items(recorded("6f68d71", "rust.json"), current) == listed

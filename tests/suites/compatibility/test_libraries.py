@@ -24,7 +24,7 @@ def output(*command, **options):
 
 def test_rust(release):
     # The step `clippy` has checked the dependencies in this folder.
-    current = rust_api.public_names(REPOSITORY, TARGET.resolve() / "check")
+    current = rust_api.public_names(REPOSITORY, TARGET.resolve())
     assert_kept(recorded(release, "rust.json"), current, "Rust items")
 
 
@@ -69,7 +69,11 @@ def test_java(release):
 
 def test_node(release, tmp_path):
     old, new = (checkout / "clients/node" for checkout in (source(release), REPOSITORY))
-    script = "console.log(Object.keys(await import(process.argv[1])).join(' '))"
+    # The declarations can promise a method that the code has lost.
+    script = """for (const [name, value] of Object.entries(await import(process.argv[1]))) {
+        const members = [value, value.prototype ?? {}].flatMap(Object.getOwnPropertyNames);
+        console.log(name, ...members.map((member) => `${name}.${member}`));
+    }"""
     exports = [output("node", "--input-type=module", "-e", script, folder / "index.js").split() for folder in (old, new)]
     assert_kept(*exports, "Node.js exports")
 

@@ -54,7 +54,7 @@ def code_blocks(page, language):
 
 
 def unique_name():
-    return f"palisade-deploy-{uuid.uuid4().hex[:12]}"
+    return f"palisade-test-{uuid.uuid4().hex[:12]}"
 
 
 @functools.cache

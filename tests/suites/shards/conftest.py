@@ -1,6 +1,5 @@
 """Starts one cluster for all tests, and builds the member in Go."""
 
-import contextlib
 import inspect
 import os
 import subprocess
@@ -52,9 +51,6 @@ def go_members(cluster):
         programs[kind] = cluster.folder / kind
         command = ["go", "build", "-o", programs[kind], "./internal/member"]
         subprocess.run(command, cwd=source / "clients/go", env=os.environ | settings, check=True)
-    # Members have short leases, so compilers of other suites must not delay them. They inherit this priority.
-    with contextlib.suppress(PermissionError):
-        os.nice(-5)
     return programs
 
 

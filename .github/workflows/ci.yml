@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -17,10 +18,14 @@ jobs:
         # The compatibility checks read earlier releases from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
-      # .ci/run needs micromamba for the tools that Ubuntu lacks.
-      - run: |
-          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge micromamba
-          echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
+      - uses: actions/cache@v4
+        with:
+          key: cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          path: |
+            ~/.cargo/registry
+            target/debug/.fingerprint
+            target/debug/build
+            target/debug/deps/lib*
       - run: .ci/run
 
   # docs/install.md calls macOS untested until this job has passed. Then remove `continue-on-error`.

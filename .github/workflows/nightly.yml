@@ -17,7 +17,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - --without=chaos --without=fuzz --without=mutants --without=simulation
+          - --without=chaos --without=client-go --without=fuzz --without=mutants --without=simulation
           - chaos simulation
           - fuzz mutants
     steps:
@@ -25,9 +25,16 @@ jobs:
         # The compatibility checks read earlier releases from the history.
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
-      # .ci/run needs micromamba for the tools that Ubuntu lacks.
+      - run: .ci/run --nightly ${{ matrix.steps }}
+
+  # This step takes client-go from Debian's mirror, so it runs in a container of Debian, with Rust and micromamba of the runner.
+  client-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/prepare
       - run: |
-          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/tools" --override-channels --channel conda-forge just micromamba
-          echo "$RUNNER_TEMP/tools/bin" >> "$GITHUB_PATH"
-      - run: rustup component add llvm-tools
-      - run: just nightly ${{ matrix.steps }}
+          docker run --rm --init --env CI --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" \
+              --volume "$RUNNER_TEMP/tools:/tools:ro" debian:12 sh -c 'PATH=/rust/bin:$PATH:/tools/bin .ci/run --nightly client-go'

@@ -1,6 +1,6 @@
 # A tag such as v0.1.0 builds the archive, the Debian package, the wheel and an image for x86_64 and aarch64, and the packages of
-# the clients. If all builds succeed, the workflow pushes the image and drafts a release with the files. It uploads nothing to
-# PyPI, npm and the like.
+# the clients. If all tests and builds succeed, the workflow pushes the image and drafts a release with the files. It uploads
+# nothing to PyPI, npm and the like.
 name: Release
 
 on:
@@ -15,6 +15,19 @@ defaults:
     shell: bash
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
+  # These steps concern the files of a release, and aren't among those for each change.
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: { fetch-depth: 0, persist-credentials: false }
+      - uses: ./.github/actions/prepare
+      - run: .ci/run advisories deny deploy monitoring
+
   program:
     strategy:
       matrix:
@@ -30,15 +43,16 @@ jobs:
         with: { persist-credentials: false }
       - name: Check that the tag is the version of the program
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: ./.github/actions/prepare
+      - run: .ci/run --tools optimized
       # The program only runs with a libc that is at least as new as the one that it was built with. So it is built in a
       # container of an old system, with the Rust toolchain of the runner.
       - name: Build the program
         run: |
-          rustup component add llvm-tools
           docker run --rm --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" ubuntu:22.04 sh -ec '
-              apt-get update -qq
-              apt-get install -y -qq --no-install-recommends build-essential ca-certificates python3
-              PATH=/rust/bin:$PATH scripts/optimize.sh'
+              PATH=/rust/bin:$PATH
+              .ci/run --tools optimized
+              scripts/optimize.sh'
       - name: Build the archive, the Debian package and the wheel
         run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/*/dist/palisade
       - name: Build the image with the program of the archive
@@ -61,6 +75,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
+      - uses: ./.github/actions/prepare
+      - run: .ci/run --tools packages
       - uses: actions/download-artifact@v4
         with: { name: dist-x86_64, path: "${{ runner.temp }}" }
       - name: Build each package, install it, and take a lock with it
@@ -72,7 +88,7 @@ jobs:
 
   # Only this job may write. It runs no code of the repository or of its dependencies.
   publish:
-    needs: [program, clients]
+    needs: [tests, checks, program, clients]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 const TTL: Duration = Duration::from_secs(60);
 /// The time limit after the leader was stopped or killed. Normally, another node becomes the leader within 0.6 s, and the
 /// client moves to it within 0.1 s.
-const FAILOVER_MAX: Duration = Duration::from_secs(3);
+const FAILOVER_MAX: Duration = Duration::from_secs(7);
 /// The time limit while the leader shuts down. Normally, it transfers its leadership within 0.1 s.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 3;

@@ -37,6 +37,9 @@ def fill(cluster, part):
     member = join(cluster, part)
     for key in ("monday", 'a "quoted" ü'):
         cluster.run("lock", f"{part}/daily", "--once", key, "true")
+    for key, code in [("monday", 0), ("tuesday", 1)]:
+        job = [cluster.programs[0], "-q", "lock", f"{part}/daily", "--once", key, "false"]
+        assert subprocess.run(job, env=cluster.environment, check=False).returncode == code
     lease = {"metadata": {"name": part}, "spec": {"holderIdentity": "pod", "leaseDurationSeconds": 86_400}}
     lease = write_lease(cluster, LEASES, lease, "POST")
     wait_until(lambda: len(holds(cluster, part)) == SHARDS, "the member owns all shards")

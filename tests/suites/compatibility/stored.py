@@ -19,7 +19,7 @@ from cluster import NODES, CallFailed, Cluster, wait_until
 ENGINES = ["segments", "sled"]
 PARTS = ["snapshot", "log"]
 # Filling one part takes fewer log entries than this.
-SNAPSHOT_COUNT = 100
+SNAPSHOT_COUNT = 120
 DAY = 86_400_000
 # These fields describe the running program or the current time, and aren't stored.
 VOLATILE = re.compile(r".*ago_ms|.*remaining_ms|held_ms|waited_ms|index|health|connected|storm|newest_version")
@@ -115,6 +115,7 @@ def reads():
     yield from [("list_incidents", {}), ("list_rejections", {})]
     for part in PARTS:
         yield "list_writes", {"lock": f"{part}/held"}
+        yield "list_runs", {"lock": f"{part}/daily"}
         own = [f"{part}/{name}" for name in ("held", "pool", "read", "released", "broken", "expired")]
         for lock in [*own, *recipes.locks(part)]:
             yield from ((read, {"lock": lock}) for read in ("get_lock", "get_history"))

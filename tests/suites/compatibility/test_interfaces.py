@@ -21,7 +21,7 @@ PRODUCTS = [
     "clients/python/palisade_locks/**/*.py",
     "clients/go/*.go",
     "clients/java/src/main/**/*.java",
-    "clients/node/lib/*.js",
+    "clients/node/lib/**/*.js",
 ]
 # Variables, the metrics of the fence library, and the keys of JSON literals.
 LITERAL = re.compile(r'(?<=["\'.])PALISADE_[A-Z_]+\b|(?<=TYPE )palisade_\w+ \w+|"[a-z_0-9]+"(?=: )')

@@ -6,7 +6,6 @@ import signal
 import psycopg
 import pytest
 from cluster import REPOSITORY, wait_until
-from releases import RELEASES, source
 from site_under_test import psql
 
 ADAPTERS = "crates/fence/src/adapters"
@@ -99,25 +98,6 @@ def test_status_reports_an_asynchronous_standby(site):
         assert site.status()["problems"] == ["the standby spare is not synchronous, so a failover to it could lose a mark"]
         assert "could not read whether the standbys" in site.status(PGUSER="owner")["problems"][0]
         assert site.run("fence", "status").returncode == 1
-
-
-@pytest.mark.parametrize("release", [release for release in RELEASES if (source(release) / ADAPTERS / "postgres.sql").exists()])
-def test_database_of_a_release_keeps_marks_and_protection(site, release):
-    cluster = site.cluster.call("get_status")["cluster_id"]
-    site.sql((source(release) / ADAPTERS / "postgres.sql").read_text())
-    site.sql(f"""CREATE TABLE old (run int); SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7);
-        CREATE TRIGGER fenced BEFORE INSERT ON old
-        FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{cluster}', '{site.lock}')""")
-    assert site.status()["problems"] == ["the functions are older than this program; run `palisade fence protect`"]
-    site.assert_not_started("too old for --fence")
-    site.protect()
-    assert [mark["mark"] for mark in site.status()["marks"]] == [7]
-    admitted = f"SELECT palisade_admit('{cluster}', '{site.lock}', 0, 7); INSERT INTO old VALUES (1); {WRITE}"
-    site.sql(admitted)
-    assert site.fenced(*psql("INSERT INTO old VALUES (2)")).returncode == 0
-    with pytest.raises(psycopg.Error, match="stale token"):
-        site.sql(admitted)
-    assert_refused(site, "INSERT INTO old VALUES (3)")
 
 
 def test_once_elect_and_nested_locks_write(site):

@@ -217,15 +217,18 @@ def test_upgrade_keeps_marks_triggers_rights_and_sessions(socket, empty, release
     run(earlier, admit, "COMMIT")
     with pytest.raises(ERRORS, match="already exists"):
         fence.create(empty())
-    with pytest.raises(FenceError, match="no `palisade_share`"):
-        fence.share(empty(), holder(OLD, slot=1))
+    has_share = "palisade_share" in released("mysql.sql", release)
+    if not has_share:
+        with pytest.raises(FenceError, match="no `palisade_share`"):
+            fence.share(empty(), holder(OLD, slot=1))
     for _ in range(2):
         if with_client:
             assert client(socket, name, (ADAPTERS / "mysql.sql").read_text()).stderr == ""
         else:
             run(empty(), *MysqlFence.STATEMENTS)
     # A program of the release may run its file at each start.
-    assert "already exists" in client(socket, name, released("mysql.sql", release)).stderr
+    errors = client(socket, name, released("mysql.sql", release)).stderr
+    assert errors == "" if has_share else "already exists" in errors
     run(earlier, "UPDATE orders SET body = 'in flight'", "COMMIT", admit, "UPDATE orders SET body = 'again'", "COMMIT")
     with pytest.raises(StaleToken):
         claim(empty(), OLD - 1, slot=1)

@@ -1,0 +1,55 @@
+"""Tests the program with databases that the SQL of a release has set up."""
+
+import psycopg
+import pytest
+from releases import RELEASES, source
+from site_under_test import psql
+from test_commands import ADAPTERS, WRITE, assert_refused
+
+SQL = {release: file.read_text() for release in RELEASES if (file := source(release) / ADAPTERS / "postgres.sql").exists()}
+# These releases have `palisade fence protect`, which calls this function.
+WITH_RULES = [release for release in SQL if "FUNCTION palisade_fence(" in SQL[release]]
+
+
+@pytest.mark.parametrize("release", SQL)
+def test_database_of_a_release_keeps_marks_and_protection(site, release):
+    cluster = site.cluster.call("get_status")["cluster_id"]
+    site.sql(SQL[release])
+    site.sql(f"""CREATE TABLE old (run int); SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7);
+        CREATE TRIGGER fenced BEFORE INSERT ON old
+        FOR EACH STATEMENT EXECUTE FUNCTION palisade_require('{cluster}', '{site.lock}')""")
+    if release not in WITH_RULES:
+        assert site.status()["problems"] == ["the functions are older than this program; run `palisade fence protect`"]
+        site.assert_not_started("too old for --fence")
+    site.protect()
+    assert [mark["mark"] for mark in site.status()["marks"]] == [7]
+    admitted = f"SELECT palisade_admit('{cluster}', '{site.lock}', 0, 7); INSERT INTO old VALUES (1); {WRITE}"
+    site.sql(admitted)
+    assert site.fenced(*psql("INSERT INTO old VALUES (2)")).returncode == 0
+    with pytest.raises(psycopg.Error, match="stale token"):
+        site.sql(admitted)
+    assert_refused(site, "INSERT INTO old VALUES (3)")
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("release", WITH_RULES)
+def test_rules_of_a_release_still_apply(site, release, is_upgraded):
+    cluster = site.cluster.call("get_status")["cluster_id"]
+    site.sql(SQL[release])
+    site.sql(f"""CREATE TABLE parts (run int) PARTITION BY LIST (run); CREATE TABLE early PARTITION OF parts FOR VALUES IN (1);
+        SELECT palisade_fence('parts', '{cluster}', ARRAY['{site.lock}']);
+        SELECT palisade_fence('orders', '{cluster}', ARRAY['{site.lock}'], ARRAY['postgres']);
+        SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7)""")
+    # The program of the release gives its command this setting.
+    earlier = site.connect(options=f"-c palisade.hold={cluster}:0:7:{site.lock.encode().hex()}")
+    if is_upgraded:
+        site.sql(site.must("fence", "print", "postgres").stdout)
+    earlier.execute(f"{WRITE}; CREATE TABLE late PARTITION OF parts FOR VALUES IN (2)")
+
+    site.assert_writes()
+    site.sql(WRITE, "owner")
+    assert site.sql("SELECT run FROM orders") == [3]
+    for statement in (WRITE, "INSERT INTO early VALUES (1)", "TRUNCATE late", "DROP TABLE parts"):
+        assert_refused(site, statement)
+        with pytest.raises(psycopg.Error, match="stale token"):
+            earlier.execute(statement)

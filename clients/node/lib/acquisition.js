@@ -1,31 +1,45 @@
+// @ts-check
 // Defines the state of one request for a lock, from the call of `lock` until the release. session.js changes it.
 
 import { between } from "./lease.js";
 
+/** @import { LockLost, LockTimeout, PalisadeError } from "./errors.js" */
+/** @import { Granted, Moment, Session } from "./types.d.ts" */
+/** @typedef {Acquisition & { session: Session, number: number }} Added An acquisition that belongs to a session. */
+/** @typedef {Added & { grant: Granted }} WithGrant */
+
 export class Acquisition {
-  /** The session sets both. */
+  /** The session sets both. @type {Session | undefined} */
   session;
+  /** @type {number | undefined} */
   number;
   wasSent = false;
-  /** Is set once the caller's timeout has passed. It is the result if the cluster says that the lock is busy. */
+  /**
+   * Is set once the caller's timeout has passed. It is the result if the cluster says that the lock is busy.
+   * @type {LockTimeout | undefined}
+   */
   timeout;
   /** A log entry at which the acquisition waited or held. It is 0 until the cluster has responded. */
   index = 0;
+  /** @type {Granted | undefined} */
   grant;
-  /** When `start` was first sent. `holdMax` counts from then. */
+  /** When `start` was first sent. `holdMax` counts from then. @type {Moment | undefined} */
   startedAt;
   /** True once the caller has the lock. */
   isHeld = false;
   /** True if the lock stays held even when its `Lock` is garbage. */
   isKept = false;
-  /** The `LockLost` of a lock that the caller had. */
+  /** The `LockLost` of a lock that the caller had. @type {LockLost | undefined} */
   loss;
-  /** The controller of `Lock.signal`. It exists only once somebody needs it. */
+  /** The controller of `Lock.signal`. It exists only once somebody needs it. @type {AbortController | undefined} */
   controller;
-  /** When the release first failed, on the steady clock. */
+  /** When the release first failed, on the steady clock. @type {number | undefined} */
   firstFailure;
 
-  /** `isPatient` means that the request may be in the queue, or has been. An outage doesn't end its wait. */
+  /**
+   * `isPatient` means that the request may be in the queue, or has been. An outage doesn't end its wait.
+   * @param {ReturnType<typeof import("./arguments.js").requestOf>} request @param {boolean} isPatient
+   */
   constructor(request, isPatient) {
     this.name = request.lock;
     this.waits = request.wait;
@@ -36,7 +50,9 @@ export class Acquisition {
     this.fields = JSON.stringify(request).slice(1);
     // The first resolves with `{}` or `{ error }`, and the second with an error or undefined.
     // Neither may refer to the `Lock`, which could then never become garbage.
+    /** @type {Promise<{ error?: unknown }>} */
     this.decided = new Promise((resolve) => (this.decide = resolve));
+    /** @type {Promise<PalisadeError | void>} */
     this.released = new Promise((resolve) => (this.finish = resolve));
   }
 
@@ -46,8 +62,8 @@ export class Acquisition {
     return this.isPatient ? "patient" : "wait";
   }
 
-  /** Returns the rest of `holdMax` at this moment, or Infinity if there is no limit. */
+  /** Returns the rest of `holdMax` at this moment, or Infinity if there is no limit. @param {Moment} at */
   untilDeadline(at) {
-    return this.startedAt ? Math.max(0, this.holdMax - between(this.startedAt, at)) : Infinity;
+    return this.startedAt ? Math.max(0, /** @type {number} */ (this.holdMax) - between(this.startedAt, at)) : Infinity;
   }
 }

@@ -1,3 +1,4 @@
+// @ts-check
 // Checks the arguments of the public functions, so that a mistake fails its caller and nothing in the background.
 
 import { badArgument } from "./errors.js";
@@ -10,7 +11,10 @@ const HOLD_MAX_RANGE_MS = { min: 1_000, max: 30 * 86_400_000 };
 export const ONCE_OPTIONS = ["timeout", "signal", "metadata", "lockDelay", "holdMax"];
 export const LOCK_OPTIONS = [...ONCE_OPTIONS, "capacity", "shared"];
 
-/** Returns the acquire request for a call of `lock`, without its number. */
+/**
+ * Returns the acquire request for a call of `lock`, without its number.
+ * @param {string} name @param {import("../index.d.ts").LockOptions} options @param {string[]} known
+ */
 export function requestOf(name, options, known) {
   checkOptions(options, known);
   const { timeout = Infinity, capacity, shared, metadata, lockDelay, holdMax } = options;
@@ -27,7 +31,10 @@ export function requestOf(name, options, known) {
   };
 }
 
-/** Rejects unknown options. Otherwise a misspelled timeout would wait forever. */
+/**
+ * Rejects unknown options. Otherwise a misspelled timeout would wait forever.
+ * @param {object & { signal?: Partial<AbortSignal> | null }} options @param {string[]} known
+ */
 export function checkOptions(options, known) {
   if (typeof options !== "object" || options === null || Array.isArray(options)) {
     throw badArgument(`the options must be an object with any of these fields: ${known.join(", ")}`);
@@ -40,12 +47,14 @@ export function checkOptions(options, known) {
   }
 }
 
+/** @param {string} option @param {unknown} value @param {{ min: number, max: number }} range */
 export function checkTime(option, value, { min, max }) {
   if (typeof value !== "number" || !(value >= min && value <= max)) {
     throw badArgument(`${option} must be a number between ${min} and ${max} milliseconds, but is ${value}`);
   }
 }
 
+/** @param {string} method @param {unknown} work */
 export function checkWork(method, work) {
   if (typeof work !== "function") throw badArgument(`the last argument of ${method} must be a function`);
 }

@@ -1,8 +1,12 @@
+// @ts-check
 // Keeps the requests of a session that have yet to be sent, and chooses those of the next batch.
 // A batch is `{ releases, starts, acquires }`, each a list of acquisitions.
 
 import { Buffer } from "node:buffer";
 import { performance } from "node:perf_hooks";
+
+/** @import { Added, WithGrant } from "./acquisition.js" */
+/** @typedef {{ releases: Added[], starts: WithGrant[], acquires: Added[] }} Batch */
 
 /** These keep a batch within the default limits of a node. */
 const REQUESTS_MAX = 1_024;
@@ -12,15 +16,19 @@ const BATCH_BYTES_MAX = 128 << 10;
 /** The shortest time between the failure of a request and its repetition. */
 export const RETRY_MS = 50;
 
+/** @param {Batch} batch */
 export function sizeOf({ releases, starts, acquires }) {
   return releases.length + starts.length + acquires.length;
 }
 
 export class Backlog {
+  /** @type {Added[]} */
   releases = [];
+  /** @type {WithGrant[]} */
   starts = [];
+  /** @type {Added[]} */
   acquires = [];
-  /** These releases wait until `#retryAt`. Other requests pass them meanwhile. */
+  /** These releases wait until `#retryAt`. Other requests pass them meanwhile. @type {Added[]} */
   #failedReleases = [];
   #retryAt = 0;
   /** The maximum number of requests in the next batch. It is lower after a batch that was too large or invalid. */
@@ -30,7 +38,10 @@ export class Backlog {
     return sizeOf(this) + this.#failedReleases.length === 0;
   }
 
-  /** Removes and returns the next batch. `isLast` means that the session ends, so failed releases can't wait any longer. */
+  /**
+   * Removes and returns the next batch. `isLast` means that the session ends, so failed releases can't wait any longer.
+   * @param {{ isLast: boolean }} options @returns {Batch}
+   */
   take({ isLast }) {
     if (this.#failedReleases.length > 0 && (isLast || performance.now() >= this.#retryAt)) {
       this.releases = this.releases.concat(this.#failedReleases.splice(0));
@@ -41,7 +52,7 @@ export class Backlog {
     return { releases, starts, acquires };
   }
 
-  /** Puts a whole batch back, and halves the next one. */
+  /** Puts a whole batch back, and halves the next one. @param {Batch} batch */
   split(batch) {
     this.#limit = Math.ceil(sizeOf(batch) / 2);
     this.releases.unshift(...batch.releases);
@@ -49,7 +60,7 @@ export class Backlog {
     this.acquires.unshift(...batch.acquires);
   }
 
-  /** Puts back these requests of a batch that needs no splitting. */
+  /** Puts back these requests of a batch that needs no splitting. @param {Batch} batch */
   repeat({ releases, starts, acquires }) {
     this.#limit = Math.min(2 * this.#limit, REQUESTS_MAX);
     if (releases.length > 0 && this.#failedReleases.length === 0) this.#retryAt = performance.now() + RETRY_MS;
@@ -58,6 +69,7 @@ export class Backlog {
     this.acquires.unshift(...acquires);
   }
 
+  /** @param {number} count */
   #takeAcquires(count) {
     const taken = [];
     let bytes = 0;
@@ -75,6 +87,7 @@ export class Backlog {
   }
 }
 
+/** @param {Added} acquisition */
 function isActive(acquisition) {
   return acquisition.session.isActive(acquisition);
 }

@@ -1,10 +1,15 @@
+// @ts-check
 // Notices held locks that have become garbage, so that nobody can unlock them any more.
 
 import process from "node:process";
 
+/** @import { Added } from "./acquisition.js" */
+/** @import { Lock } from "./lock.js" */
+
 /** Registering each lock would cost a busy client a tenth of its speed. So it registers only those that it holds this long. */
 const YOUNG_MS = 50;
 
+/** @type {FinalizationRegistry<Added>} */
 const registry = new FinalizationRegistry((acquisition) => {
   const { session, name, isKept } = acquisition;
   if (!session.isActive(acquisition)) return;
@@ -14,10 +19,11 @@ const registry = new FinalizationRegistry((acquisition) => {
   if (!isKept) session.forget(acquisition);
 });
 
-/** The acquisition of each lock that waits for its registration. */
+/** The acquisition of each lock that waits for its registration. @type {Map<Lock, Added>} */
 const young = new Map();
 let isBusy = false;
 
+/** @param {Lock} lock @param {Added} acquisition */
 export function watch(lock, acquisition) {
   if (isBusy) return void young.set(lock, acquisition);
   registry.register(lock, acquisition);
@@ -25,6 +31,7 @@ export function watch(lock, acquisition) {
   setTimeout(registerYoung, YOUNG_MS).unref();
 }
 
+/** @param {Lock} lock */
 export function unwatch(lock) {
   young.delete(lock);
 }

@@ -1,3 +1,4 @@
+// @ts-check
 // Describes a hold to a fence. A hold is a `Lock`, a `Run`, or the lock of the `palisade` command that started this process.
 
 import { Buffer } from "node:buffer";
@@ -21,13 +22,16 @@ export const GRANT = Symbol("grant");
  * @property {string} client
  * @property {boolean} isShared
  * @property {boolean} [isShard]
- * @property {() => Cluster} cluster
+ * @property {() => import("./types.d.ts").Cluster} cluster
  * @property {() => void} check Throws if the hold is known to be lost.
- * @property {(reason: Error) => void} lose
+ * @property {(reason: { detail: string }) => void} lose
  * @property {Promise<void>} [report] The latest report of a rejection.
  */
 
-/** Returns the claims of a sequencer that came from the cluster. An empty one has none. @param {string} sequencer */
+/**
+ * Returns the claims of a sequencer that came from the cluster. An empty one has none.
+ * @param {string} sequencer @returns {{ iss?: string, client?: string, mode?: string, sid?: number, num?: number }}
+ */
 export function claimsOf(sequencer) {
   return sequencer ? JSON.parse(Buffer.from(sequencer.split(".")[1], "base64url").toString()) : {};
 }
@@ -48,8 +52,11 @@ export function holdFromEnvironment(name) {
   const environment = { ...process.env };
   const { lock, token, slot, sequencer, claims } = readHold(environment, name ?? environment.PALISADE_LOCK);
   const file = environment.PALISADE_SEQUENCER_FILE;
+  /** @type {Cluster | undefined} */
   let cluster;
+  /** @type {Error | undefined} */
   let loss;
+  /** @type {Grant} */
   const grant = {
     name: lock,
     token,
@@ -58,7 +65,7 @@ export function holdFromEnvironment(name) {
     client: claims.client ?? "",
     isShared: claims.mode === "s",
     isShard: Boolean(environment.PALISADE_SHARD_COUNT),
-    cluster: () => (cluster ??= new Cluster(findSettings({}, environment))),
+    cluster: () => (cluster ??= new Cluster(findSettings({ context: undefined, endpoints: undefined }, environment))),
     lose: (reason) => (loss ??= lostLock(`lost ${lock} (token ${token}): ${reason.detail}`)),
     check() {
       if (!loss && file && !existsSync(file)) grant.lose({ detail: "`palisade` no longer holds it" });
@@ -70,12 +77,14 @@ export function holdFromEnvironment(name) {
   return Object.defineProperties({ name: lock, token, slot, check: grant.check }, hidden);
 }
 
-/** @param {Record<string, string>} environment @param {string | undefined} name */
+/** @param {Record<string, string | undefined>} environment @param {string | undefined} name */
 function readHold(environment, name) {
   const { PALISADE_LOCK, PALISADE_TOKEN, PALISADE_SLOT, PALISADE_SEQUENCER, PALISADE_HELD } = environment;
+  /** @param {string} detail */
   const noHold = (detail) => new PalisadeError("NO_HOLD", detail, "Run this program under `palisade lock` or `palisade shards`.");
   if (!PALISADE_LOCK || !PALISADE_TOKEN) throw noHold("PALISADE_LOCK or PALISADE_TOKEN is not set");
   const first = { lock: name, token: Number(PALISADE_TOKEN), slot: Number(PALISADE_SLOT ?? 0), sequencer: PALISADE_SEQUENCER };
+  /** @type {{ lock: string, token: number, slot: number, sequencer?: string } | undefined} */
   const held = name === PALISADE_LOCK
     ? first
     : parse("PALISADE_HELD", () => JSON.parse(PALISADE_HELD || "[]").find(isNamed(name)));
@@ -88,7 +97,7 @@ function readHold(environment, name) {
   return { ...held, sequencer, claims: parse("PALISADE_SEQUENCER", () => claimsOf(sequencer)) };
 }
 
-/** @param {string} name */
+/** @param {string | undefined} name @returns {(held: { lock: string }) => boolean} */
 function isNamed(name) {
   return ({ lock }) => lock === name;
 }

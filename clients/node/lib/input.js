@@ -1,3 +1,4 @@
+// @ts-check
 // Reads files and addresses as people save and type them (docs/reference/input.md).
 
 import { Buffer } from "node:buffer";
@@ -6,15 +7,16 @@ import { closeSync, openSync, readSync } from "node:fs";
 const TEXT_BYTES_MAX = 4 << 20;
 const ENDPOINT = /^([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}$/;
 
-/** Reads a small file in UTF-8 or UTF-16, without its byte order mark. */
+/** Reads a small file in UTF-8 or UTF-16, without its byte order mark. @param {string} path */
 export function readText(path) {
+  /** @type {Buffer[]} */
   const chunks = [];
-  const file = openSync(path);
+  const file = openSync(path, "r");
   try {
     for (let total = 0; chunks.at(-1)?.length !== 0;) {
       const chunk = Buffer.allocUnsafe(16 << 10);
       chunks.push(chunk.subarray(0, readSync(file, chunk)));
-      total += chunks.at(-1).length;
+      total += chunks[chunks.length - 1].length;
       if (total > TEXT_BYTES_MAX) throw new Error(`${path} is larger than ${TEXT_BYTES_MAX >> 20} MiB; check its path`);
     }
   } finally {
@@ -23,8 +25,9 @@ export function readText(path) {
   return decode(Buffer.concat(chunks)).replace(/^\ufeff/, "");
 }
 
-/** A text is UTF-16 if it begins with a byte order mark or an ASCII character in that encoding. */
+/** A text is UTF-16 if it begins with a byte order mark or an ASCII character in that encoding. @param {Buffer} bytes */
 function decode(bytes) {
+  /** @param {number} unit */
   const isStart = (unit) => unit === 0xfeff || (unit > 0 && unit < 0x80);
   if (bytes.length > 0 && bytes.length % 2 === 0) {
     if (isStart(bytes.readUInt16LE())) return bytes.toString("utf16le");
@@ -33,6 +36,7 @@ function decode(bytes) {
   return bytes.toString();
 }
 
+/** @param {string} text @returns {unknown} */
 export function parseContext(text) {
   if (!text.trim()) throw new Error("the file is empty; get a new context with `palisade access renew`");
   try {
@@ -44,12 +48,15 @@ export function parseContext(text) {
   }
 }
 
-/** Returns the items of a list in which commas, blanks or both separate them, or null if it has none. */
+/** Returns the items of a list in which commas, blanks or both separate them, or null if it has none. @param {string} text */
 export function listItems(text) {
   return text.match(/[^,\s]+/g);
 }
 
-/** Returns each address once, as host:port. https:// needs `hasTls`, so that nobody who asks for TLS goes without it. */
+/**
+ * Returns each address once, as host:port. https:// needs `hasTls`, so that nobody who asks for TLS goes without it.
+ * @param {unknown} texts @param {boolean} hasTls
+ */
 export function parseEndpoints(texts, hasTls) {
   const items = Array.isArray(texts) && listItems(texts.join());
   if (!items) throw new Error("`endpoints` must be an array with at least one host:port");

@@ -1,6 +1,9 @@
+// @ts-check
 // Keeps the list of nodes: the endpoints of the context, and the addresses that the cluster has named.
 
 import { performance } from "node:perf_hooks";
+
+/** @typedef {{ members: string[], leader?: string, token_base?: number }} Addresses */
 
 /** Limits the addresses that the client takes from the cluster. */
 const LEARNED_MAX = 16;
@@ -9,12 +12,13 @@ const FOLLOW_INTERVAL_MS = 60_000;
 
 export class Members {
   #configured;
-  /** The last `addresses` of a response. */
+  /** The last `addresses` of a response. @type {Addresses} */
   #known = { members: [] };
   #followedAt = -Infinity;
-  /** The endpoint that a call tries first. */
+  /** The endpoint that a call tries first. @type {string | undefined} */
   preferred;
 
+  /** @param {string[]} endpoints */
   constructor(endpoints) {
     this.#configured = endpoints;
   }
@@ -34,7 +38,10 @@ export class Members {
     return [...nodes.slice(first), ...nodes.slice(0, first)];
   }
 
-  /** Prefers the leader only if that is a configured endpoint, because the other addresses may be unreachable from here. */
+  /**
+   * Prefers the leader only if that is a configured endpoint, because the other addresses may be unreachable from here.
+   * @param {Addresses & { leader: string }} named
+   */
   learn(named) {
     const isDue = named.leader !== this.#known.leader || performance.now() - this.#followedAt > FOLLOW_INTERVAL_MS;
     if (isDue && this.#configured.includes(named.leader)) [this.preferred, this.#followedAt] = [named.leader, performance.now()];

@@ -1,3 +1,4 @@
+// @ts-check
 // Runs a job unless it has already succeeded with its key. index.d.ts describes `once` and `Run`.
 //
 // The checkpoint of the lock is a JSON list of the keys that have succeeded, the oldest first. `palisade lock --once` and the other
@@ -9,6 +10,9 @@ import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
 import { GRANT } from "./hold.js";
 import { Lock } from "./lock.js";
 
+/** @import { WithGrant } from "./acquisition.js" */
+/** @import { CallLimits, Calls } from "./calls.js" */
+
 const KEY_BYTES_MAX = 100;
 const KEYS_MAX = 32;
 const RECORD_BYTES_MAX = 4_096;
@@ -19,6 +23,7 @@ const RECORDED = 2;
 /** The time for which a finished job tries to save its record. It is the same in all clients. */
 const RECORDING_MS_MAX = 300_000;
 
+/** @param {unknown} key */
 export function checkKey(key) {
   if (typeof key !== "string") throw badArgument(`the key must be a string, but has the type ${typeof key}`);
   // An unset variable would otherwise make the job run once and never again.
@@ -29,14 +34,17 @@ export function checkKey(key) {
   if (/\p{Cs}/u.test(key)) throw badArgument("the key has half of a surrogate pair");
 }
 
-/** Adds the line to the metadata from which the cluster learns the key of a run, if it fits. */
+/**
+ * Adds the line to the metadata from which the cluster learns the key of a run, if it fits.
+ * @param {string | undefined} metadata @param {string} key
+ */
 export function labeled(metadata, key) {
   if (typeof (metadata ?? "") !== "string") return metadata;
   const text = `${metadata ?? ""}\npalisade-once: ${key}`;
   return Buffer.byteLength(text) <= METADATA_BYTES_MAX ? text : metadata;
 }
 
-/** Returns the keys in the checkpoint of the lock with this name. */
+/** Returns the keys in the checkpoint of the lock with this name. @param {string} name @param {string | undefined} checkpoint */
 export function parseKeys(name, checkpoint) {
   try {
     const keys = JSON.parse(checkpoint || "[]");
@@ -47,7 +55,10 @@ export function parseKeys(name, checkpoint) {
   throw badArgument(`the checkpoint of ${name} doesn't come from once; use another lock`);
 }
 
-/** Returns the checkpoint with one more key. Keys with many quotes need more room, so then fewer are kept. */
+/**
+ * Returns the checkpoint with one more key. Keys with many quotes need more room, so then fewer are kept.
+ * @param {string[]} keys @param {string} key
+ */
 export function withKey(keys, key) {
   const kept = [...keys, key].slice(-KEYS_MAX);
   while (Buffer.byteLength(JSON.stringify(kept)) > RECORD_BYTES_MAX) kept.shift();
@@ -63,6 +74,7 @@ export class Attempt {
   /** Aborts when the lock ends, or when the caller's signal aborts. */
   #stopped = new AbortController();
 
+  /** @param {WithGrant} acquisition @param {Calls} calls @param {string} key */
   constructor(acquisition, calls, key) {
     this.#acquisition = acquisition;
     this.#calls = calls;
@@ -70,9 +82,14 @@ export class Attempt {
     this.#lock = new Lock(acquisition);
   }
 
-  /** Returns whether the job has run. If the job doesn't start, the attempt ends by `deadline`, a time of the steady clock. */
+  /**
+   * Returns whether the job has run. If the job doesn't start, the attempt ends by `deadline`, a time of the steady clock.
+   * @param {(run: Omit<import("../index.d.ts").Run, "sequencer">) => unknown} work
+   * @param {{ signal?: AbortSignal, deadline: number }} limits
+   */
   async run(work, { signal, deadline }) {
-    const stop = ({ target }) => this.#stopped.abort(target.reason);
+    /** @param {{ target: EventTarget | null }} event */
+    const stop = ({ target }) => this.#stopped.abort(/** @type {AbortSignal} */ (target).reason);
     for (const target of [this.#lock.signal, signal]) {
       if (target?.aborted) stop({ target });
       target?.addEventListener("abort", stop);
@@ -102,6 +119,7 @@ export class Attempt {
     this.#stopped.signal.throwIfAborted();
   }
 
+  /** @param {CallLimits} limits */
   async #readKeys(limits) {
     const { name, token } = this.#lock;
     const { lock } = await this.#calls.call("get_lock", { lock: name }, limits);
@@ -112,6 +130,7 @@ export class Attempt {
     return parseKeys(name, checkpoint);
   }
 
+  /** @param {string[]} keys */
   async #record(keys) {
     try {
       // This continues after the local lease, because the cluster checks the token, and may have kept the hold.
@@ -119,10 +138,12 @@ export class Attempt {
     } catch (error) {
       if (!(error instanceof PalisadeError)) throw error;
       const what = `could not record that ${this.#lock.name} has run for ${JSON.stringify(this.#key)}`;
-      throw new error.constructor(error.code, `${what}, so it may run again: ${error.detail}`, error.advice);
+      const Kind = /** @type {typeof PalisadeError} */ (error.constructor);
+      throw new Kind(error.code, `${what}, so it may run again: ${error.detail}`, error.advice);
     }
   }
 
+  /** @param {string} checkpoint @param {number} revision @param {CallLimits} limits */
   #save(checkpoint, revision, limits) {
     const { session, number, name, grant } = this.#acquisition;
     const fields = { key: session.key, number, token: grant.token, lock: name, slot: 0, checkpoint, revision };

@@ -1,3 +1,4 @@
+// @ts-check
 // Sends the requests of a session. One batch is under way at a time, and the next one collects meanwhile.
 // backlog.js chooses the requests of each batch, and decide.js says what happens to them afterwards.
 
@@ -9,6 +10,14 @@ import { decide, isStuck } from "./decide.js";
 import { errorOf, LockLost, lostLock } from "./errors.js";
 import { Lease, now } from "./lease.js";
 
+/** @import { Added, WithGrant } from "./acquisition.js" */
+/** @import { Batch } from "./backlog.js" */
+/** @import { Kind, Outcome } from "./decide.js" */
+/** @import { PalisadeError } from "./errors.js" */
+/** @import { Failure, Granted, Session, Success } from "./types.d.ts" */
+/** @typedef {(number?: number) => Outcome} OutcomeOf */
+
+/** @type {Outcome} */
 const SUCCESS = { scope: "request", status: 200, title: "" };
 
 export class Outbox {
@@ -18,21 +27,24 @@ export class Outbox {
   /** True from the end of the session until a batch has carried its `close`. */
   #mustClose = false;
 
+  /** @param {Session} session */
   constructor(session) {
     this.#session = session;
   }
 
+  /** @param {Added} acquisition */
   acquire(acquisition) {
     this.#backlog.acquires.push(acquisition);
     this.flush();
   }
 
-  /** Starts the nodes' timer for `holdMax`. */
+  /** Starts the nodes' timer for `holdMax`. @param {WithGrant} acquisition */
   start(acquisition) {
     this.#backlog.starts.push(acquisition);
     this.flush();
   }
 
+  /** @param {Added} acquisition */
   release(acquisition) {
     if (acquisition.wasSent) this.#backlog.releases.push(acquisition);
     else acquisition.finish();
@@ -65,6 +77,7 @@ export class Outbox {
     }
     const close = this.#mustClose && this.#backlog.releases.length === 0;
     if (sizeOf(batch) === 0 && !close) return false;
+    /** @param {PalisadeError} error */
     const onFailure = (error) => (session.failure = error);
     const limits = { hedgeDelay: renewHedgeDelay(session.ttl), timeout: CALL_TIMEOUT_MS, onFailure };
     const result = await session.cluster.call("batch", this.#write(batch, close), limits);
@@ -78,16 +91,21 @@ export class Outbox {
     return true;
   }
 
+  /** @param {Batch} batch @param {boolean} close */
   #write({ acquires, starts, releases }, close) {
     const { key, ttl, clientName, isOver, poller, nextNumber } = this.#session;
     for (const acquisition of acquires) acquisition.wasSent = true;
     for (const acquisition of starts) acquisition.startedAt ??= now();
+    /** @param {Added} acquisition */
     const isUnanswered = ({ index }) => index === 0;
     const firstIncomplete = acquires.find(isUnanswered) ?? this.#backlog.acquires.find(isUnanswered);
     const fields = {
       key,
       close,
-      release: releases.map(({ number, isHeld, grant }) => ({ number, token: isHeld ? grant.token : 0 })),
+      release: releases.map(({ number, isHeld, grant }) => ({
+        number,
+        token: isHeld ? /** @type {Granted} */ (grant).token : 0,
+      })),
       // Older nodes refuse this field even if it is empty.
       start: starts.length > 0 ? starts.map(({ number, grant }) => ({ number, token: grant.token })) : undefined,
       first_incomplete: firstIncomplete?.number ?? nextNumber,
@@ -97,12 +115,16 @@ export class Outbox {
     return `{"acquire":[${items}],${JSON.stringify(fields).slice(1)}`;
   }
 
-  /** Applies the grants and the lease of a response. Returns a function that gives the outcome for the number of a request. */
+  /**
+   * Applies the grants and the lease of a response. Returns a function that gives the outcome for the number of a request.
+   * @param {Success<"batch">} response @returns {OutcomeOf}
+   */
   #readResponse(response) {
     const session = this.#session;
     const { granted, queued = [], failed = [], safe_ms } = response.body;
     if (safe_ms) session.poller.extend(new Lease(response));
     for (const state of [...granted, ...queued]) session.update(state);
+    /** @type {Map<number | undefined, Outcome>} */
     const failures = new Map();
     for (const failure of failed) {
       failures.set(failure.number, { scope: "request", status: failure.status, title: failure.title, error: errorOf(failure) });
@@ -110,14 +132,18 @@ export class Outbox {
     return (number) => failures.get(number) ?? SUCCESS;
   }
 
-  /** Does the same for a call that has failed as a whole. */
+  /** Does the same for a call that has failed as a whole. @param {Batch} batch @param {Failure} failure @returns {OutcomeOf} */
   #readFailure(batch, { error, status = 0, hasTimedOut }) {
     if (error instanceof LockLost) this.#session.abandon(error);
+    /** @type {Outcome} */
     const outcome = { scope: "call", status, title: error.code, error, hasTimedOut, isAlone: sizeOf(batch) === 1 };
     return () => outcome;
   }
 
-  /** Carries out the decision for each request. Returns whether the next batch must wait. */
+  /**
+   * Carries out the decision for each request. Returns whether the next batch must wait.
+   * @param {Batch} batch @param {OutcomeOf} outcomeOf
+   */
   #settle({ acquires, starts, releases }, outcomeOf) {
     const repeated = {
       acquires: acquires.filter((each) => this.#settleAcquire(each, each.kind, outcomeOf(each.number))),
@@ -129,7 +155,10 @@ export class Outbox {
     return repeated.acquires.length + repeated.starts.length > 0;
   }
 
-  /** Returns whether the request must be repeated. So do the next two methods. */
+  /**
+   * Returns whether the request must be repeated. So do the next two methods.
+   * @param {Added} acquisition @param {Kind} kind @param {Outcome} outcome
+   */
   #settleAcquire(acquisition, kind, outcome) {
     const action = decide(kind, outcome);
     // The error of a restart is a LockLost, after which the caller acquires again.
@@ -140,19 +169,24 @@ export class Outbox {
     return true;
   }
 
+  /** @param {Added} acquisition @param {Outcome} outcome */
   #settleStart(acquisition, outcome) {
     if (outcome === SUCCESS) this.#session.offer(acquisition);
     return this.#settleAcquire(acquisition, "patient", outcome);
   }
 
+  /** @param {Added} acquisition @param {Outcome} outcome */
   #settleRelease(acquisition, outcome) {
     const action = decide("release", outcome === SUCCESS ? outcome : this.#noteFailure(acquisition, outcome));
-    if (action === "give up") this.#giveUp(acquisition, outcome.error);
+    if (action === "give up") this.#giveUp(acquisition, /** @type {PalisadeError} */ (outcome.error));
     if (action !== "repeat") acquisition.finish(action === "done" ? undefined : outcome.error);
     return action === "repeat" || action === "report";
   }
 
-  /** Returns the outcome of a failed release, with the flags that only releases need. */
+  /**
+   * Returns the outcome of a failed release, with the flags that only releases need.
+   * @param {Added} acquisition @param {Outcome} outcome @returns {Outcome}
+   */
   #noteFailure(acquisition, outcome) {
     const { ttl, isOver, poller } = this.#session;
     acquisition.firstFailure ??= performance.now();
@@ -160,6 +194,7 @@ export class Outbox {
     return { ...outcome, isSessionOver: isOver, isStuck: isStuck(times) };
   }
 
+  /** @param {Added} acquisition @param {PalisadeError} error */
   #giveUp({ name }, { code, detail }) {
     this.#session.abandon(lostLock(`the client gave up its session, because it could not release ${name} (${code}: ${detail})`));
   }

@@ -1,31 +1,40 @@
+// @ts-check
 // Renews the lease of a session, notices its end, and waits for later grants. Both use the call `poll`.
 
 import { pollHedgeDelay, pollWait, renewHedgeDelay } from "./cluster.js";
 import { LockLost, lostLock } from "./errors.js";
 import { between, describePause, Lease, now } from "./lease.js";
 
+/** @import { Added } from "./acquisition.js" */
+/** @import { Limits, Session, Success } from "./types.d.ts" */
+
 /** The time between two checks of the lease. A later check shows that the process was paused. */
 const TICK_MS = 100;
 
 export class Poller {
-  /** It is undefined until the session is open. */
+  /** It is undefined until the session is open. @type {Lease | undefined} */
   lease;
   #session;
   #stopped = new AbortController();
   /** This timer also keeps the process alive. */
   #ticks = setInterval(() => this.#tick(), TICK_MS);
+  /** @type {ReturnType<typeof setTimeout> | undefined} */
   #nextDeadline;
   #isPolling = false;
   #isRenewing = false;
   /** The log entry up to which the session has all news. */
   #after = 0;
-  /** The numbers that waited or held at the entry `index`. */
+  /** The numbers that waited or held at the entry `index`. @type {{ index: number, numbers: Set<number> }} */
   #active = { index: 0, numbers: new Set() };
   /** When the lease was last checked. */
   #checked = now();
-  /** The longest pause of the process that no renewal has reported. Only a long one has a text. */
+  /**
+   * The longest pause of the process that no renewal has reported. Only a long one has a text.
+   * @type {{ time: number, text?: string }}
+   */
   #pause = { time: 0 };
 
+  /** @param {Session} session */
   constructor(session) {
     this.#session = session;
   }
@@ -36,6 +45,7 @@ export class Poller {
     this.#stopped.abort("the session is over");
   }
 
+  /** @param {Lease} lease */
   extend(lease) {
     this.lease = this.lease?.extended(lease) ?? lease;
     this.#session.failure = undefined;
@@ -60,7 +70,10 @@ export class Poller {
     return remaining;
   }
 
-  /** Returns whether the acquisition has ended without a request of this client. Only a break or `holdMax` ends a hold so. */
+  /**
+   * Returns whether the acquisition has ended without a request of this client. Only a break or `holdMax` ends a hold so.
+   * @param {Added} acquisition
+   */
   loseIfGone(acquisition) {
     const { index, number } = acquisition;
     if (index === 0 || index > this.#active.index || this.#active.numbers.has(number)) return false;
@@ -83,7 +96,7 @@ export class Poller {
   #tick() {
     const remaining = this.check();
     this.#checkDeadlines();
-    if (!this.#isRenewing && this.lease?.untilRenewal() <= 0) this.#renew(remaining);
+    if (!this.#isRenewing && this.lease && this.lease.untilRenewal() <= 0) this.#renew(remaining);
     this.#session.outbox.flush();
   }
 
@@ -98,16 +111,18 @@ export class Poller {
     if (nearest < TICK_MS) this.#nextDeadline = setTimeout(() => this.#checkDeadlines(), nearest);
   }
 
+  /** @param {number} remaining */
   async #renew(remaining) {
     const [session, pause] = [this.#session, this.#pause];
     const report = { pause_ms: Math.round(pause.time), remaining_ms: Math.round(remaining) };
+    /** @type {Limits} */
     const limits = { hedgeDelay: renewHedgeDelay(session.ttl), onFailure: (error) => (session.failure = error) };
     this.#isRenewing = true;
     if (await this.#poll(report, limits) && this.#pause === pause) this.#pause = { time: 0 };
     this.#isRenewing = false;
   }
 
-  /** Makes one call, applies its result, and returns whether it has succeeded. */
+  /** Makes one call, applies its result, and returns whether it has succeeded. @param {object} fields @param {Limits} limits */
   async #poll(fields, limits) {
     const session = this.#session;
     const content = JSON.stringify({ key: session.key, after: this.#after, ...fields });
@@ -130,6 +145,7 @@ export class Poller {
     return !outcome.error;
   }
 
+  /** @param {Success<"poll">} response */
   #apply(response) {
     const [session, { index = 0, active, granted = [], also_granted = [], safe_ms }] = [this.#session, response.body];
     if (active && index > this.#active.index) {

@@ -1,8 +1,12 @@
+// @ts-check
 // Reads an HTTP response, which can come from a node or from a proxy. `answers` in clients/vectors.json has the cases.
 
 import { errorOf, isDenial, unreachable } from "./errors.js";
 
-/** Returns `{ body }` or `{ error, status, isFinal, mayHaveArrived }`. `Transport.post` explains them. */
+/**
+ * Returns `{ body }` or `{ error, status, isFinal, mayHaveArrived }`. `Transport.post` explains them.
+ * @param {string} endpoint @param {number} status @param {string} text @param {string} operation
+ */
 export function decode(endpoint, status, text, operation) {
   const body = parse(text);
   if (status === 200 && isSuccess(body, operation)) return { body };
@@ -22,6 +26,7 @@ export function decode(endpoint, status, text, operation) {
   return { error, mayHaveArrived: status >= 500 || isCutOff };
 }
 
+/** @param {string} text */
 function parse(text) {
   try {
     return JSON.parse(text);
@@ -30,7 +35,10 @@ function parse(text) {
   }
 }
 
-/** Checks all that the client later iterates. An exception there would have no caller, and would end the process. */
+/**
+ * Checks all that the client later iterates. An exception there would have no caller, and would end the process.
+ * @param {any} body @param {string} operation
+ */
 function isSuccess(body, operation) {
   if (operation === "get_status") return typeof body?.cluster_id === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);
@@ -42,6 +50,7 @@ function isSuccess(body, operation) {
   return isListOfObjects(granted) && isListOfObjects(queued) && isListOfObjects(failed) && Array.isArray(also_granted);
 }
 
+/** @param {unknown} list */
 function isListOfObjects(list) {
   return Array.isArray(list) && list.every((item) => typeof item === "object" && item !== null);
 }

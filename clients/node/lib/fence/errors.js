@@ -1,8 +1,10 @@
+// @ts-check
 // Defines the errors of a fence, and recognizes them in the errors of a driver.
 
 import { LockLost, PalisadeError } from "../errors.js";
 
 export class FenceError extends PalisadeError {
+  /** @override */
   name = "FenceError";
 }
 
@@ -11,7 +13,10 @@ export class StaleToken extends LockLost {
   constructor({ name, slot, token }, lowestAccepted) {
     const detail = `stale token ${token} of ${name} (slot ${slot}), the lowest accepted is ${lowestAccepted}`;
     super("STALE", detail, "Stop the work, and acquire the lock again.");
-    Object.assign(this, { lock: name, slot, presented: token, lowestAccepted });
+    this.lock = name;
+    this.slot = slot;
+    this.presented = token;
+    this.lowestAccepted = lowestAccepted;
   }
 }
 
@@ -20,26 +25,36 @@ export function refusal(what, advice) {
   return new FenceError("REFUSED", `the fence cannot check ${what}`, advice);
 }
 
-/** pg has the SQLSTATE in `code`, where the drivers of MySQL have a name. */
+/** pg has the SQLSTATE in `code`, where the drivers of MySQL have a name. @param {any} error */
 function stateOf(error) {
   return error?.sqlState ?? error?.code;
 }
 
-/** Returns a `StaleToken` if the database has rejected the token of this hold. */
+/**
+ * Returns a `StaleToken` if the database has rejected the token of this hold.
+ * @param {any} error @param {import("../hold.js").Grant} hold
+ */
 export function rejectionIn(error, hold) {
   if (stateOf(error) !== "PF412") return undefined;
   const tokens = /stale token (\d+).*(?:the lowest accepted is|the row has) (\d+)/s.exec(error.message);
-  return Number(tokens?.[1]) === hold.token ? new StaleToken(hold, Number(tokens[2])) : undefined;
+  return Number(tokens?.[1]) === hold.token ? new StaleToken(hold, Number(tokens?.[2])) : undefined;
 }
 
-/** Returns whether the server has ended the session. The drivers of MySQL call such an error fatal. */
+/**
+ * Returns whether the server has ended the session. The drivers of MySQL call such an error fatal.
+ * @param {any} error @returns {boolean}
+ */
 export function endsSession(error) {
   return error?.fatal === true || error?.errno === 1927 || /^(57P0[12]|ECONNRESET|EPIPE)$/.test(error?.code);
 }
 
-/** Explains why a claim or a check has failed. Other errors stay those of the driver, so that programs repeat them as usual. */
+/**
+ * Explains why a claim or a check has failed. Other errors stay those of the driver, so that programs repeat them as usual.
+ * @param {any} error @returns {unknown}
+ */
 export function explain(error) {
   const state = stateOf(error);
+  /** @param {string} detail @param {string} [advice] */
   const cannotDecide = (detail, advice) => Object.assign(new FenceError("CANNOT_DECIDE", detail, advice), { cause: error });
   if (state === "PF425" || state === "25P01") {
     const detail = "the check ran outside a transaction, so a newer holder could write between the check and your write";

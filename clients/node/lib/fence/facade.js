@@ -1,7 +1,10 @@
+// @ts-check
 // Builds the objects that stand in for the pool and the connections of a driver.
 
 import process from "node:process";
 import { refusal } from "./errors.js";
+
+/** @import { Callback } from "./drivers.d.ts" */
 
 const LISTENER_METHODS = ["on", "once", "off", "addListener", "prependListener", "prependOnceListener", "removeListener"];
 const EMITTER_MEMBERS = ["listenerCount", "listeners", "removeAllListeners", "getMaxListeners", "setMaxListeners"];
@@ -11,10 +14,14 @@ const CONNECTION_EVENTS = ["connect", "connection", "acquire", "release"];
 /**
  * Returns an object of the same class as `base`, because frameworks use `instanceof` to recognize a pool. It has the members of
  * `own`, and passes those named in `harmless` on to `base`. All other methods throw, so a new method of a driver can't skip the check.
- * @param {object} base @param {object} own @param {string[]} harmless
+ * @template {object} Own @param {Record<string, any>} base @param {Own} own @param {string[]} harmless @returns {Own}
  */
 export function facadeOf(base, own, harmless) {
   const facade = Object.create(refusingPrototype(Object.getPrototypeOf(base)), Object.getOwnPropertyDescriptors(own));
+  /**
+   * @param {string} name
+   * @param {{ value?: (...values: never[]) => unknown, get?: () => unknown, writable?: boolean }} descriptor
+   */
   const define = (name, descriptor) => Object.defineProperty(facade, name, { configurable: true, ...descriptor });
   for (const name of [...harmless, ...EMITTER_MEMBERS]) {
     if (typeof base[name] === "function") define(name, { value: (...values) => call(name, values), writable: true });
@@ -24,11 +31,13 @@ export function facadeOf(base, own, harmless) {
     define(name, { value: (event, listener) => listen(name, event, listener), writable: true });
   }
 
+  /** @param {string} name @param {unknown[]} values */
   function call(name, values) {
     const result = base[name](...values);
     return result === base ? facade : result;
   }
 
+  /** @param {string} name @param {string} event @param {Function} listener */
   function listen(name, event, listener) {
     if (CONNECTION_EVENTS.includes(event)) {
       throw refusal(`the connections of the event "${event}"`, "Listen on the unwrapped pool.");
@@ -39,15 +48,16 @@ export function facadeOf(base, own, harmless) {
   return facade;
 }
 
+/** @type {WeakMap<object, object>} */
 const prototypes = new WeakMap();
 
 /** @param {object} original */
 function refusingPrototype(original) {
-  if (prototypes.has(original)) return prototypes.get(original);
+  if (prototypes.has(original)) return /** @type {object} */ (prototypes.get(original));
   const prototype = Object.create(original);
   for (let layer = original; layer && layer !== Object.prototype; layer = Object.getPrototypeOf(layer)) {
     for (const name of Reflect.ownKeys(layer).filter((each) => each !== "constructor")) {
-      const isMethod = typeof Object.getOwnPropertyDescriptor(layer, name).value === "function";
+      const isMethod = typeof Object.getOwnPropertyDescriptor(layer, name)?.value === "function";
       const value = isMethod ? refuser(String(name)) : undefined;
       Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
     }
@@ -65,7 +75,7 @@ function refuser(name) {
 
 /**
  * Returns the promise, or gives its result to the callback. An exception of the callback stays an uncaught one, as with the driver.
- * @template T @param {Promise<T>} promise @param {Function | undefined} callback @param {(result: T) => unknown[]} toArguments
+ * @template T @param {Promise<T>} promise @param {Callback | undefined} callback @param {(result: T) => unknown[]} toArguments
  */
 export function deliver(promise, callback, toArguments = (result) => [result]) {
   if (!callback) return promise;
@@ -75,7 +85,10 @@ export function deliver(promise, callback, toArguments = (result) => [result]) {
   );
 }
 
-/** Calls a function that takes a callback, and resolves with all results. @param {(callback: Function) => void} start */
+/**
+ * Calls a function that takes a callback, and resolves with all results.
+ * @param {(callback: Callback) => void} start @returns {Promise<any[]>}
+ */
 export function called(start) {
   return new Promise((resolve, reject) => start((error, ...results) => error ? reject(error) : resolve(results)));
 }

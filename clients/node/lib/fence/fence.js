@@ -1,3 +1,4 @@
+// @ts-check
 // Implements `Fence`. index.d.ts describes its members.
 //
 // holder.js presents a token, and guard.js decides when. postgres.js and mysql.js fit them to the drivers, which they don't import.
@@ -10,30 +11,39 @@ import { Holder } from "./holder.js";
 import { mysql } from "./mysql.js";
 import { postgres } from "./postgres.js";
 
-/** @typedef {import("../../index.d.ts").FenceOptions & { patterns: string[], resource: string }} Rules */
+/** @import { FenceOptions, Queryable } from "../../index.d.ts" */
+/** @import { Grant } from "../hold.js" */
+/** @typedef {{ [GRANT]?: () => Grant }} Hold */
+/** @typedef {"claim" | "share" | "admit"} Step */
+/** @typedef {FenceOptions & { patterns: string[], resource: string }} Rules */
 /**
  * @typedef {object} Driver
  * @property {string} name
- * @property {(db: object, sql: string) => Promise<void>} install
- * @property {(db: object, step: "claim" | "share" | "admit", key: unknown[]) => Promise<void>} call
- * @property {(pool: object, holder: Holder) => object} wrap
+ * @property {(db: any, sql: string) => Promise<void>} install
+ * @property {(db: any, step: Step, key: import("./holder.js").Key) => Promise<void>} call
+ * @property {(pool: any, holder: Holder) => object} wrap
  */
 
 export class Fence {
   #driver;
   #rules;
-  /** For each grant, the `Holder` for each pool or connection. So a hold claims once, however often it wraps a pool. */
+  /**
+   * For each grant, the `Holder` for each pool or connection. So a hold claims once, however often it wraps a pool.
+   * @type {WeakMap<Grant, WeakMap<Queryable, Holder>>}
+   */
   #holders = new WeakMap();
 
+  /** @param {string | string[]} locks @param {FenceOptions} [options] */
   static postgres(locks, options) {
     return new Fence(postgres, locks, options);
   }
 
+  /** @param {string | string[]} locks @param {FenceOptions} [options] */
   static mysql(locks, options) {
     return new Fence(mysql, locks, options);
   }
 
-  /** @param {Driver} driver @param {string | string[]} locks @param {import("../../index.d.ts").FenceOptions} options */
+  /** @param {Driver} driver @param {string | string[]} locks @param {FenceOptions} options */
   constructor(driver, locks, options = {}) {
     checkOptions(options, ["cluster", "capacity", "sharedWriters", "resource"]);
     this.#driver = driver;
@@ -45,45 +55,53 @@ export class Fence {
     return readFileSync(new URL(`../../sql/${this.#driver.name}.sql`, import.meta.url), "utf8");
   }
 
+  /** @param {Queryable} db */
   async install(db) {
     await this.#driver.install(db, this.sql);
   }
 
+  /** @param {Queryable} pool @param {Hold} hold */
   wrap(pool, hold) {
     return this.#driver.wrap(pool, this.#holderOf(hold, pool));
   }
 
+  /** @param {Queryable} connection @param {Hold} hold */
   claim(connection, hold) {
     return this.#call("claim", connection, hold);
   }
 
+  /** @param {Queryable} connection @param {Hold} hold */
   share(connection, hold) {
     return this.#call("share", connection, hold);
   }
 
+  /** @param {Queryable} connection @param {Hold} hold */
   admit(connection, hold) {
     return this.#call("admit", connection, hold);
   }
 
+  /** @param {Step} step @param {Queryable} connection @param {Hold} hold */
   async #call(step, connection, hold) {
     const holder = this.#holderOf(hold, connection);
     await holder.checkHold();
     await holder.present((key) => this.#driver.call(connection, step, key), { writes: step !== "claim" });
   }
 
+  /** @param {Hold} hold @param {Queryable} db */
   #holderOf(hold, db) {
     if (typeof db?.query !== "function") throw badArgument("the first argument must be a pool or a connection of your driver");
     const grant = hold?.[GRANT]?.();
     if (!grant) throw badArgument("the hold must be a lock, a run of `once`, or the result of holdFromEnvironment()");
     if (!this.#holders.has(grant)) this.#holders.set(grant, new WeakMap());
-    const holders = this.#holders.get(grant);
+    const holders = /** @type {WeakMap<Queryable, Holder>} */ (this.#holders.get(grant));
     if (!holders.has(db)) holders.set(db, new Holder(grant, this.#rules));
-    return holders.get(db);
+    return /** @type {Holder} */ (holders.get(db));
   }
 }
 
 /** @param {Rules} rules */
 function checkRules({ patterns, cluster, capacity = 1, sharedWriters = false, resource }) {
+  /** @param {unknown} pattern */
   const isPattern = (pattern) => typeof pattern === "string" && /^([^*]+|([^*]+\/)?\*)$/.test(pattern);
   if (patterns.length === 0 || !patterns.every(isPattern)) {
     throw badArgument(`a fence needs names of locks, or patterns such as "orders/*", but has ${JSON.stringify(patterns)}`);

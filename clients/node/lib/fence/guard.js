@@ -1,3 +1,4 @@
+// @ts-check
 // Follows the transactions of one borrowed connection, and adds the claim and the checks to its statements.
 //
 // Programs can send statements without waiting for earlier ones. So the statements take turns here, and the driver gets each one
@@ -8,15 +9,18 @@ import { waitUntil } from "../calls.js";
 import { LockLost, PalisadeError } from "../errors.js";
 import { endsSession, refusal } from "./errors.js";
 
+/** @import { Holder, Key } from "./holder.js" */
+/** @import { Classification, Kind } from "./statements.js" */
+
 /** How long a statement whose session has ended waits to learn whether a newer holder was the cause. */
 const INQUIRY_MS = 5_000;
 
 /**
  * @typedef {object} Link How the guard talks to its connection.
  * @property {(sql: string) => Promise<unknown>} send
- * @property {(key: unknown[]) => Promise<unknown>} claim Claims in a transaction of its own.
- * @property {(key: unknown[]) => Promise<boolean>} share Returns false if the next statement needs another check.
- * @property {(key: unknown[]) => Promise<unknown>} [shareIfWritten] Exists if `share` can return false.
+ * @property {(key: Key) => Promise<unknown>} claim Claims in a transaction of its own.
+ * @property {(key: Key) => Promise<boolean>} share Returns false if the next statement needs another check.
+ * @property {(key: Key) => Promise<unknown>} [shareIfWritten] Exists if `share` can return false.
  * @property {(isBroken: boolean) => void} release
  * @property {() => Promise<Link>} borrowAnother
  */
@@ -27,25 +31,31 @@ export class Guard {
   #isForOneStatement;
   #turn = Promise.resolve();
   #queued = 0;
-  /** If BEGIN fails, so do the statements that were already queued behind it. Otherwise each would commit by itself. */
+  /**
+   * If BEGIN fails, so do the statements that were already queued behind it. Otherwise each would commit by itself.
+   * @type {{ upTo: number, error: unknown }}
+   */
   #failedBegin = { upTo: 0, error: undefined };
   #isInTransaction = false;
   #isChecked = false;
   /** True if the database has skipped a check of this transaction. */
   #wasReadOnly = false;
-  /** Why the fence hasn't accepted this transaction. Its commit throws this error. */
+  /** Why the fence hasn't accepted this transaction. Its commit throws this error. @type {unknown} */
   #failure;
-  /** The error after which the state of the connection is unknown. */
+  /** The error after which the state of the connection is unknown. @type {unknown} */
   #breakage;
   /** The first is true once the program has released the connection, and the second once the pool has it. */
   #isReleased = false;
   #isClosed = false;
   /** True if the current statement has sent a commit. If that fails, nobody knows whether it took effect. */
   #hasSentCommit = false;
-  /** Fails the claim that runs on this connection. Other connections wait for it, and mysql drops the callbacks of a closed one. */
+  /**
+   * Fails the claim that runs on this connection. Other connections wait for it, and mysql drops the callbacks of a closed one.
+   * @type {((reason: Error) => void) | undefined}
+   */
   #abortClaim;
 
-  /** @param {import("./holder.js").Holder} holder @param {Link} link */
+  /** @param {Holder} holder @param {Link} link */
   constructor(holder, link, { isForOneStatement = false } = {}) {
     this.#holder = holder;
     this.#link = link;
@@ -54,7 +64,8 @@ export class Guard {
 
   /**
    * Runs a statement of the program in its turn. `describe` returns the result of `classify`, and `perform` sends the statement.
-   * @template T @param {() => object | Promise<object>} describe @param {() => Promise<T>} perform @returns {Promise<T>}
+   * @template T @param {() => Classification | Promise<Classification>} describe
+   * @param {() => Promise<T>} perform @returns {Promise<T>}
    */
   run(describe, perform) {
     if (this.#isReleased) return Promise.reject(refusal("a statement on a released connection", "Take another connection."));
@@ -87,7 +98,7 @@ export class Guard {
     this.#giveBack();
   }
 
-  /** @param {Error} reason */
+  /** @param {unknown} reason */
   markBroken(reason) {
     this.#breakage ??= reason;
   }
@@ -98,18 +109,23 @@ export class Guard {
     this.#link.release(Boolean(this.#breakage));
   }
 
+  /** @template T @param {() => Promise<T>} action */
   #enqueue(action) {
     const result = this.#turn.then(action);
     this.#turn = result.then(() => {}, () => {});
     return result;
   }
 
-  /** A newer holder ends the sessions that block it. So a check on another connection tells whether that was a rejection. */
+  /**
+   * A newer holder ends the sessions that block it. So a check on another connection tells whether that was a rejection.
+   * @param {unknown} error
+   */
   async #explainBreakage(error) {
     if (endsSession(error)) this.markBroken(error);
     if (!this.#breakage || this.#hasSentCommit || this.#isClosed || error instanceof PalisadeError) return error;
     // The pool may have no room for another connection until this one is gone.
     this.#giveBack();
+    /** @type {unknown} */
     let loss;
     const inquiry = this.#checkElsewhere().catch((failure) => (loss = failure));
     await waitUntil(performance.now() + INQUIRY_MS, inquiry);
@@ -124,6 +140,7 @@ export class Guard {
     await other.#runAlone(() => {}).finally(() => other.release());
   }
 
+  /** @template T @param {Classification} statement @param {() => Promise<T>} perform */
   async #dispatch({ kind, commits }, perform) {
     this.#refuseUncheckable(kind);
     if (kind === "end" || kind === "chain") return await this.#end(kind, commits, perform);
@@ -136,6 +153,7 @@ export class Guard {
     return await this.#perform(perform);
   }
 
+  /** @param {Kind} kind */
   #refuseUncheckable(kind) {
     if (kind === "refused") {
       const advice = "Send BEGIN, COMMIT and ROLLBACK by themselves. In MySQL, send DDL and CALL through the unwrapped pool.";
@@ -165,6 +183,7 @@ export class Guard {
     }
   }
 
+  /** @template T @param {() => Promise<T>} perform */
   async #begin(perform) {
     try {
       await this.#prepare();
@@ -181,6 +200,7 @@ export class Guard {
     }
   }
 
+  /** @template T @param {() => Promise<T>} perform */
   async #undo(perform) {
     this.#isChecked = false;
     const result = await this.#perform(perform);
@@ -188,6 +208,7 @@ export class Guard {
     return result;
   }
 
+  /** @template T @param {Kind} kind @param {boolean} commits @param {() => Promise<T>} perform */
   async #end(kind, commits, perform) {
     try {
       if (commits && this.#failure) throw this.#failure;
@@ -204,6 +225,7 @@ export class Guard {
     }
   }
 
+  /** @template T @param {() => T | Promise<T>} perform */
   async #runAlone(perform) {
     try {
       await this.#link.send("START TRANSACTION");
@@ -232,9 +254,11 @@ export class Guard {
 
   /** Before PostgreSQL 16, a function can write in a read-only transaction, or make it writable. */
   async #checkLateWrite() {
-    if (this.#wasReadOnly && !this.#isChecked) await this.#holder.present(this.#link.shareIfWritten, { writes: true });
+    const { shareIfWritten } = /** @type {Required<Link>} */ (this.#link);
+    if (this.#wasReadOnly && !this.#isChecked) await this.#holder.present(shareIfWritten, { writes: true });
   }
 
+  /** @template T @param {() => T | Promise<T>} perform */
   async #perform(perform) {
     if (this.#breakage) throw this.#breakage;
     try {
@@ -253,6 +277,7 @@ export class Guard {
     this.#reset(false);
   }
 
+  /** @param {boolean} isInTransaction */
   #reset(isInTransaction) {
     this.#isInTransaction = isInTransaction;
     this.#isChecked = false;

@@ -1,9 +1,12 @@
+// @ts-check
 // Presents the token of one hold to one fence, and handles a rejection.
 
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { claimsOf, clusterIdOf } from "../hold.js";
 import { explain, FenceError, rejectionIn } from "./errors.js";
+
+/** @typedef {[cluster: string, lock: string, slot: number, token: number]} Key */
 
 /** A rejection reaches the program only after its report, because the program may exit at once. This limits the delay. */
 const REPORT_WAIT_MS = 1_900;
@@ -13,7 +16,9 @@ const REPORT_MS = 10_000;
 export class Holder {
   #grant;
   #rules;
+  /** @type {string | undefined} */
   #cluster;
+  /** @type {Promise<void> | undefined} */
   #claim;
 
   /** @param {import("../hold.js").Grant} grant @param {import("./fence.js").Rules} rules */
@@ -22,6 +27,7 @@ export class Holder {
     this.#rules = rules;
     const { name, slot, isShard } = grant;
     const { patterns, capacity = Infinity } = rules;
+    /** @param {string} pattern */
     const matches = (pattern) => pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
     if (!patterns.some((pattern) => matches(pattern) || (isShard && name === `${pattern}/shards`))) {
       throw new FenceError("WRONG_LOCK", `${name} does not protect this resource`, `Acquire ${patterns.join(" or ")}.`);
@@ -43,7 +49,10 @@ export class Holder {
     }
   }
 
-  /** Runs `claim` unless it has succeeded before. Callers at the same time share one attempt. */
+  /**
+   * Runs `claim` unless it has succeeded before. Callers at the same time share one attempt.
+   * @param {() => Promise<void>} claim
+   */
   claimOnce(claim) {
     this.#claim ??= claim().catch((error) => {
       this.#claim = undefined;
@@ -54,7 +63,7 @@ export class Holder {
 
   /**
    * Calls `send` with the cluster ID, the lock, the slot and the token, and translates its errors.
-   * @template T @param {(key: [string, string, number, number]) => Promise<T>} send @returns {Promise<T>}
+   * @template T @param {(key: Key) => Promise<T>} send @param {{ writes: boolean }} options @returns {Promise<T>}
    */
   async present(send, { writes }) {
     const { name, slot, token, isShared } = this.#grant;
@@ -69,7 +78,10 @@ export class Holder {
     }
   }
 
-  /** Returns the error itself, or a `StaleToken` if it is a rejection. Then the hold is lost, and the cluster knows. */
+  /**
+   * Returns the error itself, or a `StaleToken` if it is a rejection. Then the hold is lost, and the cluster knows.
+   * @param {unknown} error
+   */
   async noteRejection(error) {
     const rejection = rejectionIn(error, this.#grant);
     if (!rejection) return error;
@@ -87,6 +99,7 @@ export class Holder {
     throw new FenceError("WRONG_CLUSTER", detail, "Check to which cluster the holder connects.");
   }
 
+  /** @param {import("./errors.js").StaleToken} rejection */
   async #report({ lock, slot, presented, lowestAccepted }) {
     const { resource } = this.#rules;
     const { sid = 0, num = 0 } = claimsOf(this.#grant.sequencer);
@@ -96,8 +109,9 @@ export class Holder {
       const { error } = await this.#grant.cluster().call("report_rejections", report, { hedgeDelay: 900, timeout: REPORT_MS });
       if (error) throw error;
     } catch (error) {
+      const { message } = /** @type {Error} */ (error);
       // A warning of Node.js is printed in a later tick, which a program that exits would never reach.
-      console.warn(`palisade: could not report the rejected write of ${lock} to ${resource}: ${error.message}`);
+      console.warn(`palisade: could not report the rejected write of ${lock} to ${resource}: ${message}`);
     }
   }
 }

@@ -1,3 +1,4 @@
+// @ts-check
 // Implements the object that `query` and `execute` of a MySQL driver return. It ends only after the guard's commit.
 
 import { EventEmitter } from "node:events";
@@ -5,12 +6,14 @@ import process from "node:process";
 import { Readable } from "node:stream";
 import { called } from "./facade.js";
 
+/** @import { Callback, MysqlConnection, MysqlOptions } from "./drivers.d.ts" */
+
 export class Command extends EventEmitter {
   #callback;
-  /** The driver's connection, while it runs this command. */
+  /** The driver's connection, while it runs this command. @type {MysqlConnection | undefined} */
   #connection;
 
-  /** @param {{ sql: string, values?: unknown }} options @param {Function | undefined} callback */
+  /** @param {MysqlOptions} options @param {Callback | undefined} callback */
   constructor({ sql, values }, callback) {
     super();
     this.sql = sql;
@@ -20,12 +23,16 @@ export class Command extends EventEmitter {
 
   /** @param {(command: Command) => Promise<unknown[]>} run */
   start(run) {
+    /** @type {Callback} */
     const finish = (...outcome) => process.nextTick(() => this.#finish(...outcome));
     run(this).then((results) => finish(null, ...results), finish);
     return this;
   }
 
-  /** Starts the driver's command, and resolves with its results. Without a callback, its rows become events instead. */
+  /**
+   * Starts the driver's command, and resolves with its results. Without a callback, its rows become events instead.
+   * @param {MysqlConnection} connection @param {(callback?: Callback) => EventEmitter} send @returns {Promise<unknown[]>}
+   */
   follow(connection, send) {
     if (this.#callback) return called(send);
     this.#connection = connection;
@@ -63,6 +70,7 @@ export class Command extends EventEmitter {
     return stream;
   }
 
+  /** @param {Error | null} error @param {unknown[]} results */
   #finish(error, ...results) {
     if (this.#callback) this.#callback(error, ...results);
     else if (error) this.emit("error", error);

@@ -1,7 +1,9 @@
+// @ts-check
 // Tells what a text of SQL does to its transaction. clients/statements.json has the cases. Start with `classify`.
 
 /** @typedef {"begin" | "end" | "chain" | "undo" | "savepoint" | "setting" | "work" | "refused"} Kind */
 /** @typedef {"postgres" | "mysql"} Store */
+/** @typedef {{ kind: Kind, commits: boolean }} Classification */
 
 const WORD = /[A-Za-z_\u0080-\uffff][\w$\u0080-\uffff]*/y;
 const DOLLAR_QUOTE = /\$(?:[A-Za-z_\u0080-\uffff][\w\u0080-\uffff]*)?\$/y;
@@ -22,7 +24,7 @@ const HEAD_TOKENS = 8;
  * Returns the kind of a text, and whether it commits. With `hasEscapes`, the server is known to read backslashes as escapes.
  * @param {Store} store
  * @param {string} sql
- * @returns {{ kind: Kind, commits: boolean }}
+ * @returns {Classification}
  */
 export function classify(store, sql, { hasEscapes = false } = {}) {
   const possible = READINGS[store].filter((quotes) => quotes || !hasEscapes);
@@ -40,7 +42,7 @@ function isPlain(kind) {
   return kind === "work" || kind === "setting";
 }
 
-/** @param {Store} store @param {string[]} statements */
+/** @param {Store} store @param {string[]} statements @returns {Classification} */
 function classifyAll(store, statements) {
   const kinds = statements.map((text) => controlKind(store, text) ?? (store === "mysql" ? mysqlKind(text) : postgresKind(text)));
   if (kinds.length > 1) return { kind: kinds.every(isPlain) ? "work" : "refused", commits: false };
@@ -76,9 +78,10 @@ function mysqlKind(text) {
  * @param {Store} store @param {string} sql @param {string} escapingQuotes
  */
 function split(store, sql, escapingQuotes) {
+  /** @type {string[][]} */
   const statements = [[]];
   for (const token of tokensOf(store, sql, escapingQuotes)) {
-    const tokens = statements.at(-1);
+    const tokens = statements[statements.length - 1];
     const isNeeded = tokens.length < HEAD_TOKENS || tokens[0] === "SET" || tokens[0] === "SHOW" || token === "/*!";
     if (token === ";") statements.push([]);
     else if (isNeeded) tokens.push(token.toUpperCase());
@@ -95,6 +98,7 @@ function* tokensOf(store, sql, escapingQuotes) {
   let at = 0;
   // In PostgreSQL, backslashes always escape in E'…', and in the strings that continue it.
   let isEscapeString = false;
+  /** @param {RegExp} pattern */
   const take = (pattern) => {
     pattern.lastIndex = at;
     const text = pattern.exec(sql)?.[0];

@@ -276,6 +276,12 @@ fn parse(words: Vec<OsString>) -> Result<Cli, clap::Error> {
 fn run(cli: &Cli) -> Result<Exit, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
+        if matches!(
+            cli.command,
+            Command::Lock(_) | Command::Elect(_) | Command::Shards(_) | Command::Drill(_)
+        ) {
+            child::adopt_orphans()?;
+        }
         match &cli.command {
             Command::Serve(arguments) => commands::serve::run(arguments).await,
             Command::Key(command) => commands::key::run(&cli.globals, command).await,

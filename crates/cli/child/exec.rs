@@ -7,6 +7,7 @@
 //! guard stands between the two (`guard.rs`). That is this command too, with `--guard`.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -14,7 +15,7 @@ use std::process::Command;
 use clap::Args;
 use nix::sys::signal::SigSet;
 
-use super::reports::{Report, Reporter};
+use super::reports::{self, Report};
 use crate::exit::Exit;
 
 #[derive(Debug, Args)]
@@ -25,8 +26,11 @@ pub(crate) struct ExecChildArgs {
     /// Descriptor of the pipe for reports about the command
     #[arg(long)]
     pub(crate) reports: Option<i32>,
+    /// Descriptor of the pipe for requests to the guard
+    #[arg(long)]
+    pub(crate) requests: Option<i32>,
     /// Start the command as a child, and kill all its processes when the parent dies
-    #[arg(long, requires = "reports")]
+    #[arg(long, requires_all = ["reports", "requests"])]
     pub(crate) guard: bool,
     /// Move the guard into the process group of the command, where it notices Ctrl-C
     #[arg(long, requires = "guard")]
@@ -44,8 +48,8 @@ pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
         say!("palisade: {message}");
     };
     #[cfg(target_os = "linux")]
-    if let (true, Some(reports)) = (arguments.guard, arguments.reports) {
-        return super::guard::run(arguments, reports).unwrap_or_else(|error| {
+    if arguments.guard {
+        return super::guard::run(arguments).unwrap_or_else(|error| {
             report(format!("the guard of the command has failed: {error}"));
             Exit::FAILED
         });
@@ -61,18 +65,18 @@ pub(crate) fn exec(arguments: &ExecChildArgs) -> Exit {
     let error = Command::new(program).args(rest).exec();
     // The exit code can't say this, because a script also exits with 127 if it calls a missing program.
     if let Some(reporter) = reporter {
-        reporter.send(&[Report::NotExecuted]);
+        reports::send(reporter, &[Report::NotExecuted]);
     }
     report(format!("could not run {}: {error}", program.display()));
     if error.kind() == io::ErrorKind::NotFound { Exit::NO_SUCH_COMMAND } else { Exit::NOT_RUNNABLE }
 }
 
 /// Gives this process the state that the command must inherit. Returns the pipe of the guard, if there is one.
-fn prepare(arguments: &ExecChildArgs) -> io::Result<Option<Reporter>> {
+fn prepare(arguments: &ExecChildArgs) -> io::Result<Option<File>> {
     die_with_parent(arguments.parent)?;
     // A guard blocks all signals, and its child inherits that.
     SigSet::all().thread_unblock()?;
-    arguments.reports.map(Reporter::take).transpose()
+    arguments.reports.map(reports::take).transpose()
 }
 
 /// Ends this process with SIGINT. Returns only if that fails.

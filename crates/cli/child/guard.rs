@@ -1,38 +1,47 @@
-//! The guard: a small process between `palisade` and its command, which kills all processes of the command when `palisade` dies.
+//! The guard: a small process between `palisade` and its command, which stops the command on request, or when `palisade` dies.
 //!
 //! The guard is a *subreaper*: the kernel makes it the parent of each orphan below it. So a process can't escape by `setsid` or a
 //! double fork, and the command has ended when the guard has no children. The guard has its own process group.
 
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::time::Instant;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use rustix::io::Errno;
+use rustix::io::{Errno, ioctl_fionbio};
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpgrp, getpid, getppid, kill_process, kill_process_group,
-    set_child_subreaper, set_parent_process_death_signal, setpgid, wait,
+    Pid, Signal, WaitOptions, getpid, getppid, kill_process, set_child_subreaper,
+    set_parent_process_death_signal, setpgid, wait,
 };
 
 use super::exec::ExecChildArgs;
-use super::group::{CHECK_INTERVAL, WAIT_AFTER_KILL};
 use super::launch::exec_child;
-use super::processes::descendants;
-use super::reports::{Report, Reporter};
+use super::reports::{Inbox, Report, Request, reopen, send, take};
+use super::scope::Scope;
 use super::signals::{FORWARDED, asks_to_end};
+use super::stopper::Stopper;
 use crate::exit::Exit;
 
 struct Guard {
     parent: u32,
-    leader: Pid,
-    has_leader_ended: bool,
-    reporter: Reporter,
+    /// `None` after its end.
+    leader: Option<Pid>,
+    stopper: Stopper,
+    reporter: File,
+    requests: File,
+    signals: SignalFd,
 }
 
-/// Starts the command, and returns when all its processes have ended.
-pub(super) fn run(arguments: &ExecChildArgs, reports: i32) -> io::Result<Exit> {
-    let reporter = Reporter::open(reports)?;
+/// Starts the command, and returns when all its processes that must end have ended.
+pub(super) fn run(arguments: &ExecChildArgs) -> io::Result<Exit> {
+    let (reports, requests) = arguments.reports.zip(arguments.requests).ok_or(io::ErrorKind::InvalidInput)?;
+    let reporter = reopen(reports)?;
+    let requests = take(requests)?;
+    ioctl_fionbio(&requests, true)?;
+    let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
     set_child_subreaper(Some(getpid()))?;
     // This signal also wakes a guard that was stopped.
     set_parent_process_death_signal(Some(Signal::CONT))?;
@@ -47,11 +56,12 @@ pub(super) fn run(arguments: &ExecChildArgs, reports: i32) -> io::Result<Exit> {
     if arguments.join_group {
         setpgid(None, Some(leader))?;
     }
-    reporter.send(&[Report::Started(leader.as_raw_pid())]);
-    let mut guard = Guard { parent: arguments.parent, leader, has_leader_ended: false, reporter };
-    let result = guard.supervise();
-    guard.kill_all()?;
-    result.map(|()| Exit::OK)
+    send(&reporter, &[Report::Started(leader.as_raw_pid())]);
+    let stopper = Stopper::new(Scope::Descendants, Some(leader));
+    // After an error, `palisade` inherits the processes.
+    Guard { parent: arguments.parent, leader: Some(leader), stopper, reporter, requests, signals }
+        .supervise()?;
+    Ok(Exit::OK)
 }
 
 fn living_parent(expected: u32) -> Option<Pid> {
@@ -59,28 +69,45 @@ fn living_parent(expected: u32) -> Option<Pid> {
 }
 
 impl Guard {
-    /// Returns when all processes of the command have ended, or `palisade` has.
     fn supervise(&mut self) -> io::Result<()> {
-        let next = SignalFd::new(&SigSet::all())?;
-        let pending = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK)?;
-        while living_parent(self.parent).is_some() {
-            let reports = self.reap()?;
+        let mut inbox = Inbox::default();
+        loop {
+            // `palisade` can end right after its last request, so look at it first.
+            let is_orphan = living_parent(self.parent).is_none();
+            let mut reports = self.reap()?;
+            for request in inbox.read(&self.requests)?.into_iter().chain(is_orphan.then_some(Request::Kill)) {
+                if matches!(request, Request::Leave) {
+                    return Ok(());
+                }
+                self.stopper.handle(request);
+            }
+            reports.extend(self.stopper.advance());
             // A signal that has caused the end of the command must be reported before that end. The SIGCHLD of a later end may be
             // among these signals, so the loop then starts over.
             let mut has_news = false;
-            while let Some(signal) = pending.read_signal()? {
+            while let Some(signal) = self.signals.read_signal()? {
                 self.pass_on(signal.ssi_signo, signal.ssi_pid);
                 has_news = true;
             }
-            self.reporter.send(&reports);
-            if matches!(reports.last(), Some(Report::Empty)) {
-                break;
+            send(&self.reporter, &reports);
+            if reports.iter().any(|report| matches!(report, Report::Empty | Report::Survivors(_))) {
+                return Ok(());
             }
-            if !has_news && let Some(signal) = read_next(&next)? {
-                self.pass_on(signal.ssi_signo, signal.ssi_pid);
+            if !has_news {
+                self.wait_for_news()?;
             }
         }
-        Ok(())
+    }
+
+    fn wait_for_news(&self) -> io::Result<()> {
+        let mut sources =
+            [self.signals.as_fd(), self.requests.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let limit =
+            self.stopper.pause().map(|pause| u16::try_from(pause.as_millis() + 1).unwrap_or(u16::MAX));
+        match poll(&mut sources, PollTimeout::from(limit)) {
+            Ok(_) | Err(nix::errno::Errno::EINTR) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Collects the children that have ended or stopped, without waiting.
@@ -88,12 +115,14 @@ impl Guard {
         let mut reports = Vec::new();
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                Ok(Some((child, status))) if child == self.leader && !self.has_leader_ended => {
-                    self.has_leader_ended = !status.stopped();
-                    reports.push(
-                        status.stopping_signal().map_or(Report::Ended(status.as_raw()), Report::Stopped),
-                    );
-                }
+                Ok(Some((child, status))) if Some(child) == self.leader => match status.stopping_signal() {
+                    Some(signal) => reports.push(Report::Stopped(signal)),
+                    None => {
+                        self.leader = None;
+                        self.stopper.leader_ended(status.terminating_signal());
+                        reports.push(Report::Ended(status.as_raw()));
+                    }
+                },
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(reports),
                 Err(Errno::CHILD) => {
@@ -108,40 +137,15 @@ impl Guard {
     /// Passes a signal on to `palisade`, because `kill $PPID` in the command is meant for it. `sender` is 0 for a terminal.
     fn pass_on(&self, number: u32, sender: u32) {
         let signal = FORWARDED.into_iter().find(|signal| u32::try_from(signal.as_raw()) == Ok(number));
-        let Some(signal) = signal.filter(|_| sender != self.parent) else { return };
+        let Some(signal) = signal.filter(|_| ![self.parent, std::process::id()].contains(&sender)) else {
+            return;
+        };
         if asks_to_end(signal) {
-            self.reporter.send(&[Report::Interrupted]);
+            send(&self.reporter, &[Report::Interrupted]);
         }
         if let Some(parent) = living_parent(self.parent).filter(|_| sender != 0) {
             // The next round notices if the parent has just ended.
             let _ = kill_process(parent, signal);
         }
-    }
-
-    /// Gives up after a while, because processes of other users can't be killed.
-    fn kill_all(&mut self) -> io::Result<()> {
-        if !self.has_leader_ended && getpgrp() != self.leader {
-            // This is much faster than the search below, and hits the whole group at the same moment.
-            let _ = kill_process_group(self.leader, Signal::KILL);
-            std::thread::sleep(CHECK_INTERVAL);
-        }
-        let deadline = Instant::now() + WAIT_AFTER_KILL;
-        while !matches!(self.reap()?.last(), Some(Report::Empty)) {
-            let is_last_attempt = Instant::now() >= deadline;
-            descendants(getpid()).iter().for_each(|process| process.send(Signal::KILL));
-            if is_last_attempt {
-                break;
-            }
-            std::thread::sleep(CHECK_INTERVAL);
-        }
-        Ok(())
-    }
-}
-
-/// Waits for a signal. Returns `None` if a stop of this process has ended the wait.
-fn read_next(signals: &SignalFd) -> io::Result<Option<nix::sys::signalfd::siginfo>> {
-    match signals.read_signal() {
-        Err(nix::errno::Errno::EINTR) => Ok(None),
-        result => Ok(result?),
     }
 }

@@ -1,7 +1,7 @@
-//! Starts a command so that none of its processes outlives this one.
+//! Starts a command below a guard, if it can have one.
 
 use std::ffi::OsString;
-use std::io::{self, PipeWriter};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Output};
@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::ProcessGroup;
 use super::group::Group;
 use super::processes::is_listed;
-use super::reports::Reports;
+use super::reports::{GuardEnds, GuardLink};
 
 /// A command that hasn't started yet.
 pub(crate) struct Launch {
@@ -21,8 +21,8 @@ pub(crate) struct Launch {
     pub(crate) command: Command,
     words: Vec<OsString>,
     process_group: ProcessGroup,
-    /// The pipe of the guard. A guard needs `/proc`, and `--foreground` asks to leave the processes of the command alone.
-    pipe: Option<(Reports, PipeWriter)>,
+    /// The pipes of the guard. A guard needs `/proc`, and `--foreground` asks to leave the processes of the command alone.
+    pipe: Option<(GuardLink, GuardEnds)>,
 }
 
 impl Launch {
@@ -34,9 +34,10 @@ impl Launch {
             command.process_group(0);
         }
         let has_guard = cfg!(target_os = "linux") && has_own_group && is_listed();
-        let pipe = has_guard.then(Reports::pipe).transpose()?;
-        if let Some((_, writer)) = &pipe {
-            command.arg("--guard").arg("--reports").arg(writer.as_raw_fd().to_string());
+        let pipe = has_guard.then(GuardLink::new).transpose()?;
+        if let Some((_, ends)) = &pipe {
+            command.arg("--guard").arg("--reports").arg(ends.reports.as_raw_fd().to_string());
+            command.arg("--requests").arg(ends.requests.as_raw_fd().to_string());
         }
         Ok(Self { command, words: words.to_vec(), process_group, pipe })
     }
@@ -55,13 +56,14 @@ impl Launch {
     pub(crate) fn start(mut self) -> io::Result<impl Future<Output = io::Result<Group>>> {
         // With this handler, the guard can wait for its children even if this process has inherited SIGCHLD as ignored.
         let child_changed = signal(SignalKind::child())?;
-        let (reports, writer) = self.pipe.unzip();
-        if let Some(writer) = &writer {
-            fcntl_setfd(writer, FdFlags::empty())?;
+        let (link, ends) = self.pipe.unzip();
+        if let Some(ends) = &ends {
+            fcntl_setfd(&ends.reports, FdFlags::empty())?;
+            fcntl_setfd(&ends.requests, FdFlags::empty())?;
         }
         self.command.arg("--").args(&self.words);
         let child = tokio::process::Command::from(self.command).spawn()?;
-        Ok(Group::new(child, child_changed, reports, self.process_group))
+        Ok(Group::new(child, child_changed, link, self.process_group))
     }
 
     /// Runs the command, and collects its standard output if that is a pipe. Dropping the future kills the command.

@@ -113,7 +113,8 @@ pub(crate) struct ExposedLock {
     values: LockEnv,
     /// Few commands need the file, and one may be the job that cleans up a full disk. So an error doesn't stop it.
     file: io::Result<NamedTempFile>,
-    reader: PipeReader,
+    /// `None` once the command has inherited it.
+    reader: Option<PipeReader>,
     _writer: PipeWriter,
 }
 
@@ -122,18 +123,17 @@ impl ExposedLock {
     pub(crate) fn new(values: LockEnv) -> io::Result<Self> {
         let file = private_file("sequencer", format!("{}\n", values.sequencer).as_bytes());
         let (reader, writer) = io::pipe()?;
-        Ok(Self { values, file, reader, _writer: writer })
+        Ok(Self { values, file, reader: Some(reader), _writer: writer })
     }
 
     /// The command inherits only the reading end of the pipe.
     pub(super) fn let_next_command_inherit(&self) -> io::Result<()> {
-        Ok(fcntl_setfd(&self.reader, FdFlags::empty())?)
+        Ok(self.reader.iter().try_for_each(|reader| fcntl_setfd(reader, FdFlags::empty()))?)
     }
 
     /// Keeps further commands of this process from inheriting the pipe.
-    pub(super) fn hide_from_later_commands(&self) {
-        // This can't fail for an open pipe.
-        let _ = fcntl_setfd(&self.reader, FdFlags::CLOEXEC);
+    pub(super) fn hide_from_later_commands(&mut self) {
+        self.reader = None;
     }
 
     /// Returns why the command gets no file with the sequencer.
@@ -161,8 +161,9 @@ impl ExposedLock {
             ("PALISADE_SEQUENCER", values.sequencer.clone().into()),
             ("PALISADE_SESSION", values.session.to_string().into()),
             ("PALISADE_SAFE_UNTIL_BOOTTIME_NS", values.safe_until_boottime_ns.to_string().into()),
-            ("PALISADE_LOST_FD", self.reader.as_raw_fd().to_string().into()),
         ];
+        environment
+            .extend(self.reader.iter().map(|pipe| ("PALISADE_LOST_FD", pipe.as_raw_fd().to_string().into())));
         if let Some((token, ended)) = values.previous {
             environment.push(("PALISADE_PREVIOUS_TOKEN", token.to_string().into()));
             environment.push(("PALISADE_PREVIOUS_ENDED", ended.into()));

@@ -1,12 +1,19 @@
 //! Runs a command while a lock is held, and ends it when the lock is lost. This is the core of `palisade lock`.
 //!
-//! The command runs without a shell in its own process group. This process forwards signals such as SIGTERM to that group,
-//! and lends it the terminal. When the lock is lost, the group gets SIGTERM and, after a grace period, SIGKILL. [`watch`]
-//! returns when all processes of the group have ended, so the lock isn't released while the command still works. With
-//! `--foreground`, the command has no group of its own, and only its first process is terminated.
+//! The command runs without a shell in its own process group, below a guard process. [`watch()`] decides how it ends, and the
+//! stopper in the guard sends the signals (`stopper.rs` has its states). The lock is released only after the stopper's report.
 //!
-//! A guard process finds the processes that left the group (`setsid`), and kills everything if this process is killed. Work on
-//! another machine isn't terminated. Only the resource can reject its writes, by their token.
+//! | how the run ends | remaining processes |
+//! |---|---|
+//! | a job exits with 0 by itself | Those in its session get `--kill-after` to finish, and are then named and stopped. Detached ones stay. |
+//! | a job fails by itself | The same, but detached ones count too, because the next machine repeats the job. |
+//! | a service ends, or the lock is lost | Each gets one SIGTERM, and SIGKILL after `--kill-after`. |
+//! | this process gets a signal | Each gets that signal. `--kill-after` counts from the end of the first process. |
+//! | this process is killed | The guard sends SIGKILL. |
+//! | the guard is killed | This process inherits them, and stops them. |
+//!
+//! With `--foreground`, there is no guard, and only the first process is stopped. Work on another machine is never stopped. Only
+//! the resource can reject its writes, by their token.
 
 mod command_files;
 mod exec;
@@ -15,23 +22,21 @@ mod group;
 mod guard;
 mod launch;
 mod lock_env;
+mod orphans;
 mod private_file;
 mod processes;
 mod reports;
+mod scope;
 mod signals;
+mod stopper;
 mod terminal;
+mod watch;
 
 use std::ffi::OsString;
-use std::future::Future;
 use std::io;
-use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::Signal;
-
-use self::group::{LeaderState, StopReason};
 use crate::exit::Exit;
 
 pub(crate) use self::command_files::CommandFiles;
@@ -39,9 +44,11 @@ pub(crate) use self::exec::{ExecChildArgs, die_of_sigint, exec};
 pub(crate) use self::group::Group;
 pub(crate) use self::launch::{Launch, own_path};
 pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, cluster_variables, inherited_locks};
+pub(crate) use self::orphans::adopt_orphans;
 pub(crate) use self::processes::all_stopped;
 pub(crate) use self::signals::{Signals, asks_to_end, stop_self};
 pub(crate) use self::terminal::Terminal;
+pub(crate) use self::watch::watch;
 
 /// The command to run, and how to terminate it.
 pub(crate) struct Program<'a> {
@@ -49,9 +56,19 @@ pub(crate) struct Program<'a> {
     pub(crate) lock: &'a str,
     /// The command and its arguments. Invariant: not empty.
     pub(crate) command: &'a [OsString],
-    /// Time between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL, and time for the last processes of a job.
     pub(crate) kill_after: Duration,
     pub(crate) process_group: ProcessGroup,
+    pub(crate) kind: Kind,
+}
+
+/// Decides what happens to the other processes when the first one ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// They get time to finish.
+    Job,
+    /// They are stopped at once, because a successor is waiting.
+    Service,
 }
 
 /// The process group in which the command runs.
@@ -73,12 +90,20 @@ pub(crate) struct Ended {
     pub(crate) interrupted: bool,
     /// The program is missing, or can't be executed.
     pub(crate) has_failed_to_execute: bool,
+    /// The command has ended by itself, but some of its processes had to be stopped.
+    pub(crate) has_stopped_unfinished: bool,
 }
 
 impl Ended {
     /// Returns an end that leaves no processes, and that nobody has asked for.
     pub(crate) fn with(exit: Exit) -> Self {
-        Self { exit, survivors: 0, interrupted: false, has_failed_to_execute: false }
+        Self {
+            exit,
+            survivors: 0,
+            interrupted: false,
+            has_failed_to_execute: false,
+            has_stopped_unfinished: false,
+        }
     }
 
     /// Returns whether all processes have ended while the lock was held.
@@ -95,7 +120,7 @@ impl Ended {
     }
 }
 
-/// What [`watch`] needs to know about the lock.
+/// What [`watch()`] needs to know about the lock.
 pub(crate) struct Hold<Lost, IsHeld, Stop> {
     /// Returns the reason when the lock is lost.
     pub(crate) lost: Lost,
@@ -106,127 +131,8 @@ pub(crate) struct Hold<Lost, IsHeld, Stop> {
     pub(crate) stop: Stop,
 }
 
-/// Waits until the command has ended, or the lock is lost. Then it ends all processes of the command.
-pub(crate) async fn watch(
-    mut group: Group,
-    program: &Program<'_>,
-    exposed: ExposedLock,
-    signals: &mut Signals,
-    mut terminal: Option<Terminal>,
-    hold: Hold<impl Future<Output = String>, impl Fn() -> bool, impl Future<Output = ()>>,
-) -> io::Result<Ended> {
-    let Hold { lost, is_held: held, stop } = hold;
-    let (mut lost, mut stop) = (pin!(lost), pin!(stop));
-    let mut kill = pin!(tokio::time::sleep(Duration::ZERO));
-    let (mut interrupted, mut is_stopping) = (false, false);
-    if let Some(terminal) = &mut terminal {
-        terminal.lend_if_interactive(&group);
-    }
-
-    let reason = loop {
-        // Check before each wait, because the command may have ended already.
-        match group.leader_state()? {
-            LeaderState::Ended => {
-                let reason = (!held()).then(|| "its lease had ended".to_owned());
-                interrupted |= group.was_interrupted() || signals.has_pending_ending().await;
-                break reason;
-            }
-            LeaderState::Running => {}
-            LeaderState::Stopped(reason) => {
-                handle_stopped_command(program, &group, terminal.as_mut(), reason);
-            }
-        }
-        tokio::select! {
-            biased;
-            reason = &mut lost => break Some(reason),
-            caught = signals.next() => {
-                if caught == Signal::CONT {
-                    if !held() {
-                        break Some("its lease ended while this process was stopped".to_owned());
-                    }
-                    if let Some(terminal) = &mut terminal {
-                        terminal.handle_continued(&group);
-                    }
-                }
-                interrupted |= asks_to_end(caught);
-                group.forward(caught);
-            }
-            () = &mut stop, if !is_stopping => {
-                (interrupted, is_stopping) = (true, true);
-                group.forward(Signal::TERM);
-                kill.set(tokio::time::sleep(program.kill_after));
-            }
-            () = &mut kill, if is_stopping => {
-                group.kill();
-                break (!held()).then(|| "its lease had ended".to_owned());
-            }
-            () = group.changed() => {}
-        }
-    };
-    // Remove the sequencer file and close the pipe before sending SIGTERM. The command's signal handler can then see that
-    // the lock is gone.
-    drop(exposed);
-    if let Some(reason) = &reason {
-        say!("palisade: lost {}: {reason}; sending SIGTERM to {group}", program.lock);
-    }
-    let survivors = group.end(program.kill_after, signals).await?;
-    let mut ended = Ended { survivors, interrupted, ..Ended::with(Exit::FAILED) };
-    // If the first process survived SIGKILL, it has no status.
-    if !group.has_leader_ended()? {
-        return Ok(ended);
-    }
-    let status = group.finish().await?;
-    if let (Some(signal), Some(terminal)) = (status.signal(), &mut terminal) {
-        terminal.take_back_after(signal);
-    }
-    ended.interrupted |= status.signal() == Some(Signal::INT.as_raw());
-    ended.has_failed_to_execute = group.has_failed_to_execute();
-    ended.exit = if reason.is_some() { Exit::LOST } else { Exit::of(status) };
-    Ok(ended)
-}
-
-/// Reacts to a command that was stopped (suspended). The first of these cases applies:
-///
-/// 1. The command needs the terminal, and this process can lend it. The command gets the terminal and continues.
-/// 2. A shell with job control started this process. This process stops as well, so that the shell notices the stop and
-///    `fg` continues both. Meanwhile, nobody renews the lease.
-/// 3. The command has the terminal and was stopped, for example by Ctrl-Z. No shell could continue it, so this process does.
-/// 4. Otherwise the command stays stopped, and this process keeps the lock.
-fn handle_stopped_command(
-    program: &Program<'_>,
-    group: &Group,
-    mut terminal: Option<&mut Terminal>,
-    reason: StopReason,
-) {
-    let lock = program.lock;
-    if reason == StopReason::NeedsTerminal
-        && let Some(terminal) = &mut terminal
-        && terminal.lend(group)
-    {
-        return group.send(Signal::CONT);
-    }
-    if let Some(terminal) = &mut terminal
-        && terminal::has_job_control()
-    {
-        terminal.take_back();
-        say!(
-            "palisade: the command is stopped, and {lock} is lost unless you continue it (fg) before the lease ends"
-        );
-        return terminal::stop_own_group();
-    }
-    if reason == StopReason::Requested && terminal.is_some_and(|terminal| terminal.is_lent()) {
-        say!("palisade: continuing the command, because no shell could continue it later");
-        return group.send(Signal::CONT);
-    }
-    // Don't continue the command. Somebody stopped it on purpose, or it needs a terminal that this process can't lend.
-    let this = std::process::id();
-    say!(
-        "palisade: the command is stopped, and {lock} stays locked; continue it with `kill -CONT {this}`, or end it with `kill {this}`"
-    );
-}
-
 /// Starts the command. Call this on the main thread, because the command is killed when the calling thread ends.
-pub(crate) async fn spawn(mut launch: Launch, exposed: &ExposedLock) -> io::Result<Group> {
+pub(crate) async fn spawn(mut launch: Launch, exposed: &mut ExposedLock) -> io::Result<Group> {
     exposed.tell(&mut launch.command);
     exposed.let_next_command_inherit()?;
     let starting = launch.start();
@@ -235,7 +141,10 @@ pub(crate) async fn spawn(mut launch: Launch, exposed: &ExposedLock) -> io::Resu
 }
 
 /// Like [`spawn`], for a command that must leave the standard input to others.
-pub(crate) async fn spawn_without_input(program: &Program<'_>, exposed: &ExposedLock) -> io::Result<Group> {
+pub(crate) async fn spawn_without_input(
+    program: &Program<'_>,
+    exposed: &mut ExposedLock,
+) -> io::Result<Group> {
     let mut launch = Launch::new(program.command, program.process_group)?;
     launch.command.stdin(Stdio::null());
     spawn(launch, exposed).await
@@ -277,6 +186,7 @@ mod tests {
             command: &[],
             kill_after: Duration::from_millis(grace_ms),
             process_group: ProcessGroup::OwnGroup,
+            kind: Kind::Service,
         };
         let mut signals = Signals::catch().unwrap();
         let hold = Hold { lost, is_held: || held, stop: pending() };
@@ -328,7 +238,7 @@ mod tests {
             ready.display(),
         ));
         let result = run(script, 60_000, pending(), true).await;
-        assert_eq!(result, ended(Exit::from_code(3)));
+        assert_eq!(result, Ended { has_stopped_unfinished: true, ..ended(Exit::from_code(3)) });
         assert!(stopped.exists());
     }
 

@@ -100,7 +100,7 @@ pub(crate) fn stop_self() {
 }
 
 /// Returns the bit of a signal in the mask that `ignored` returns.
-fn bit(signal: Signal) -> u64 {
+pub(super) fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 

@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
 use super::{Failure, client, view};
 use crate::args::{Format, Globals};
+use crate::child::Kind;
 use crate::exit::Exit;
 
 /// Arguments of `palisade elect`.
@@ -78,6 +79,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
         checkpoint: false,
         once: None,
         command: &arguments.command,
+        kind: Kind::Service,
         grant_verb: "leads",
         restart: arguments.restart,
         is_silent: false,

@@ -12,6 +12,7 @@ use palisade_core::ids::LockName;
 use super::Failure;
 use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
 use crate::args::Globals;
+use crate::child::Kind;
 use crate::exit::Exit;
 
 /// Arguments of `palisade lock`.
@@ -88,8 +89,10 @@ Everything before -- belongs to palisade, so write -- before a command that cont
 or not at all. If stderr isn't a terminal, palisade prints only errors and warnings.
 
 The command gets its own process group, the terminal, and the signals sent to palisade. When the lock is lost or the local lease \
-ends, the group gets SIGTERM and, after --kill-after, SIGKILL. Processes left in the group are stopped before the release. Only \
-the token stops writes that are already on their way.
+ends, each of its processes gets SIGTERM and, after --kill-after, SIGKILL. Only the token stops writes that are already on their way.
+
+When the command ends, its remaining processes get --kill-after to finish, and are then named and stopped. After exit code 0, \
+daemons that have called setsid keep running, without the lock.
 
 Environment of the command:
   PALISADE_LOCK             name of the lock
@@ -169,6 +172,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         checkpoint: arguments.checkpoint,
         once: arguments.once.as_deref(),
         command: &command,
+        kind: Kind::Job,
         grant_verb: "acquired",
         restart: false,
         is_silent: !is_watched && !command.is_empty(),

@@ -3,6 +3,7 @@
 //! [`run`] is the entry point. `work.rs` runs the command, `nested.rs` detects a lock that a parent process holds, and
 //! `waiting.rs` shows on the terminal what the process is waiting for. `once.rs` and `fencing.rs` decide whether the command starts.
 
+mod acquiring;
 mod fencing;
 mod nested;
 mod once;
@@ -16,16 +17,16 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use palisade_client::{AcquireError, Client, GuardSet, Part, ReleaseError, Session};
-use palisade_core::ids::{LockName, ResourceName, TaskName};
+use palisade_client::{AcquireError, Client, GuardSet, Part, ReleaseError};
+use palisade_core::ids::LockName;
 use palisade_host::{Clock, SystemClock};
 use tokio::time::{sleep, timeout};
 
+use self::acquiring::acquire;
 use self::work::Work;
-use super::endpoints::check_reachable;
 use super::{Failure, client_config};
 use crate::args::Globals;
-use crate::child::{Ended, Signals};
+use crate::child::{Ended, Kind, Signals};
 use crate::exit::Exit;
 use crate::output::span;
 use crate::postgres::Fencing;
@@ -39,12 +40,7 @@ const STOP_MAX: Duration = Duration::from_secs(4);
 /// Maximum time for closing the session after the lock wasn't granted. It is short, so that the process doesn't run much longer
 /// than `--wait`.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
-/// Opening the session may take this long even if `--wait` is shorter. Users choose `--wait` with the lock's holder in mind. A
-/// short value shouldn't make the command fail on a busy cluster although the lock is free.
-const OPEN_MIN: Duration = Duration::from_secs(2);
-/// If the session isn't open after this time, the command checks whether any node accepts connections.
-const CHECK_NODES_AFTER: Duration = Duration::from_millis(200);
-/// Time between two campaigns of `palisade elect --restart` while no node responds.
+/// Time between two attempts while no node responds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The locks to hold, and the command to run meanwhile.
@@ -65,6 +61,7 @@ pub(super) struct LockPlan<'a> {
     pub(super) once: Option<&'a str>,
     /// The command and its arguments. If empty, the locks are held until a signal.
     pub(super) command: &'a [OsString],
+    pub(super) kind: Kind,
     /// The verb for the message after the grant, for example "acquired".
     pub(super) grant_verb: &'static str,
     /// If set, a lost lock is acquired again, and the command starts again.
@@ -189,77 +186,6 @@ async fn run_once(
         }
     };
     Ok(finish(globals, plan, options, signals, client, guards, ended).await)
-}
-
-/// The result of the acquire request: the session and its locks, or why the cluster didn't grant them.
-type Acquired = Result<(Session, GuardSet), AcquireError>;
-
-/// Opens a session and requests the locks. The outer error is for everything that fails before the acquire request is sent.
-async fn acquire(
-    globals: &Globals,
-    client: &Client,
-    plan: &LockPlan<'_>,
-    options: &RunLockedArgs,
-) -> Result<Acquired, Failure> {
-    let waits = !options.nonblock && options.wait != Some(Duration::ZERO);
-    let started = SystemClock.now();
-    let session = tokio::select! {
-        session = open_session(client, plan, options, waits) => session?,
-        // The client library would repeat refused connections for the whole timeout.
-        Err(failure) = async { sleep(CHECK_NODES_AFTER).await; check_reachable(globals).await } => return Err(failure),
-    };
-    // The cluster needs the name of a task to detect deadlocks. This process is a single task.
-    let task =
-        TaskName::new(&palisade_host::process_name()).map_err(|error| Failure::new(Exit::USAGE, error))?;
-    let resources = resources(options)?;
-    let parts = plan.parts.iter().map(|(_, part)| {
-        let part = part.clone().fenced_by(resources.clone());
-        if let Some(delay) = options.lock_delay { part.lock_delay(delay) } else { part }
-    });
-    let mut acquire = session.lock_all(parts).with_sequencer().task(task).metadata(once::metadata(plan, ""));
-    if !waits {
-        acquire = acquire.try_now();
-    } else if let Some(wait) = options.wait {
-        let left = wait.saturating_sub(SystemClock.now().since(started));
-        // Opening the session took a part of `--wait`. The client accepts no wait below 1 ms.
-        acquire = acquire.timeout(left.max(Duration::from_millis(1)));
-    }
-    if let Some(limit) = options.hold_max {
-        acquire = acquire.hold_max(limit);
-    }
-    if let Some(interval) = options.progress_timeout {
-        acquire = acquire.progress_timeout(interval);
-    }
-    let acquired = tokio::select! {
-        acquired = acquire.acquire() => acquired,
-        never = waiting::show(globals, client, plan, session.id()) => match never {},
-    };
-    Ok(acquired.map(|guards| (session, guards)))
-}
-
-async fn open_session(
-    client: &Client,
-    plan: &LockPlan<'_>,
-    options: &RunLockedArgs,
-    waits: bool,
-) -> Result<Session, Failure> {
-    if waits && !plan.semaphore {
-        nested::check(client, plan).await?;
-    }
-    let Some(wait) = options.wait.filter(|_| waits) else { return Ok(client.open_session().await?) };
-    let opened = timeout(wait.max(OPEN_MIN), client.open_session()).await.map_err(|_| {
-        let error = anyhow!(
-            "could not open a session within {}: no node responded, or the cluster has no leader",
-            span(wait.max(OPEN_MIN))
-        );
-        Failure::new(Exit::UNAVAILABLE, error)
-    })?;
-    Ok(opened?)
-}
-
-fn resources(options: &RunLockedArgs) -> Result<Vec<ResourceName>, Failure> {
-    let names = options.fenced_by.iter().map(|name| ResourceName::new(name));
-    names.collect::<Result<_, _>>().map_err(|error| Failure::new(Exit::USAGE, error))
 }
 
 fn first_token(guards: &GuardSet) -> u64 {

@@ -17,7 +17,8 @@ use super::endpoints::check_reachable;
 use super::{Failure, client_config};
 use crate::args::{Globals, duration};
 use crate::child::{
-    self, CommandFiles, Ended, ExposedLock, Group, Hold, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
+    self, CommandFiles, Ended, ExposedLock, Group, Hold, Kind, LockEnv, ProcessGroup, Program, Signals,
+    asks_to_end,
 };
 use crate::exit::Exit;
 use crate::output::span;
@@ -131,7 +132,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
         database: arguments.database.prepare()?,
         is_quiet: globals.quiet,
     };
-    // A command and its child processes each get `kill_after`.
+    // `child::watch` gives up before this time.
     let mut member = client.shards(group, *count).handover_timeout(*kill_after * 2 + HANDOVER_SPARE);
     if let Some(delay) = arguments.lock_delay {
         member = member.lock_delay(delay);
@@ -179,7 +180,13 @@ impl Workers {
             say!("palisade: acquired {name}, token {}", shard.token());
         }
         let (command, kill_after) = (&self.command, self.kill_after);
-        let program = Program { lock: &name, command, kill_after, process_group: ProcessGroup::OwnGroup };
+        let program = Program {
+            lock: &name,
+            command,
+            kill_after,
+            process_group: ProcessGroup::OwnGroup,
+            kind: Kind::Service,
+        };
         let (child, exposed, files, mut signals) = match self.start(&program, &shard).await {
             Ok(started) => started,
             Err(error) => {
@@ -276,8 +283,8 @@ impl Workers {
         environment.optional.extend(database_variables);
         let files = CommandFiles::new(None, self.progress_timeout.is_some())?;
         environment.optional.extend(files.environment());
-        let (signals, exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
-        Ok((child::spawn_without_input(program, &exposed).await?, exposed, files, signals))
+        let (signals, mut exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
+        Ok((child::spawn_without_input(program, &mut exposed).await?, exposed, files, signals))
     }
 
     /// Claims for `--fence`, and returns the variables that give the command its token.

@@ -1,4 +1,4 @@
-//! Tests that no process of a command outlives `palisade`, even if it has left the process group.
+//! Tests that no process of a failed command outlives `palisade`, even if it has left the process group.
 #![cfg(target_os = "linux")]
 
 use std::os::unix::process::CommandExt;
@@ -79,10 +79,10 @@ async fn daemons_end_before_the_lock_is_released() {
 async fn daemon_gets_sigterm_first() {
     let live = Live::start(1).await;
     let script = r#"{ setsid sh -c 'trap "echo saved >&3; exit" TERM; echo ready; sleep 1000 & wait' & } 3>&4 | read ready"#;
-    let script = format!("exec 4>&1; {script}");
+    let script = format!("exec 4>&1; {script}; kill $PPID; exec sleep 1000");
     let mut wrapper = Wrapper::start(&live, &["jobs", "--kill-after", "600s", "-c", &script]);
     assert_eq!(wrapper.line().await.as_deref(), Some("saved"));
-    assert_eq!(wrapper.code().await, Some(0));
+    assert_eq!(wrapper.code().await, Some(143));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

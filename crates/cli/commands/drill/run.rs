@@ -87,7 +87,7 @@ impl Run {
     async fn start(
         name: &'static str,
         mut launch: Launch,
-        exposed: Option<ExposedLock>,
+        mut exposed: Option<ExposedLock>,
         quiet: bool,
     ) -> anyhow::Result<Self> {
         launch
@@ -96,7 +96,7 @@ impl Run {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let started = match &exposed {
+        let started = match &mut exposed {
             Some(exposed) => child::spawn(launch, exposed).await,
             None => async { launch.start()?.await }.await,
         };

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::saving::persist;
 use super::work::{Work, not_started};
-use crate::child::{self, Ended, ExposedLock, ProcessGroup, Program, Signals};
+use crate::child::{self, Ended, ExposedLock, Kind, ProcessGroup, Program, Signals};
 use crate::commands::Failure;
 use crate::exit::Exit;
 use crate::output::span;
@@ -102,12 +102,18 @@ async fn fence(
     // Other users choose the names of clients, so a name must never be part of the script.
     let command: [OsString; 3] = ["/bin/sh".into(), "-c".into(), script.into()];
     let (lock, kill_after) = (&work.plan.display_names, work.options.kill_after);
-    let program = Program { lock, command: &command, kill_after, process_group: ProcessGroup::OwnGroup };
+    let program = Program {
+        lock,
+        command: &command,
+        kill_after,
+        process_group: ProcessGroup::OwnGroup,
+        kind: Kind::Job,
+    };
     let started = async {
         let mut environment = work.lock_environment().await?;
         environment.optional.push(("PALISADE_FENCE_CLIENT", client.into()));
-        let exposed = ExposedLock::new(environment)?;
-        anyhow::Ok((child::spawn_without_input(&program, &exposed).await?, exposed))
+        let mut exposed = ExposedLock::new(environment)?;
+        anyhow::Ok((child::spawn_without_input(&program, &mut exposed).await?, exposed))
     };
     let (child, exposed) = match started.await {
         Ok(started) => started,

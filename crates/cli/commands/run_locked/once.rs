@@ -65,6 +65,7 @@ async fn report_failure(work: &Work<'_>, ended: &Ended) {
     let detail = match ended.exit {
         Exit::LOST => return,
         _ if ended.interrupted => "interrupted".to_owned(),
+        Exit::OK if ended.has_stopped_unfinished => "unfinished processes were stopped".to_owned(),
         Exit::OK => return,
         exit => format!("exit code {}", exit.code()),
     };

@@ -19,6 +19,8 @@ Exit codes: those of the command; 123 lock lost, 124 not acquired in time, 125 p
 #[derive(Debug, Args)]
 pub(crate) struct RunLockedArgs {
     /// Give up after this time, such as 30, 30s or 1m30s; 0 means don't wait [default: wait forever]
+    ///
+    /// With this option, palisade also waits for a cluster that is down.
     #[arg(short, long, value_name = "DURATION", value_parser = seconds_or_duration, conflicts_with = "nonblock")]
     pub(crate) wait: Option<Duration>,
     /// Fail immediately if the lock is not free
@@ -65,6 +67,8 @@ pub(crate) struct RunLockedArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job", hide_short_help = true, help_heading = "Command")]
     pub(crate) progress_timeout: Option<Duration>,
     /// Time between SIGTERM and SIGKILL when the command must be stopped
+    ///
+    /// Under `lock`, processes that outlive the command first get the same time to finish.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s", hide_short_help = true, help_heading = "Command")]
     pub(crate) kill_after: Duration,
     /// Run the command in the process group of palisade; its child processes are then not stopped

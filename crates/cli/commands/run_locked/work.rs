@@ -57,6 +57,7 @@ impl Work<'_> {
             lock: &self.plan.display_names,
             command: self.plan.command,
             kill_after: self.options.kill_after,
+            kind: self.plan.kind,
             process_group: if self.options.foreground {
                 ProcessGroup::Foreground
             } else {
@@ -64,13 +65,13 @@ impl Work<'_> {
             },
         };
         let started = async {
-            let exposed = ExposedLock::new(environment)?;
+            let mut exposed = ExposedLock::new(environment)?;
             let mut launch = Launch::new(program.command, program.process_group)?;
             // A job can handle Ctrl-C and exit with 0, but then it isn't done.
             if self.plan.once.is_some() && Terminal::open().is_some() {
                 launch.notice_ctrl_c();
             }
-            std::io::Result::Ok((child::spawn(launch, &exposed).await?, exposed))
+            std::io::Result::Ok((child::spawn(launch, &mut exposed).await?, exposed))
         };
         let (child, exposed) = match started.await {
             Ok(started) => started,

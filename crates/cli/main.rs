@@ -57,6 +57,7 @@ use commands::explain::ExplainArgs;
 use commands::fence::FenceArgs;
 use commands::history::HistoryArgs;
 use commands::incidents::IncidentsArgs;
+use commands::jobs::JobsArgs;
 use commands::key::KeyCommand;
 use commands::lock::LockArgs;
 use commands::locks::LocksArgs;
@@ -121,6 +122,8 @@ enum Command {
     Doctor,
     /// List locks
     Locks(LocksArgs),
+    /// List jobs that run with --once, the failed ones first
+    Jobs(JobsArgs),
     /// Show the holder of a lock, its queue and its previous holder
     Who(WhoArgs),
     /// Explain why a lock is unavailable
@@ -296,6 +299,7 @@ fn run(cli: &Cli) -> Result<Exit, Failure> {
             Command::Status(arguments) => commands::status::run(&cli.globals, arguments).await,
             Command::Doctor => commands::doctor::run(&cli.globals).await,
             Command::Locks(arguments) => commands::locks::run(&cli.globals, arguments).await,
+            Command::Jobs(arguments) => commands::jobs::run(&cli.globals, arguments).await,
             Command::Who(arguments) => commands::who::run(&cli.globals, arguments).await,
             Command::Why(arguments) => commands::why::run(&cli.globals, arguments).await,
             Command::Watch(arguments) => commands::watch::run(&cli.globals, arguments).await,

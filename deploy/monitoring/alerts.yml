@@ -66,6 +66,15 @@ groups:
           summary: Shards have had no owner for 3 minutes, so nobody does their work.
           description: Find the group with `palisade locks` or `palisade incidents`, and run `palisade why GROUP`.
 
+      # The wait gives the next machine time to repeat the run.
+      - alert: PalisadeJobFailed
+        expr: max by (job) (palisade_jobs_failed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The last run of a job has failed, and no later one has succeeded.
+          description: Run `palisade jobs`, which lists the failed ones first.
+
   - name: palisade-cluster
     rules:
       # This fires only if all nodes report the problem, because one isolated node also reports that it has no quorum. Counting
@@ -94,8 +103,16 @@ groups:
           summary: Prometheus gets no metrics from {{ $labels.instance }}.
           description: Run `palisade doctor`, and start the node. Don't stop another node meanwhile.
 
+      - alert: PalisadeLimitNear
+        expr: max by (job) (palisade_problems{code=~"limit_near|limit_reached"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: At least 80 % of a limit is in use. At the limit, the cluster refuses requests.
+          description: Run `palisade doctor`. It names the limit, and says how to make room.
+
       - alert: PalisadeProblem
-        expr: max by (job, code) (palisade_problems{code!~"no_quorum|no_leader|upgrade_pending"}) > 0
+        expr: max by (job, code) (palisade_problems{code!~"no_quorum|no_leader|upgrade_pending|limit_near|limit_reached"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -209,8 +209,8 @@ fn more_entries(base: u64, index: u64) -> Vec<Command> {
     ]
 }
 
-/// Returns a table of version 4 that has a run with each outcome.
-pub(super) fn with_runs() -> LockTable {
+/// Returns a table that has a run with each outcome. From version 5 on, its job also has an older key.
+pub(super) fn with_runs(version: u8) -> LockTable {
     let mut table = table();
     let base = table.header().token_base;
     let mut apply = |command| {
@@ -218,14 +218,15 @@ pub(super) fn with_runs() -> LockTable {
         table.apply(index, &envelope(command));
         index
     };
-    apply(super::raise_to(4));
+    apply(super::raise_to(version));
     for (number, label) in (100..).zip(["a\texit code 3", "a", "a", "b"]) {
         let session = SessionId(base.at(apply(Command::OpenSession(open(number, "job")))));
         let options = HoldOptions { metadata: payload(&format!("\npalisade-once: {label}")), ..options() };
         let request = Acquire { options, ..acquire(session.0, Some(1), "job", Wait::Try) };
         let token = base.token(apply(Command::Acquire(request)));
-        if number == 101 {
-            let (acquisition, checkpoint) = (id(session.0, 1), payload(r#"["a"]"#));
+        if number == 101 || (number == 100 && version >= 5) {
+            let record = if number == 101 { r#"["a"]"# } else { r#"["older"]"# };
+            let (acquisition, checkpoint) = (id(session.0, 1), payload(record));
             apply(Command::SetCheckpoint(SetCheckpoint {
                 acquisition,
                 lock: lock("job"),

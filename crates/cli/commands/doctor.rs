@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::output::{Output, Tone};
 
 pub(crate) const HELP: &str = "\
-Checks members, versions, disks, limits of open files, clocks, keys, and the endpoints of your context. It changes nothing. \
+Checks members, versions, disks, limits, clocks, keys, and the endpoints of your context. It changes nothing. \
 docs/operate/doctor.md explains each problem.
 
 Exit codes: 0 no problems or only warnings, 1 a check failed, 3 no response in time.";
@@ -96,7 +96,7 @@ fn lines(output: Output, status: &GetStatusResponse) -> String {
 }
 
 /// Returns what to print for each topic if it has no problem.
-fn good_results(status: &GetStatusResponse) -> [(Topic, String); 7] {
+fn good_results(status: &GetStatusResponse) -> [(Topic, String); 8] {
     let reachable = || status.nodes.iter().filter(|node| node.role() != Role::Unreachable);
     let nodes = if reachable().count() == status.nodes.len() { "nodes" } else { "reachable nodes" };
     let release = reachable().next().map_or("", |node| &node.version);
@@ -121,6 +121,7 @@ fn good_results(status: &GetStatusResponse) -> [(Topic, String); 7] {
         (Topic::OpenFiles, format!("All {nodes} can open enough files.")),
         (Topic::Clocks, format!("The clocks of all {nodes} agree.")),
         (Topic::Security, format!("All {nodes} use TLS and the same cluster key.")),
+        (Topic::Limits, "No node reports a limit that is near.".to_owned()),
         (Topic::Context, "Your context names only members.".to_owned()),
     ]
 }

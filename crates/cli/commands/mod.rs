@@ -30,6 +30,7 @@ pub(crate) mod fence;
 mod group;
 pub(crate) mod history;
 pub(crate) mod incidents;
+pub(crate) mod jobs;
 pub(crate) mod key;
 mod key_rotation;
 pub(crate) mod lock;

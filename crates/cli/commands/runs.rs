@@ -52,7 +52,8 @@ pub(super) fn shown_key(key: &str) -> String {
 pub(super) fn outcome(run: &v1::Run) -> String {
     match run.outcome() {
         Outcome::Running => "running".to_owned(),
-        Outcome::Done => "done".to_owned(),
+        Outcome::Done if run.detail.is_empty() => "done".to_owned(),
+        Outcome::Done => format!("done ({})", run.detail.escape_debug()),
         Outcome::Skipped => "skipped".to_owned(),
         Outcome::Failed if run.detail.is_empty() => "failed".to_owned(),
         Outcome::Failed => format!("failed ({})", run.detail.escape_debug()),

@@ -8,7 +8,10 @@ use super::{WIDTH, heading};
 /// All visible commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Use locks", &["lock", "elect", "shards", "fence", "context"]),
-    ("Inspect locks", &["status", "locks", "who", "why", "watch", "history", "incidents", "sessions", "top"]),
+    (
+        "Inspect locks",
+        &["status", "locks", "jobs", "who", "why", "watch", "history", "incidents", "sessions", "top"],
+    ),
     ("Test your fencing", &["demo", "check", "conform", "drill"]),
     ("Run a cluster", &["dev", "key", "serve", "doctor", "bench"]),
     ("Administer a cluster", &["access", "admin", "backup", "restore", "config"]),

@@ -206,6 +206,15 @@ impl Client {
         call!(self, ListRuns, request)
     }
 
+    /// Lists those jobs with their last run and their last success, the failed ones first. Linearizable.
+    ///
+    /// # Errors
+    ///
+    /// See [`CallError`].
+    pub async fn list_jobs(&self, request: v1::ListJobsRequest) -> Result<v1::ListJobsResponse, CallError> {
+        call!(self, ListJobs, request)
+    }
+
     /// Lists holders that lost their lock instead of releasing it, the latest first. Linearizable.
     ///
     /// # Errors

@@ -18,6 +18,7 @@ pub mod held_lock;
 pub mod history;
 pub mod ids;
 mod invariants;
+pub mod jobs;
 pub mod lease;
 pub mod limits;
 pub mod lock;

@@ -4,7 +4,7 @@
 //! hold ends, the table derives the outcome from both. So a crashed client's run is known too, and a run costs no further request.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -57,8 +57,13 @@ fn is_short_line(text: &str) -> bool {
 
 /// Returns the keys that have succeeded, the oldest first. The list is empty if the checkpoint isn't the record of a job.
 pub fn recorded_keys(checkpoint: &[u8]) -> Vec<String> {
-    let keys: Vec<String> = serde_json::from_slice(checkpoint).unwrap_or_default();
-    if keys.iter().all(|key| is_short_line(key)) { keys } else { Vec::new() }
+    parse_record(checkpoint).unwrap_or_default()
+}
+
+/// Like [`recorded_keys`], but tells an empty record from another checkpoint.
+pub(crate) fn parse_record(checkpoint: &[u8]) -> Option<Vec<String>> {
+    let keys: Vec<String> = serde_json::from_slice(checkpoint).ok()?;
+    keys.iter().all(|key| is_short_line(key)).then_some(keys)
 }
 
 /// How a run ended.
@@ -105,10 +110,34 @@ impl Run {
 
 /// The last runs. They are separate from the history, where a busy lock would push out last night's job within seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredRuns")]
 pub struct Runs {
     /// The oldest run of each lock comes first. Invariant: no list is empty.
     by_lock: BTreeMap<LockName, VecDeque<Run>>,
     count: u64,
+    /// The last of these locks loses the next run.
+    #[serde(skip)]
+    by_rank: BTreeSet<Rank>,
+}
+
+/// The number of a lock's runs, the age of its oldest, and its name.
+type Rank = (usize, Reverse<u64>, LockName);
+
+fn rank(lock: &LockName, runs: &VecDeque<Run>) -> Option<Rank> {
+    Some((runs.len(), Reverse(runs.front()?.hold.number), lock.clone()))
+}
+
+#[derive(Deserialize)]
+struct StoredRuns {
+    by_lock: BTreeMap<LockName, VecDeque<Run>>,
+    count: u64,
+}
+
+impl From<StoredRuns> for Runs {
+    fn from(StoredRuns { by_lock, count }: StoredRuns) -> Self {
+        let by_rank = by_lock.iter().filter_map(|(lock, runs)| rank(lock, runs)).collect();
+        Self { by_lock, count, by_rank }
+    }
 }
 
 impl Runs {
@@ -119,17 +148,33 @@ impl Runs {
 
     /// Adds a run. At the limit, the lock with the most runs loses its oldest, so a frequent job can't push out a rare one.
     pub(crate) fn remember(&mut self, run: Run) {
-        self.by_lock.entry(run.hold.lock.clone()).or_default().push_back(run);
-        if self.count < RUNS_MAX as u64 {
-            self.count += 1;
-            return;
-        }
-        let rank = |runs: &&mut VecDeque<Run>| (runs.len(), Reverse(runs.front().map(|run| run.hold.number)));
-        let Some(longest) = self.by_lock.values_mut().max_by_key(rank) else { return };
-        if let Some(oldest) = longest.pop_front()
-            && longest.is_empty()
+        self.change(&run.hold.lock.clone(), |runs| runs.push_back(run));
+        if self.count > RUNS_MAX as u64
+            && let Some((_, _, longest)) = self.by_rank.last().cloned()
         {
-            self.by_lock.remove(&oldest.hold.lock);
+            self.change(&longest, |runs| drop(runs.pop_front()));
+        }
+    }
+
+    pub(crate) fn forget(&mut self, lock: &LockName) {
+        self.change(lock, VecDeque::clear);
+    }
+
+    pub(crate) fn locks(&self) -> impl Iterator<Item = &LockName> {
+        self.by_lock.keys()
+    }
+
+    fn change(&mut self, lock: &LockName, change: impl FnOnce(&mut VecDeque<Run>)) {
+        let mut runs = self.by_lock.remove(lock).unwrap_or_default();
+        if let Some(rank) = rank(lock, &runs) {
+            self.by_rank.remove(&rank);
+        }
+        let others = self.count.saturating_sub(runs.len() as u64);
+        change(&mut runs);
+        self.count = others.saturating_add(runs.len() as u64);
+        if let Some(rank) = rank(lock, &runs) {
+            self.by_rank.insert(rank);
+            self.by_lock.insert(lock.clone(), runs);
         }
     }
 }

@@ -46,6 +46,7 @@ impl SecondCopy {
             | Op::GetHistory(_)
             | Op::ListIncidents(_)
             | Op::ListRuns(_)
+            | Op::ListJobs(_)
             | Op::Check(_)
             | Op::ConfirmFloor(_)
             | Op::ReportRejections(_)

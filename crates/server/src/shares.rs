@@ -68,6 +68,16 @@ impl Shares {
         let share = Share { has_whole_limit, node_bytes: self.buffered_bytes.clone(), ..Share::default() };
         shares.entry(principal).or_insert(Arc::new(share)).clone()
     }
+
+    /// Returns the use and the size of a limit: that of the node, or that of a principal whose share is fuller.
+    pub(crate) fn fullest(&self, counted: Counted, node_max: usize) -> (usize, usize) {
+        let shares = self.by_principal.lock();
+        let each = shares
+            .values()
+            .map(|share| (share.counts[counted as usize].load(Relaxed), share.part_of(node_max)));
+        let all = (each.clone().map(|(used, _)| used).sum(), node_max);
+        each.chain([all]).max_by_key(|(used, max)| used * 100 / max.max(&1)).unwrap_or(all)
+    }
 }
 
 /// What one principal uses on this node.

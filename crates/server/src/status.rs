@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::relay_client::RelayClient;
-use palisade_proto::raft::v1::{NodeStatusRequest, NodeStatusResponse, Silence};
+use palisade_proto::raft::v1::{LimitUse, NodeStatusRequest, NodeStatusResponse, Silence};
 use palisade_proto::v1::{self, node};
 use palisade_raft::{PeerNode, Role};
 use tonic::{Request, Status};
 
 use crate::config::Storage;
-use crate::coordinator::Coordinator;
-use crate::health::{Member, Survey};
+use crate::coordinator::{Coordinator, is_large};
+use crate::health::{Member, Survey, limits};
 use crate::links;
+use crate::shares::Counted;
 use crate::stream::Router;
 use crate::vitals::Links;
 
@@ -28,6 +29,8 @@ const LAG_MAX: u64 = 50_000;
 /// A node isn't ready once it has waited this long for a flush of its disk, or for a message from the leader. It then doesn't
 /// help to commit new entries, even if it still applies committed ones.
 const STALL_MAX: Duration = Duration::from_secs(2);
+/// A large table is compared with its limits at most this often.
+const TABLE_PROBLEMS_KEPT: Duration = Duration::from_secs(15);
 
 /// Fails with the reason if this node isn't ready. The reason continues the sentence "this node …".
 ///
@@ -109,7 +112,40 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         reached: Vec::new(),
         unreached: Vec::new(),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
+        limits: own_limits(coordinator),
     }
+}
+
+fn own_limits(coordinator: &Coordinator) -> Vec<LimitUse> {
+    let config = &coordinator.config;
+    let limits = [
+        ("connections", Counted::Connection, config.api_limits.connections_max),
+        ("streams", Counted::Stream, config.api_limits.streams_max),
+        ("calls", Counted::Call, config.api_limits.calls_max),
+        ("watches", Counted::Watch, config.watch.streams_max),
+    ];
+    let uses = limits.map(|(name, counted, max)| {
+        let (used, max) = coordinator.shares.fullest(counted, max);
+        LimitUse { name: name.to_owned(), used: used as u64, max: max as u64 }
+    });
+    uses.into()
+}
+
+/// Returns the limits of the table that are near. A large table is read on another thread, and the result is kept for a while.
+async fn table_problems(coordinator: &Coordinator) -> Vec<v1::Problem> {
+    let replica = &coordinator.replica;
+    if !replica.read(is_large) {
+        return replica.read(limits::table_problems);
+    }
+    let mut known = coordinator.table_problems.lock().await;
+    let now = coordinator.host.clock.now();
+    if let Some((_, problems)) = known.as_ref().filter(|(at, _)| now.since(*at) < TABLE_PROBLEMS_KEPT) {
+        return problems.clone();
+    }
+    let copy = replica.view();
+    let problems =
+        tokio::task::spawn_blocking(move || limits::table_problems(&copy)).await.unwrap_or_default();
+    known.insert((now, problems)).1.clone()
 }
 
 fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
@@ -156,7 +192,10 @@ pub(crate) async fn cluster(
     } else {
         survey(coordinator, router).await
     };
-    let problems = survey.problems();
+    let mut problems = survey.problems();
+    if !local {
+        problems.extend(table_problems(coordinator).await);
+    }
     let leader = router.leader();
     let status = replica.status();
     replica.read(|table| {

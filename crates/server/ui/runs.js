@@ -38,7 +38,7 @@ function keysOf(job) {
   }));
 }
 
-const result = ({ outcome, detail }) =>
+export const result = ({ outcome, detail }) =>
   h('span', { class: OUTCOMES[outcome].tone }, OUTCOMES[outcome].text, detail && phrase` (${named(detail)})`);
 
 /** Returns a paragraph about the latest key, or null. */

@@ -122,6 +122,7 @@ async fn check_leader_operations(matrix: &mut Matrix, session: u64) {
         ListSessions, "observe acquire foreign", {};
         GetHistory, OBSERVE, { "lock": lock };
         ListRuns, OBSERVE, { "lock": lock };
+        ListJobs, "observe acquire foreign", {};
         ListIncidents, OBSERVE, { "prefix": "orders" };
         ListRejections, OBSERVE, { "prefix": "orders" };
         ListWrites, OBSERVE, { "lock": lock };

@@ -112,7 +112,7 @@ def fill(cluster, part):
 
 def reads():
     yield from [("get_settings", {}), ("list_principals", {}), ("get_keys", {}), ("list_sessions", {})]
-    yield from [("list_incidents", {}), ("list_rejections", {})]
+    yield from [("list_incidents", {}), ("list_rejections", {}), ("list_jobs", {})]
     for part in PARTS:
         yield "list_writes", {"lock": f"{part}/held"}
         yield "list_runs", {"lock": f"{part}/daily"}

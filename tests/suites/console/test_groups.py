@@ -87,3 +87,21 @@ class Groups(ConsoleTest):
         self.tab.sees(f"cron-c skipped the job for {key}", ".events")
         expect(self.page.locator(".timeline .skipped").first).to_be_attached()
         self.inspect("job", SIZES)
+
+    def test_failed_job_is_first_in_the_list_and_found(self):
+        failed = "billing/<b>send-invoices</b>"
+        for name, key, script in (("billing/archive", "may", "true"), (failed, "may", "true"), (failed, "june", "exit 3")):
+            self.start("lock", name, "--once", key, "--client-name", "cron-a", "-c", script).wait(60)
+        self.tab.open(lock_page(failed))
+        expect(self.page.locator(".timeline .hold.failed").first).to_be_attached()
+        self.tab.click("link", "Overview")
+        self.tab.sees("for june: Failed (exit code 3)", ".attention")
+        self.tab.click("link", "Jobs")
+        expect(self.page.locator(".jobs tbody tr")).to_contain_text([failed, "billing/archiveDone"])
+        self.inspect("jobs", SIZES)
+        for page in ("Jobs", "Locks"):
+            self.tab.click("link", page)
+            self.page.locator(".find input").fill("INVOICES")
+            expect(self.page.locator(".jobs tbody tr")).to_have_count(1)
+            self.page.keyboard.press("Enter")
+            self.tab.sees("The job for june: Failed", ".job")

@@ -159,6 +159,33 @@ def shards_have_no_owner(cluster, monitor):
     wait_for_count(1)
 
 
+def job_is_overdue(cluster, monitor):
+    """Tests the rule on the page, which only the job with an access token can see."""
+
+    def has_fired():
+        return any(alert["alertname"] == "NightlyOverdue" for alert in monitor.webhook.alerts)
+
+    wait_until(has_fired, "a job that has never run is overdue", WAIT_SECONDS)
+    cluster.run("lock", "nightly", "--once", "monday", "true")
+    monitor.wait_silent("NightlyOverdue")
+    wait_until(lambda: monitor.query('ALERTS{alertname="NightlyOverdue", alertstate="firing"}'), "it is overdue again")
+    print("ok   NightlyOverdue fired before a success, and again after it")
+
+
+def jobs_fail_and_fill_the_cluster(cluster, monitor):
+    monitor.assert_never_raised("PalisadeJobFailed", "PalisadeLimitNear")
+    with monitor.expect("PalisadeJobFailed"), contextlib.suppress(RuntimeError):
+        cluster.run("lock", "nightly", "--once", "tuesday", "false")
+    cluster.run("lock", "nightly", "--once", "tuesday", "true")
+    monitor.wait_silent("PalisadeJobFailed")
+    cluster.run("admin", "settings", "slot_memories_max=5")
+    with monitor.expect("PalisadeLimitNear"):
+        for customer in range(3):
+            cluster.run("lock", f"invoices/{customer}", "--once", "may", "true")
+    cluster.run("admin", "settings", "slot_memories_max=10000")
+    monitor.wait_silent("PalisadeLimitNear")
+
+
 def nodes_are_unstable(cluster, monitor):
     def move_leader():
         cluster.request(0, "/v1/move_leader", {"name": f"n{(cluster.leader() + 1) % len(NODES) + 1}"})
@@ -205,6 +232,7 @@ def main():
     with Cluster() as cluster, Monitor(cluster) as monitor:
         try:
             monitor.start()
+            job_is_overdue(cluster, monitor)
             # Check this before any fault. Each series must exist from the start, because Prometheus's `increase` misses the
             # first event of a series that only appears with this event.
             files.named_metrics_and_label_values_exist(monitor)
@@ -212,6 +240,7 @@ def main():
             frozen_holder_expires_and_writes(cluster, monitor)
             holders_pause(cluster, monitor)
             clients_make_mistakes(cluster, monitor)
+            jobs_fail_and_fill_the_cluster(cluster, monitor)
             shards_have_no_owner(cluster, monitor)
             nodes_are_unstable(cluster, monitor)
             nodes_die(cluster, monitor)

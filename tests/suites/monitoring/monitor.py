@@ -8,6 +8,7 @@ import http.server
 import json
 import re
 import subprocess
+import textwrap
 import threading
 import time
 import urllib.error
@@ -87,8 +88,10 @@ class Monitor(contextlib.ExitStack):
     def _start_prometheus(self):
         cluster = self.cluster
         script = 'palisade() { "$PALISADE_BIN" "$@"; }\n' + files.code_block("sh", "palisade.token")
+        script += files.code_block("sh", "observe nightly")
         subprocess.run(["bash", "-eo", "pipefail", "-c", script], cwd=cluster.folder, env=cluster.environment, check=True)
         rules = re.sub(r"\[\d+m\]", "[30s]", (files.FOLDER / "alerts.yml").read_text())
+        rules += textwrap.indent(files.code_block("yaml", "NightlyOverdue").replace("26 * 3600", "10"), " " * 6)
         (cluster.folder / "alerts.yml").write_text(re.sub(r"for: \d+m", "for: 1s", rules))
         config = files.load("prometheus.yml")
         config["global"]["evaluation_interval"] = "500ms"

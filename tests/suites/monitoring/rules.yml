@@ -153,3 +153,22 @@ tests:
       - {eval_time: 4m, expr: *firing, exp_samples: []}
       - {eval_time: 8m30s, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeShardsWithoutOwner"}', value: 1}]}
       - {eval_time: 10m30s, expr: *firing, exp_samples: []}
+
+  - name: a failed job fires unless it is soon repeated
+    interval: 1m
+    input_series:
+      - {series: 'palisade_jobs_failed{job="palisade", instance="n1"}', values: 0 1 1 1 0 1+0x6 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: []}
+      - {eval_time: 11m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeJobFailed"}', value: 1}]}
+      - {eval_time: 12m, expr: *firing, exp_samples: []}
+
+  - name: a limit fires one alert, which continues when the limit is reached
+    interval: 1m
+    input_series:
+      - {series: 'palisade_problems{job="palisade", instance="n1", code="limit_near"}', values: 1+0x14 0}
+      - {series: 'palisade_problems{job="palisade", instance="n1", code="limit_reached"}', values: 0+0x14 1}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - {eval_time: 14m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLimitNear"}', value: 1}]}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="PalisadeLimitNear"}', value: 1}]}

@@ -73,8 +73,8 @@ impl Client {
 }
 
 impl AcquireBuilder {
-    /// Acquires the lock, runs `job`, records `key`, and releases the lock. Returns `None` without running the job if the key is
-    /// among the last 32 of this lock. `palisade lock --once` and the other clients use the same record.
+    /// Acquires the lock, runs `job`, records `key`, and releases the lock. Returns `None` without running the job if the key has
+    /// succeeded before. `palisade lock --once` and the other clients use the same record.
     ///
     /// Nothing is recorded if the job fails or panics, if the lock is lost, or if you drop the future during the job. A lost lock
     /// doesn't interrupt the job, so use `run.check()` or `run.lost()`. If the cluster is unreachable after the job, this tries for

@@ -149,7 +149,7 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(4);
+    pub const CURRENT: Self = Self(5);
     /// No cluster may have this version. The release 6f68d71 used its number for another format.
     pub const UNUSED: Self = Self(2);
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
@@ -159,6 +159,8 @@ impl ClusterVersion {
     pub const REOPENS_SESSIONS: Self = Self(3);
     /// From this version on, the table remembers the runs of jobs (`runs.rs`).
     pub const REMEMBERS_RUNS: Self = Self(4);
+    /// From this version on, the table remembers the last results and the older keys of jobs (`jobs.rs`).
+    pub const REMEMBERS_JOBS: Self = Self(5);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

@@ -27,7 +27,9 @@ mod end_session;
 mod end_wait;
 mod ending;
 mod expire_sessions;
+mod fullness;
 mod grant;
+mod jobs;
 mod leader_ready;
 mod open_session;
 mod principal_limits;
@@ -65,6 +67,7 @@ use serde::{Deserialize, Serialize};
 pub use self::assemble::TableContents;
 pub use self::backup::Change;
 pub use self::check::{CheckResult, ClaimedHold};
+pub use self::fullness::Fullness;
 pub use self::remembered::{EndedSession, SlotMemory};
 pub use self::view::{HoldView, LockView, SlotView, WaiterView};
 
@@ -80,6 +83,7 @@ use crate::ids::{
     AcquisitionId, ClusterId, ClusterName, Incarnation, KeyHash, LockName, LockPrefix, LogIndex, Millis,
     NodeId, Principal, SessionId, Term, WallTime,
 };
+use crate::jobs::Jobs;
 use crate::limits::Limits;
 use crate::lock::{DelayRule, Lock};
 use crate::reply::{Applied, EntryMeta, Refusal, Reply};
@@ -116,9 +120,11 @@ pub struct LockTable {
     changes: Arc<Changes>,
     /// Statistics of the writes that resources have accepted and rejected.
     reports: Arc<Reports>,
-    /// Only some versions store this field (`runs.rs`).
+    /// Only some versions store these fields (`runs.rs`).
     #[serde(skip)]
     runs: Arc<Runs>,
+    #[serde(skip)]
+    jobs: Arc<Jobs>,
 }
 
 /// A count of minutes: the leader writes a `Tick` command once a minute. A new leader uses the count to find out how
@@ -246,6 +252,7 @@ impl LockTable {
             changes: Arc::default(),
             reports: Arc::default(),
             runs: Arc::default(),
+            jobs: Arc::default(),
         }
     }
 

@@ -112,6 +112,7 @@ impl LockTable {
         let limits = self.slot_memory_limits();
         self.slot_memories.check_room(lock, slot, checkpoint.as_ref(), limits)?;
         self.slot_memories.check_nothing_is_forgotten(lock, slot, checkpoint.as_ref(), limits)?;
+        self.follow_record(lock, slot, checkpoint.as_ref(), None);
         self.slot_memories.save_checkpoint(lock, slot, checkpoint, changed, limits);
         Ok(())
     }

@@ -46,6 +46,7 @@ impl LockTable {
         if let Some(part) = self.held_part_mut(set) {
             part.checkpoint_revision = revision;
         }
+        self.follow_record(&set.lock, set.slot, checkpoint.as_ref(), Some(set.acquisition));
         self.slot_memories.save_checkpoint(&set.lock, set.slot, checkpoint, self.this_change(), limits);
         Reply::Written { revision }
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use palisade_core::ids::{ClientName, LockName, LogIndex, SessionId, Slot};
+use palisade_core::jobs::JobSummary;
 use palisade_core::lock::Predecessor;
 use palisade_core::session::{Acquisition, AcquisitionState, Session};
 use palisade_core::table::{HoldView, LockView, SlotView, WaiterView};
@@ -51,6 +52,36 @@ pub fn list_locks(message: &v1::ListLocksRequest) -> Result<LockList, BadArgumen
         limit: limit(message.limit),
         is_busiest: message.busiest,
     })
+}
+
+/// A request for a list of jobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobList {
+    /// In lower case.
+    pub search: String,
+    /// The list starts after this result of [`JobList::position`].
+    pub cursor: String,
+    pub limit: usize,
+}
+
+impl JobList {
+    pub fn new(message: &v1::ListJobsRequest) -> Result<Self, BadArgument> {
+        if !matches!(message.cursor.split_once(':'), Some(("failed" | "other", _)))
+            && !message.cursor.is_empty()
+        {
+            return Err(BadArgument::new("the cursor must be empty, or `next` of the previous page"));
+        }
+        Ok(Self {
+            search: message.search.to_lowercase(),
+            cursor: message.cursor.clone(),
+            limit: limit(message.limit),
+        })
+    }
+
+    /// Returns a text by which jobs are sorted.
+    pub fn position(job: &JobSummary<'_>) -> String {
+        [if job.has_failed() { "failed:" } else { "other:" }, job.lock.as_str()].concat()
+    }
 }
 
 /// A request for a list of sessions, sorted by ID.

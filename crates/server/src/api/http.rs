@@ -8,7 +8,7 @@ use std::any::Any;
 use axum::Router as Routes;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
@@ -227,11 +227,14 @@ async fn readyz(State(api): State<Api>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, retry, format!("this node {why}\n")).into_response()
 }
 
-async fn show_metrics(State(api): State<Api>) -> Response {
+async fn show_metrics(State(api): State<Api>, extensions: Extensions) -> Response {
+    // Callers at the port for metrics have no credential.
+    let rights = extensions.get::<Authenticated>().map(|known| api.coordinator.rights_of(&known.caller));
     api.count_problems().await;
     let (streams, watches) = (api.router.stream_count(), api.coordinator.watches.stream_count());
     let now = WallTime(api.coordinator.host.clock.wall_micros());
-    let text = api.coordinator.metrics.render(&api.coordinator.replica, now, streams, watches);
+    let text =
+        api.coordinator.metrics.render(&api.coordinator.replica, rights.as_ref(), now, streams, watches);
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
 }
 

@@ -136,6 +136,10 @@ operations! {
             access: To(Observe, One(&m.lock)), load: Always, limit: Calls, stalled: Refused, large_read: true,
             run: call.list_runs(m),
         }
+        list_jobs: ListJobs(call, m: ListJobsRequest) -> ListJobsResponse {
+            access: To(Observe, Filtered("")), load: Always, limit: Calls, stalled: Refused, large_read: true,
+            run: call.list_jobs(m),
+        }
         // Clients call `check` in the section `node`, which sends this request only if it can't answer without the leader.
         check_at_leader: Check(call, m: CheckRequest) => CheckResponse {
             access: To(Observe, Unsigned(&m.items)), load: Always, limit: Calls, stalled: Refused, large_read: false,

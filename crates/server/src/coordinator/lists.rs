@@ -22,6 +22,10 @@ const LISTS_MAX: usize = 256;
 /// read from a copy on another thread, so that grants and keepalives don't wait for it.
 const READ_INLINE_MAX: usize = 10_000;
 
+pub(crate) fn is_large(table: &LockTable) -> bool {
+    table.lock_count() + table.session_count() > READ_INLINE_MAX
+}
+
 /// Returns the first elements that fit into a page. Sets `more` if it leaves out others.
 pub(super) fn page<M: Message>(elements: impl IntoIterator<Item = M>, more: &mut bool) -> Vec<M> {
     let (mut page, mut bytes) = (Vec::new(), PAGE_HEAD_BYTES);
@@ -43,7 +47,7 @@ impl Call<'_> {
         &self,
         read: impl FnOnce(&Coordinator, &LockTable) -> response::Result + Send + 'static,
     ) -> Option<Proposal> {
-        self.read_in_turn(|table| table.lock_count() + table.session_count() > READ_INLINE_MAX, read)
+        self.read_in_turn(is_large, read)
     }
 
     /// Like `read_list`, but always on another thread. This is for a read that can take long even with few locks and sessions.

@@ -34,10 +34,12 @@ use std::time::Duration;
 
 use palisade_core::ids::NodeId;
 use palisade_host::{Host, Moment};
+use palisade_proto::v1;
 use palisade_raft::{PeerNode, Replica};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
+pub(crate) use self::lists::is_large;
 pub(crate) use authorize::Authenticated;
 pub use backup::{BackupSource, backup_page};
 pub(crate) use client_stream::ClientStream;
@@ -90,6 +92,8 @@ pub(crate) struct Coordinator {
     pub(crate) last_quorum: Mutex<Option<Moment>>,
     pub(crate) leadership_checks: LeadershipChecks,
     pub(crate) shares: Shares,
+    /// The limits that were near when `status.rs` last read a large table.
+    pub(crate) table_problems: tokio::sync::Mutex<Option<(Moment, Vec<v1::Problem>)>>,
     pub(crate) vitals: Vitals,
     pub(crate) leader: LeaderState,
     /// Limits how many sequencers are verified and floors are signed at the same time.
@@ -129,6 +133,7 @@ impl Coordinator {
             last_quorum: Mutex::default(),
             leadership_checks: LeadershipChecks::default(),
             shares: Shares::default(),
+            table_problems: None.into(),
             vitals: Vitals::default(),
             leader,
             verifying,

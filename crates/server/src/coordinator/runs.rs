@@ -1,8 +1,11 @@
-//! Lists the runs of a job that must succeed once for each key.
+//! Lists the jobs that must succeed once for each key, and their runs.
 
 use palisade_core::ids::{LockName, Slot};
+use palisade_core::jobs::JobSummary;
+use palisade_core::rights::Rights;
 use palisade_core::runs::{Label, Outcome, Run, recorded_keys};
 use palisade_core::table::LockTable;
+use palisade_proto::convert::view::JobList;
 use palisade_proto::convert::watch::{self, HistoryQuery};
 use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
@@ -18,10 +21,46 @@ impl Call<'_> {
             Err(bad) => self.fail(bad),
         }
     }
+
+    pub(crate) fn list_jobs(&self, request: &v1::ListJobsRequest) -> Option<Proposal> {
+        let rights = self.rights();
+        match JobList::new(request) {
+            Ok(list) => self
+                .read_in_background(move |_, table| response::Result::ListJobs(jobs(table, &list, &rights))),
+            Err(bad) => self.fail(bad),
+        }
+    }
+}
+
+fn jobs(table: &LockTable, list: &JobList, rights: &Rights) -> v1::ListJobsResponse {
+    let is_listed = |job: &JobSummary<'_>| {
+        job.lock.as_str().to_lowercase().contains(&list.search)
+            && rights.may_observe(job.lock.as_str())
+            && (job.last_run.is_some() || running(table, job.lock).is_some())
+    };
+    let mut all: Vec<_> = table.jobs().filter(is_listed).map(|job| (JobList::position(&job), job)).collect();
+    all.sort_by(|a, b| a.0.cmp(&b.0));
+    let rest = &all[all.partition_point(|(position, _)| *position <= list.cursor)..];
+    let mut more = rest.len() > list.limit;
+    let jobs = rest.iter().take(list.limit).map(|(_, job)| v1::Job {
+        lock: job.lock.as_str().to_owned(),
+        last_run: job.last_run.map(|run| ended(table, run)),
+        last_success: job.last_success.map(|run| ended(table, run)),
+        running: running(table, job.lock),
+    });
+    let jobs = page(jobs, &mut more);
+    let last = rest[..jobs.len()].last().filter(|_| more);
+    v1::ListJobsResponse {
+        jobs,
+        next: last.map(|(position, _)| position.clone()).unwrap_or_default(),
+        total: all.len() as u32,
+        failed: all.partition_point(|(_, job)| job.has_failed()) as u32,
+    }
 }
 
 fn runs(table: &LockTable, query: &HistoryQuery) -> v1::ListRunsResponse {
     let checkpoint = table.slot_memory(&query.lock, Slot(0)).and_then(|memory| memory.checkpoint.as_ref());
+    let checkpoint = checkpoint.filter(|_| !table.has_plain_list(&query.lock));
     let done_keys =
         checkpoint.map(|checkpoint| recorded_keys(checkpoint.data.as_bytes())).unwrap_or_default();
     let mut all: Vec<&Run> = table.runs().of_lock(&query.lock).collect();

@@ -5,6 +5,7 @@
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 
 mod elections;
+pub(crate) mod limits;
 mod machines;
 mod members;
 mod versions;
@@ -56,6 +57,8 @@ codes! {
     KeysDiffer: "keys_differ", Security, Warning;
     CertificateExpires: "certificate_expires", Security, Failure;
     Insecure: "insecure", Security, Warning;
+    LimitNear: "limit_near", Limits, Warning;
+    LimitReached: "limit_reached", Limits, Failure;
 }
 
 impl Code {
@@ -149,6 +152,7 @@ impl Survey {
                 problems.push(problem);
             }
         }
+        problems.extend(self.node_limit_problems());
         problems
     }
 

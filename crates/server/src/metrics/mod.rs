@@ -5,6 +5,7 @@
 //! twice.
 
 mod groups;
+mod jobs;
 mod labeled;
 mod observations;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use palisade_core::ids::WallTime;
 use palisade_core::rejections::Reason;
+use palisade_core::rights::Rights;
 use palisade_proto::v1;
 use palisade_raft::{Replica, Role};
 use prometheus_client::encoding::text::encode;
@@ -114,6 +116,10 @@ metrics! {
         => slots_in_lock_delay: Gauge;
     "palisade_shards_without_owner", "Shards of all groups that no member holds"
         => shards_without_owner: Gauge;
+    "palisade_jobs", "Jobs that have run with a key"
+        => jobs: Gauge;
+    "palisade_jobs_failed", "Jobs whose last run has failed or lost its lock"
+        => jobs_failed: Gauge;
     "palisade_checkpoint_bytes", "Size of all checkpoints; at checkpoint_bytes_max, new ones are refused"
         => checkpoint_bytes: Gauge;
     "palisade_checkpoints", "Number of checkpoints; at slot_memories_max, new ones are refused"
@@ -206,10 +212,11 @@ impl Metrics {
         }
     }
 
-    /// Updates the gauges and returns all metrics in the text format of OpenMetrics.
+    /// Updates the gauges and returns all metrics in the text format of OpenMetrics. `rights` are those of the caller.
     pub(crate) fn render(
         &self,
         replica: &Replica,
+        rights: Option<&Rights>,
         now: WallTime,
         streams: usize,
         watch_streams: usize,
@@ -225,19 +232,23 @@ impl Metrics {
                 gauge.set(Duration::from_micros(micros).as_secs_f64());
             }
         }
-        replica.read(|table| {
+        let successes = replica.read(|table| {
             let counts = table.counts();
             self.sessions.set(table.session_count() as u64);
             self.slots_held.set(counts.held);
             self.waiters.set(counts.waiting);
             self.slots_in_lock_delay.set(counts.delayed);
             self.shards_without_owner.set(self.groups.shards_without_owner(table, now));
+            let ran: Vec<_> = table.jobs().filter(|job| job.last_run.is_some()).collect();
+            self.jobs.set(ran.len() as u64);
+            self.jobs_failed.set(ran.iter().filter(|job| job.has_failed()).count() as u64);
             self.checkpoint_bytes.set(table.checkpoint_bytes());
             self.checkpoints.set(table.checkpoints() as u64);
+            rights.map(|rights| jobs::last_successes(ran, rights))
         });
         self.streams.set(streams as u64);
         self.watch_streams.set(watch_streams as u64);
-        self.text()
+        successes.unwrap_or_default() + &self.text()
     }
 
     /// Returns all metrics in the text format of OpenMetrics, with the gauges as they were last set.

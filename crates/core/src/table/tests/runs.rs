@@ -2,8 +2,8 @@
 
 use super::set_checkpoint::save_checkpoint;
 use crate::command::HoldOptions;
-use crate::ids::SessionId;
-use crate::runs::{Label, Outcome, Runs};
+use crate::ids::{SessionId, Slot};
+use crate::runs::{Label, Outcome, Runs, recorded_keys};
 use crate::table::tests::test_table::{TestTable, lock, payload, request};
 
 /// Holds the lock `job` in a new session, and saves the checkpoint unless it is empty.
@@ -79,4 +79,61 @@ fn a_label_leaves_the_metadata_of_the_user_unchanged() {
     let full = "x".repeat(4_090);
     assert_eq!(label.append_to(&full), full);
     assert_eq!(Label::split(b"\npalisade-once: \x1b[2J").1, None);
+}
+
+/// Does what `once` of a client does, and returns whether the job has run.
+fn once(test: &mut TestTable, key: &str) -> bool {
+    let session = start(test, &Label { key, detail: "" }.append_to(""), "");
+    let checkpoint =
+        test.table.slot_memory(&lock("job"), Slot(0)).and_then(|memory| memory.checkpoint.as_ref());
+    let mut keys = recorded_keys(checkpoint.map_or(&[], |checkpoint| checkpoint.data.as_bytes()));
+    let is_new = keys.iter().all(|done| done != key);
+    if is_new {
+        keys.push(key.to_owned());
+        let token =
+            test.table.lock(&lock("job")).unwrap().slots.get(&Slot(0)).unwrap().tenure().unwrap().token;
+        save_checkpoint(
+            test,
+            session,
+            "job",
+            token,
+            &serde_json::json!(keys[keys.len().saturating_sub(32)..]).to_string(),
+        );
+    }
+    test.close(session);
+    is_new
+}
+
+#[test]
+fn a_repeated_backfill_runs_only_after_a_reset() {
+    let mut test = TestTable::new();
+    let backfill = |test: &mut TestTable| (0..40).filter(|day| once(test, &format!("2027-{day}"))).count();
+    assert_eq!([(); 3].map(|()| backfill(&mut test)), [40, 0, 0]);
+    assert!(outcomes(&test)[..80].iter().all(|(_, outcome)| *outcome == Outcome::Skipped));
+    run(&mut test, "", "[]");
+    assert_eq!(backfill(&mut test), 40);
+}
+
+#[test]
+fn a_list_that_changes_unlike_a_record_has_no_runs() {
+    for lists in [[r#"["a"]"#, r#"["a","b"]"#], ["[]", r#"["a","b"]"#]] {
+        let mut test = TestTable::new();
+        lists.into_iter().for_each(|list| run(&mut test, "", list));
+        assert_eq!((outcomes(&test), test.table.jobs().count()), (vec![], 0), "{lists:?}");
+    }
+}
+
+#[test]
+fn a_job_keeps_its_results_until_its_record_is_gone() {
+    let mut test = TestTable::new();
+    once(&mut test, "a");
+    run(&mut test, "\npalisade-once: b", "");
+    once(&mut test, "a");
+    let mut without_runs = test.table.clone();
+    without_runs.runs = Runs::default().into();
+    let job = without_runs.jobs().next().unwrap();
+    assert_eq!([job.last_run, job.last_success].map(|run| run.unwrap().key.as_str()), ["b", "a"]);
+    assert!(job.has_failed());
+    run(&mut test, "", "row 7");
+    assert_eq!(test.table.jobs().count(), 0);
 }

@@ -115,7 +115,7 @@ public final class Palisade implements AutoCloseable {
 
     /**
      * Waits for the lock, and runs the job in the calling thread, unless it has already succeeded with this key. The lock remembers
-     * the last 32 keys, and shares them with {@code palisade lock --once}.
+     * at least the last 32 keys, and shares them with {@code palisade lock --once}.
      *
      * <p>A run isn't recorded if the job throws, if its thread is interrupted, or if the lock is lost. The next caller then repeats it.
      *

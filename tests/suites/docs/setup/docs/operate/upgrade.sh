@@ -2,7 +2,7 @@
 start_dev_cluster --data-dir data
 stop_dev_cluster
 PALISADE_TEST_NEXT_VERSION=1 start_dev_cluster --data-dir data
-wait_until sh -c 'palisade status | grep "Cluster version 4 becomes 5"'
+wait_until sh -c 'palisade status | grep "Cluster version 5 becomes 6"'
 
 # The page calls the next release 0.2.0.
 palisade() {

@@ -1,0 +1,169 @@
+//! Remembers what must outlast the runs and the record of a job: its last results, and its older keys (docs/internals/spec.md,
+//! section 10). A job stays here for as long as its checkpoint, so the limit of the checkpoints bounds their number.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{LockName, WallTime};
+use crate::runs::{Outcome, Run};
+
+/// Maximum number of older keys of one job: more than a year of hourly runs.
+const KEYS_PER_JOB_MAX: usize = 10_000;
+/// Maximum number of older keys of all jobs. They use 8 MB.
+const KEYS_MAX: u64 = 500_000;
+/// A key that can recur is forgotten after this time. The number of a minute returns 28 min after it has left a record of 32.
+const RECURRING_KEPT_US: u64 = 15 * 60 * 1_000_000;
+
+/// The last results of a job.
+#[derive(Clone, Copy, Debug)]
+pub struct JobSummary<'a> {
+    pub lock: &'a LockName,
+    /// The last run that has ended and wasn't skipped.
+    pub last_run: Option<&'a Run>,
+    pub last_success: Option<&'a Run>,
+}
+
+impl JobSummary<'_> {
+    pub fn has_failed(&self) -> bool {
+        self.last_run.is_some_and(|run| run.outcome != Outcome::Done)
+    }
+}
+
+/// A lock whose checkpoint is a list of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Job {
+    /// The list has changed in a way in which no record does, so it is a user's own checkpoint.
+    pub(crate) is_plain: bool,
+    pub(crate) last_run: Option<Run>,
+    pub(crate) last_success: Option<Run>,
+    /// The keys that have left the record, the oldest first.
+    older_keys: VecDeque<OlderKey>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct OlderKey {
+    hash: u64,
+    left_at: WallTime,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Jobs {
+    by_lock: BTreeMap<LockName, Arc<Job>>,
+    /// The jobs that have older keys, by their number.
+    by_key_count: BTreeSet<(u64, LockName)>,
+    key_count: u64,
+}
+
+impl Jobs {
+    pub(crate) fn get(&self, lock: &LockName) -> Option<&Job> {
+        self.by_lock.get(lock).map(Arc::as_ref)
+    }
+
+    pub(crate) fn locks(&self) -> impl Iterator<Item = &LockName> {
+        self.by_lock.keys()
+    }
+
+    pub(crate) fn entry(&mut self, lock: &LockName) -> &mut Job {
+        Arc::make_mut(self.by_lock.entry(lock.clone()).or_default())
+    }
+
+    pub(crate) fn remove(&mut self, lock: &LockName) {
+        self.forget_keys(lock);
+        self.by_lock.remove(lock);
+    }
+
+    pub(crate) fn forget_keys(&mut self, lock: &LockName) {
+        self.change_keys(lock, VecDeque::clear);
+    }
+
+    /// Keeps a key that has left the record. At the limit, the job with the most keys loses its oldest.
+    pub(crate) fn keep_key(&mut self, lock: &LockName, key: &str, now: WallTime) {
+        self.change_keys(lock, |keys| {
+            if keys.len() >= KEYS_PER_JOB_MAX {
+                keys.pop_front();
+            }
+            keys.push_back(OlderKey { hash: hash(key), left_at: now });
+        });
+        if self.key_count > KEYS_MAX
+            && let Some((_, longest)) = self.by_key_count.last().cloned()
+        {
+            self.change_keys(&longest, VecDeque::pop_front);
+        }
+    }
+
+    /// Removes an older key, and returns whether it counts as done.
+    pub(crate) fn take_key(&mut self, lock: &LockName, key: &str, now: WallTime) -> bool {
+        let wanted = hash(key);
+        let position =
+            self.get(lock).and_then(|job| job.older_keys.iter().rposition(|older| older.hash == wanted));
+        let taken = position.and_then(|position| self.change_keys(lock, |keys| keys.remove(position)));
+        taken
+            .is_some_and(|older| !can_recur(key) || now.0.saturating_sub(older.left_at.0) < RECURRING_KEPT_US)
+    }
+
+    fn change_keys<T>(&mut self, lock: &LockName, change: impl FnOnce(&mut VecDeque<OlderKey>) -> T) -> T {
+        let keys = &mut self.entry(lock).older_keys;
+        let before = keys.len() as u64;
+        let result = change(keys);
+        let after = keys.len() as u64;
+        keys.shrink_to(2 * keys.len());
+        self.key_count = (self.key_count + after).saturating_sub(before);
+        self.by_key_count.remove(&(before, lock.clone()));
+        if after > 0 {
+            self.by_key_count.insert((after, lock.clone()));
+        }
+        result
+    }
+}
+
+/// Returns whether a key has no year, like `02:30`, `Mon-14` or the number of a week. Jobs with such keys rely on being forgotten.
+fn can_recur(key: &str) -> bool {
+    let digits = key.bytes().filter(u8::is_ascii_digit).count();
+    let has_year = key
+        .as_bytes()
+        .windows(4)
+        .any(|part| matches!(&part[..2], b"19" | b"20") && part.iter().all(u8::is_ascii_digit));
+    // `2030` alone can be a time of day. A number of 9 digits or more is a Unix time or an ID.
+    !((has_year && digits > 4) || digits >= 9)
+}
+
+/// FNV-1a with 64 bits. The hashes are stored, so this must never change.
+fn hash(key: &str) -> u64 {
+    key.bytes()
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_without_a_year_expire() {
+        let (mut jobs, lock) = (Jobs::default(), LockName::new("job").unwrap());
+        let mut is_kept = |key, age| {
+            jobs.keep_key(&lock, key, WallTime(0));
+            jobs.take_key(&lock, key, WallTime(age))
+        };
+        for key in ["02:30", "2030", "20:30:00", "Mon-14", "52", "12-31"] {
+            assert!(is_kept(key, RECURRING_KEPT_US - 1) && !is_kept(key, RECURRING_KEPT_US), "{key}");
+        }
+        for key in ["2027-01", "2027-W05", "20270131", "1999-12-31", "31.01.2027", "1798761600"] {
+            assert!(is_kept(key, u64::MAX), "{key}");
+        }
+    }
+
+    #[test]
+    fn the_jobs_with_the_most_keys_lose_their_oldest() {
+        let (mut jobs, now) = (Jobs::default(), WallTime(0));
+        let lock = |number: u64| LockName::new(&format!("job/{number}")).unwrap();
+        jobs.keep_key(&lock(0), "rare", now);
+        for busy in (1..=51).map(lock) {
+            (0..=KEYS_PER_JOB_MAX).for_each(|key| jobs.keep_key(&busy, &key.to_string(), now));
+            assert!(!jobs.take_key(&busy, "0", now));
+        }
+        assert_eq!(jobs.by_lock.values().map(|job| job.older_keys.len() as u64).sum::<u64>(), KEYS_MAX);
+        assert!(jobs.take_key(&lock(0), "rare", now) && jobs.take_key(&lock(1), "500", now));
+    }
+}

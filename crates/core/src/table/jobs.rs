@@ -1,0 +1,154 @@
+//! Follows the records of jobs from cluster version 5 on, and lists the jobs. A *record* is the checkpoint with a job's last keys.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::LockTable;
+use crate::command::ClusterVersion;
+use crate::ids::{AcquisitionId, LockName, Slot};
+use crate::jobs::JobSummary;
+use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::payload::{Checkpoint, Payload};
+use crate::runs::{Label, Outcome, Run, parse_record};
+
+/// A client drops no key from a shorter record.
+const FULL_RECORD_MIN: usize = 16;
+/// A job that could not create its record is listed for this time, because there is no record to delete.
+const UNRECORDED_LISTED_US: u64 = 24 * 3_600 * 1_000_000;
+
+impl LockTable {
+    /// Returns all jobs, in no particular order. One whose first run hasn't ended has no results.
+    pub fn jobs(&self) -> impl Iterator<Item = JobSummary<'_>> {
+        let only_in_runs = self.runs.locks().filter(|lock| self.jobs.get(lock).is_none());
+        let only_in_runs = only_in_runs.map(|lock| self.summary(lock)).filter(|job| {
+            let is_recent =
+                |run: &Run| self.header.wall_max.0.saturating_sub(run.hold.ended_at.0) < UNRECORDED_LISTED_US;
+            let has_record =
+                self.first_checkpoint(job.lock).is_some_and(|saved| saved.data.as_bytes().starts_with(b"["));
+            has_record || (job.has_failed() && job.last_run.is_some_and(is_recent))
+        });
+        let is_job =
+            |lock: &&LockName| self.jobs.get(lock).is_some_and(|job| !job.is_plain || job.last_run.is_some());
+        self.jobs.locks().filter(is_job).map(|lock| self.summary(lock)).chain(only_in_runs)
+    }
+
+    /// Returns whether the checkpoint of a lock is a user's own list, although it looks like a record.
+    pub fn has_plain_list(&self, lock: &LockName) -> bool {
+        self.jobs.get(lock).is_some_and(|job| job.is_plain)
+    }
+
+    pub(super) fn remembers_jobs(&self) -> bool {
+        self.header.version >= ClusterVersion::REMEMBERS_JOBS
+    }
+
+    fn summary<'a>(&'a self, lock: &'a LockName) -> JobSummary<'a> {
+        if let Some(job) = self.jobs.get(lock).filter(|job| job.last_run.is_some()) {
+            return JobSummary {
+                lock,
+                last_run: job.last_run.as_ref(),
+                last_success: job.last_success.as_ref(),
+            };
+        }
+        let last_run = self.runs.of_lock(lock).find(|run| run.outcome != Outcome::Skipped);
+        JobSummary {
+            lock,
+            last_run,
+            last_success: self.runs.of_lock(lock).find(|run| run.outcome == Outcome::Done),
+        }
+    }
+
+    fn first_checkpoint(&self, lock: &LockName) -> Option<&Checkpoint> {
+        self.slot_memories.get(lock, Slot(0))?.checkpoint.as_ref()
+    }
+
+    fn record(&self, lock: &LockName) -> Option<Vec<String>> {
+        parse_record(self.first_checkpoint(lock)?.data.as_bytes())
+    }
+
+    /// Makes a run the last result of its job.
+    pub(super) fn remember_result(&mut self, run: &Run) {
+        let lock = &run.hold.lock;
+        if !self.remembers_jobs() || self.record(lock).is_none() {
+            return;
+        }
+        let before = self.summary(lock);
+        let last_run = if run.outcome == Outcome::Skipped { before.last_run } else { Some(run) }.cloned();
+        let last_success =
+            if run.outcome == Outcome::Done { Some(run) } else { before.last_success }.cloned();
+        let job = Arc::make_mut(&mut self.jobs).entry(lock);
+        job.is_plain = false;
+        job.last_run = last_run;
+        job.last_success = last_success;
+    }
+
+    /// Call this before a checkpoint is saved or deleted. `holder` is `None` in a restore.
+    pub(super) fn follow_record(
+        &mut self,
+        lock: &LockName,
+        slot: Slot,
+        new: Option<&Checkpoint>,
+        holder: Option<AcquisitionId>,
+    ) {
+        if slot != Slot(0) || !self.remembers_jobs() {
+            return;
+        }
+        let old = self.record(lock);
+        let Some(new) = new.and_then(|new| parse_record(new.data.as_bytes())) else {
+            if old.is_some() {
+                Arc::make_mut(&mut self.jobs).remove(lock);
+                Arc::make_mut(&mut self.runs).forget(lock);
+            }
+            return;
+        };
+        let Some(holder) = holder.filter(|_| old.as_ref() != Some(&new)) else { return };
+        let is_record =
+            self.has_label(holder) || (!self.has_plain_list(lock) && is_next_record(old.as_deref(), &new));
+        let jobs = Arc::make_mut(&mut self.jobs);
+        jobs.entry(lock).is_plain = !is_record;
+        if !is_record {
+            return jobs.forget_keys(lock);
+        }
+        for key in old.iter().flatten().take(FULL_RECORD_MIN).take_while(|key| !new.contains(key)) {
+            jobs.keep_key(lock, key, self.header.wall_max);
+        }
+    }
+
+    fn has_label(&self, id: AcquisitionId) -> bool {
+        let acquisition =
+            self.sessions.get(&id.session).and_then(|session| session.acquisitions.get_full(id.number));
+        acquisition
+            .is_some_and(|acquisition| Label::split(acquisition.options.metadata.as_bytes()).1.is_some())
+    }
+
+    /// Puts the key of a new holder back into the record, if it has left it. So each client skips the run, without knowing of
+    /// older keys.
+    pub(super) fn recall_key(&mut self, lock: &LockName, key: &str) {
+        let now = self.header.wall_max;
+        if self.jobs.get(lock).is_none() || !Arc::make_mut(&mut self.jobs).take_key(lock, key, now) {
+            return;
+        }
+        let Some(mut keys) = self.record(lock).filter(|keys| keys.iter().all(|done| done != key)) else {
+            return;
+        };
+        let Some(memory) = self.slot_memories.get(lock, Slot(0)).cloned() else { return };
+        let count = keys.len();
+        keys.insert(0, key.to_owned());
+        while keys.len() > 2 && (keys.len() > count || json!(keys).to_string().len() > PAYLOAD_BYTES_MAX) {
+            Arc::make_mut(&mut self.jobs).keep_key(lock, &keys.remove(1), now);
+        }
+        let Ok(data) = Payload::new(json!(keys).to_string().as_bytes()) else { return };
+        let checkpoint = memory.checkpoint.map(|checkpoint| Checkpoint { data, ..checkpoint });
+        let limits = self.slot_memory_limits();
+        self.slot_memories.save_checkpoint(lock, Slot(0), checkpoint, memory.checkpoint_changed, limits);
+    }
+}
+
+/// Returns whether a list changes as a record does: it begins empty, gains one key at a time, and loses keys only when it is full.
+fn is_next_record(old: Option<&[String]>, new: &[String]) -> bool {
+    match (old, new.split_last()) {
+        (None, added) => added.is_none(),
+        (Some(old), Some((_, kept))) => old == kept || (kept.len() >= FULL_RECORD_MIN && old.ends_with(kept)),
+        (Some(_), None) => false,
+    }
+}

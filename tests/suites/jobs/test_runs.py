@@ -1,0 +1,96 @@
+"""Tests that no run is skipped or repeated, and that a failed one can be found."""
+
+import contextlib
+import json
+import re
+import signal
+
+import pytest
+from cluster import REPOSITORY, Cluster, freeze, wait_until
+
+PAGE = (REPOSITORY / "docs/use/cron.md").read_text()
+
+
+def once(shell, name, key, script):
+    return shell.run("palisade", "-q", "lock", f"{shell.lock}/{name}", "--once", key, "-c", script)
+
+
+@pytest.mark.parametrize("zone", ["EET-2EEST,M3.5.0/3,M10.5.0/4", "AZT-4AZST,M3.5.0/2,M10.5.0/3"])
+def test_crontab_line_runs_daily_when_the_clocks_change(shell, zone):
+    minute, hour, line = re.search(r"^(\d+) (\d+) \* \* \* (.*) -- ", PAGE, re.MULTILINE).groups()
+    line = line.replace("\\%", "%").replace("nightly", shell.lock)
+    for day in ("03-27", "03-28", "03-29", "10-30", "10-31", "11-01"):
+        clock = f'date() {{ command date -d @$(command date -d "2027-{day} {hour}:{minute}" +%s) "$@"; }}'
+        assert shell.run("sh", "-ec", f"{clock}; {line} -- echo ran; {line} -- echo again", TZ=zone) == 0
+        assert shell.read("stdout") == "ran\n", day
+
+
+def test_repeated_backfill_runs_each_key_once(shell):
+    keys = [f"2027-W{week:02}" for week in range(1, 37)]
+    for key in keys * 2:
+        assert once(shell, "weekly", key, f"echo {key} >> ran") == 0
+    assert shell.read("ran").split() == keys
+
+
+@pytest.mark.parametrize("down", [(0, 1), (0, 1, 2)])
+def test_wait_outlasts_an_outage(shell, down):
+    with Cluster() as cluster:
+        with cluster.killed(*down):
+            options = ["--context", cluster.context, "--timeout", "2s", "--wait", "1h"]
+            job = shell.start("palisade", "lock", "a", *options, "echo", "ran")
+            wait_until(lambda: shell.read("stderr"), "an attempt has failed")
+        assert (job.wait(60), shell.read("stdout")) == (0, "ran\n"), shell.read("stderr")
+
+
+def test_wait_outlasts_the_session_of_the_waiter(shell):
+    key = shell.lock.ljust(32, ".")
+    shell.cluster.call("lock", key=key, lock=shell.lock, ttl_ms=60_000)
+    job = shell.start("palisade", "lock", shell.lock, "--ttl", "2s", "--wait", "1h", "true")
+    wait_until(lambda: shell.cluster.lock(shell.lock)["queue"], "the job waits")
+    freeze(job)
+    wait_until(lambda: not shell.cluster.lock(shell.lock)["queue"], "its session expires")
+    job.send_signal(signal.SIGCONT)
+    shell.cluster.call("unlock", key=key)
+    assert job.wait(60) == 0, shell.read("stderr")
+
+
+def test_wrong_context_fails_despite_wait(shell):
+    with Cluster(size=1) as other:
+        wrong = [{"token": other.root["token"]}, {"authority": other.root["authority"]}, {"authority": None, "token": None}]
+    for context in ["missing.json", *(shell.cluster.write_context(**fields) for fields in wrong)]:
+        assert shell.run("palisade", "lock", "a", "--context", context, "--wait", "1h", "true") == 125
+
+
+def test_list_of_files_is_no_record(shell):
+    for files in (["a.csv"], ["a.csv", "b.csv"]):
+        script = f"echo '{json.dumps(files)}' > $PALISADE_CHECKPOINT_FILE; exit 3"
+        assert shell.run("palisade", "lock", shell.lock, "--checkpoint", "-c", script) == 3
+    job = shell.cluster.call("list_runs", lock=shell.lock)
+    assert (job["runs"], job["done_keys"]) == ([], [])
+
+
+def test_failed_jobs_come_first_until_they_are_deleted(shell):
+    for run in ["a 1 true", "b 1 true", "b 2 false", "b 1 true", "c 1 false", "c 1 true"]:
+        once(shell, *run.split())
+    rows = [re.split(r"  +", line) for line in shell.cluster.run("jobs", shell.lock.upper()).splitlines()[1:]]
+    assert [(row[0][-1], *row[1:3]) for row in rows] == [("b", "failed (exit code 1)", "2"), ("a", "done", "1"), ("c", "done", "1")]
+
+    first = shell.cluster.call("list_jobs", search=shell.lock, limit=1)
+    assert (first["total"], first["failed"], first["jobs"][0]["last_success"]["key"]) == (3, 1, "1")
+    rest = shell.cluster.call("list_jobs", search=shell.lock, cursor=first["next"])
+    assert ([job["lock"][-1] for job in rest["jobs"]], rest["next"]) == (["a", "c"], "")
+
+    delete = re.search(r"^palisade lock nightly --checkpoint.*", PAGE, re.MULTILINE)[0]
+    assert shell.run("sh", "-c", delete.replace("nightly", f"{shell.lock}/b")) == 0
+    assert shell.cluster.call("list_jobs", search=shell.lock)["jobs"] == rest["jobs"]
+
+
+def test_list_and_metrics_have_only_jobs_that_the_caller_may_observe(shell):
+    for name in ('own/"a\\', "other"):
+        once(shell, name, "1", "false")
+    token = json.loads(shell.cluster.add_principal("scraper", f"observe {shell.lock}/own/*").read_text())["token"]
+    assert shell.cluster.request(0, "/v1/list_jobs", token=token)[1]["total"] == 1
+    with contextlib.closing(shell.cluster.connect(0)) as connection:
+        connection.request("GET", "/metrics", headers=shell.cluster.headers(token))
+        series = re.findall(r"\{lock=.*", connection.getresponse().read().decode())
+    assert series == [rf'{{lock="{shell.lock}/own/\"a\\"}} 0']

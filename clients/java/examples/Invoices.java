@@ -1,5 +1,6 @@
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
+import org.springframework.scheduling.annotation.Async;
 import org.springframework.scheduling.annotation.Scheduled;
 import palisade.Palisade;
 
@@ -12,9 +13,10 @@ public class Invoices {
     }
 
     @Scheduled(cron = "${invoices.cron:0 0 * * * *}", zone = "UTC")
+    @Async // Otherwise Spring drops the ticks during a run.
     public void send() throws InterruptedException {
-        // Spring doesn't pass the scheduled time. The nearest full hour is the same on all replicas, even if one starts late.
-        Instant tick = Instant.now().plus(30, ChronoUnit.MINUTES).truncatedTo(ChronoUnit.HOURS);
+        // Round down, so a late tick keeps its key.
+        Instant tick = Instant.now().plus(1, ChronoUnit.MINUTES).truncatedTo(ChronoUnit.HOURS);
         palisade.once("invoices", tick.toString(), run -> {
             System.out.println("sending " + run.idempotencyKey() + " with token " + run.token());
         });

@@ -24,14 +24,28 @@ test("the code of the README runs, and the process ends", async (t) => {
   assert.equal(await program.exitsWith(0), "");
 });
 
-// node-cron is no dependency of the tests. It calls a task with the scheduled time as `date`, which this stand-in does twice.
-test("the scheduled job of the README runs once for a tick", async (t) => {
-  const cron = `const cron = {
-    schedule: (_, task) => [1, 2].map(() => task({ date: new Date(0) })),
+// node-cron is no dependency of the tests. Like its version 4.5, this stand-in passes the scheduled time as `date`, and drops a
+// tick that is later than the tolerance. The first tick comes twice, as on two machines. Athens changes its clocks on 28 March.
+test("early and late ticks of the README's job run once each", async (t) => {
+  const cron = `process.env.TZ = "Europe/Athens";
+  let now;
+  class Date extends globalThis.Date {
+    constructor(time = now) { super(time); }
+    static now() { return now; }
+  }
+  const cron = {
+    async schedule(pattern, task, { timezone, missedExecutionTolerance = 1000 }) {
+      if (pattern !== "30 2 * * *" || timezone !== "UTC") throw new Error("the schedule has changed");
+      for (const [day, delay] of [[25, -500], [25, 0], [26, 0], [27, 35 * 60_000], [28, 23 * 3_600_000], [29, 0]]) {
+        const date = new Date(Date.UTC(2021, 2, day, 2, 30));
+        now = date.getTime() + delay;
+        if (delay <= missedExecutionTolerance) await task({ date, triggeredAt: new Date() });
+      }
+    },
   };`;
   const code = blocks("js").at(-1).replace('import cron from "node-cron";', cron);
   const program = start(t, root, "--input-type=module", "--eval", `${code} function save() { console.error("saved"); }`);
-  assert.equal(await program.exitsWith(0), "saved\n");
+  assert.equal(await program.exitsWith(0), "saved\n".repeat(5));
 });
 
 // The first job reads the counter and then loses its lock. The second job stores its higher token, so the database rejects the

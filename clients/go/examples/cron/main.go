@@ -21,8 +21,8 @@ func main() {
 	}
 	scheduler := gocron.NewScheduler(time.UTC)
 	_, err = scheduler.Cron("* * * * *").Do(func() {
-		// The nearest tick is the same on all machines, even if their clocks differ by some seconds.
-		key := time.Now().UTC().Round(time.Minute).Format(time.RFC3339)
+		// A tick keeps its key from 1 s early to 59 s late.
+		key := time.Now().UTC().Add(time.Second).Truncate(time.Minute).Format(time.RFC3339)
 		if _, err := client.Once(context.Background(), "report", key, report, palisade.HoldMax(time.Minute)); err != nil {
 			log.Print(err)
 		}

@@ -127,6 +127,23 @@ def once_records_a_finished_job_after_an_outage(test):
 
 
 @scenario
+def once_with_a_timeout_waits_for_a_cluster_that_is_down(test):
+    """A scheduler doesn't repeat a tick, so a call that gave up would cost the run."""
+    test.use(Cluster())
+    actor = test.actor()
+    with test.cluster.killed(0, 1, 2):
+        job = actor.once(test.name, "key", timeout_ms=3_600_000)
+        actor.once(f"{test.name}/short", "key", timeout_ms=500).fails_with("UNAVAILABLE")
+        # This call begins last, so the outage is long enough for the job to give up, too.
+        actor.once(f"{test.name}/without-timeout", "key").fails_with("UNAVAILABLE")
+    assert job.result()["ran"]
+    actor.finish(job).result()
+    assert record(test) == ["key"]
+    stranger = test.actor(test.cluster.write_context(token="wrong"))
+    stranger.once(test.name, "key", timeout_ms=3_600_000).fails_with("UNAUTHENTICATED")
+
+
+@scenario
 def once_refuses_bad_keys_and_other_checkpoints(test):
     actor = test.actor()
     for key in (" ", "k" * 101, "a\nb"):

@@ -6,6 +6,7 @@ package palisade
 import (
 	"context"
 	"fmt"
+	"log"
 	"runtime"
 	"strconv"
 	"time"
@@ -240,6 +241,10 @@ func (s *session) settleAcquireLocked(a *acquisition, result *settlement, again 
 		*again = append(*again, a)
 	case actRepeat:
 		a.isPatient = a.isPatient || own.isWholeCall
+		if a.warnsOfOutage && own.isWholeCall {
+			a.warnsOfOutage = false
+			go log.Printf("palisade: the job %s is waiting for the cluster: %s", a.name, own.failure.describe())
+		}
 		s.failure = own.failure
 		result.mustPause = true
 		*again = append(*again, a)

@@ -93,6 +93,8 @@ type lockRequest struct {
 	HoldMaxMs   *int64 `json:"hold_max_ms,omitempty"`
 	// handoverTimeout is only for OwnShards, and isn't sent.
 	handoverTimeout time.Duration
+	// isPatient is set by Once. A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
+	isPatient bool
 }
 
 // An Option changes the request of [Client.Lock], [Client.TryLock], [Client.Once] or [Client.OwnShards].
@@ -141,7 +143,8 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 	limit := limitOfCall(ctx, request)
 	for isRepeated := false; ; isRepeated = true {
 		a := &acquisition{
-			name: request.Lock, request: toJSON(request), waits: request.Wait, isPatient: isRepeated, holdMax: holdMax,
+			name: request.Lock, request: toJSON(request), waits: request.Wait, holdMax: holdMax,
+			isPatient: isRepeated || request.isPatient, warnsOfOutage: request.isPatient,
 			isShared: request.Mode == "shared", decided: make(chan error, 1), released: make(chan error, 1),
 		}
 		s, err := c.add(a)

@@ -45,6 +45,7 @@ func (r *Run) Err() error { return r.lock.Err() }
 func (r *Run) IdempotencyKey() string { return r.lock.Name() + ":" + r.key }
 
 // Once waits for the lock, and calls job unless that has already succeeded with this key. ran says whether it has called job.
+// If no node is reachable and ctx has a deadline, Once logs a warning and waits.
 //
 // The context of job ends with ctx, or when the lock is lost. The key is recorded only if job returns nil before that. Otherwise
 // the next caller repeats the job. If the cluster is unreachable after the job, Once tries for up to 5 min to record the key, but
@@ -53,7 +54,8 @@ func (c *Client) Once(ctx context.Context, name, key string, job func(context.Co
 	if err := checkOnce(key, options); err != nil {
 		return false, err
 	}
-	lock, err := c.Lock(ctx, name, append(options[:len(options):len(options)], labeled(key))...)
+	_, hasDeadline := ctx.Deadline()
+	lock, err := c.acquire(ctx, lockRequest{Lock: name, Wait: true, isPatient: hasDeadline}, append(options[:len(options):len(options)], labeled(key)))
 	if err != nil {
 		return false, err
 	}

@@ -30,7 +30,9 @@ type acquisition struct {
 	isShared bool
 	// isPatient is set if the request may be in the queue, or has been. An outage doesn't end its wait.
 	isPatient bool
-	wasSent   bool
+	// warnsOfOutage is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence.
+	warnsOfOutage bool
+	wasSent       bool
 	// timeout is set once the caller's deadline has passed. It is the result if the cluster says that the lock is busy.
 	timeout error
 	// index is a log entry at which the acquisition waited or held. It is 0 until the cluster has responded.

@@ -55,7 +55,7 @@ export interface Client {
   /**
    * Waits for the lock, and runs `work` unless it has already succeeded with this key. Returns whether it has run here.
    * A run that fails, is aborted or loses its lock isn't recorded, so the next call repeats it.
-   * The lock remembers its last 32 keys. A key has at most 100 bytes.
+   * The lock remembers at least its last 32 keys. A key has at most 100 bytes. A `timeout` also covers an outage.
    */
   once(name: string, key: string, work: (run: Run) => unknown): Promise<boolean>;
   once(name: string, key: string, options: OnceOptions, work: (run: Run) => unknown): Promise<boolean>;

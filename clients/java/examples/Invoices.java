@@ -1,7 +1,9 @@
+import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.scheduling.annotation.Scheduled;
+import palisade.LockOptions;
 import palisade.Palisade;
 
 /** A Spring bean. Each replica of the application starts its job every hour, and one of them runs it. */
@@ -17,7 +19,7 @@ public class Invoices {
     public void send() throws InterruptedException {
         // Round down, so a late tick keeps its key.
         Instant tick = Instant.now().plus(1, ChronoUnit.MINUTES).truncatedTo(ChronoUnit.HOURS);
-        palisade.once("invoices", tick.toString(), run -> {
+        palisade.once("invoices", tick.toString(), Duration.ofHours(1), LockOptions.defaults(), run -> {
             System.out.println("sending " + run.idempotencyKey() + " with token " + run.token());
         });
     }

@@ -14,6 +14,7 @@ export class Acquisition {
   /** @type {number | undefined} */
   number;
   wasSent = false;
+  warnsOfOutage = false;
   /**
    * Is set once the caller's timeout has passed. It is the result if the cluster says that the lock is busy.
    * @type {LockTimeout | undefined}

@@ -81,7 +81,7 @@ class Client {
     const request = requestOf(name, options, ONCE_OPTIONS);
     request.metadata = labeled(request.metadata, key);
     const limits = { signal: options.signal, deadline: deadlineAfter(options.timeout) };
-    const acquisition = await this.#acquire(request, options);
+    const acquisition = await this.#acquire(request, options, { isPatient: options.timeout > 0 });
     return await new Attempt(acquisition, this.#calls, key).run(work, limits);
   }
 
@@ -99,7 +99,7 @@ class Client {
   }
 
   /** Returns an acquisition that holds its lock. */
-  async #acquire(request, { timeout = Infinity, signal }) {
+  async #acquire(request, { timeout = Infinity, signal }, { isPatient = false } = {}) {
     if (signal?.aborted) throw signal.reason;
     const deadline = deadlineAfter(timeout);
     let session, acquisition, expired, timer;
@@ -115,7 +115,9 @@ class Client {
     signal?.addEventListener("abort", cancel);
     try {
       for (let isRepeated = false;; isRepeated = true) {
-        acquisition = Object.assign(new Acquisition(request, isRepeated), { timeout: expired });
+        // A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
+        acquisition = new Acquisition(request, isRepeated || isPatient);
+        Object.assign(acquisition, { timeout: expired, warnsOfOutage: isPatient });
         session = this.#currentSession();
         session.add(acquisition);
         const { error } = await acquisition.decided;

@@ -3,6 +3,7 @@
 // backlog.js chooses the requests of each batch, and decide.js says what happens to them afterwards.
 
 import { performance } from "node:perf_hooks";
+import process from "node:process";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { Backlog, RETRY_MS, sizeOf } from "./backlog.js";
 import { CALL_TIMEOUT_MS, renewHedgeDelay } from "./cluster.js";
@@ -165,6 +166,12 @@ export class Outbox {
     if (action === "fail" || action === "restart") this.#session.fail(acquisition, outcome.error);
     if (action !== "repeat") return false;
     if (outcome.scope === "call") acquisition.isPatient = true;
+    if (outcome.scope === "call" && acquisition.warnsOfOutage) {
+      // A job with wrong endpoints would otherwise wait in silence.
+      acquisition.warnsOfOutage = false;
+      const text = `the job ${acquisition.name} is waiting for the cluster: ${outcome.error.detail}`;
+      process.emitWarning(text, { type: "PalisadeWarning", code: outcome.error.code });
+    }
     this.#session.failure = outcome.error;
     return true;
   }

@@ -73,6 +73,8 @@ class Acquisition:
         self.engine = engine()
         # The event loop without which the caller can't continue. Set it before `start`.
         self.loop: asyncio.AbstractEventLoop | None = None
+        # A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
+        self.is_job = False
         # The application has the lock, so work under it may run.
         self.is_delivered = False
         # The caller has called `end`.
@@ -126,6 +128,8 @@ class Acquisition:
         self._send(Request(self.options, self._json, self._decide, waits=self._timeout != 0))
 
     def _send(self, request: Request) -> None:
+        if self.is_job and self._timeout:
+            request.is_patient = request.warns_of_outage = True
         session = self.sessions.current()
         self._current = session, request
         session.add(request)

@@ -121,6 +121,7 @@ class Client(BaseClient[Lock]):
         """Returns a context manager for a job that must succeed once for each key. Put the work below `if run:`.
 
         The block holds the lock `name`, with the options of `lock`. The key is recorded if the block ends without an exception.
+        With a `timeout`, it also waits while no node is reachable, and logs a warning.
         """
         return Once(self.lock(name, timeout=timeout, metadata=label(key), lock_delay=lock_delay, hold_max=hold_max), key)
 

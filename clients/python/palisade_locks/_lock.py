@@ -48,6 +48,7 @@ class BaseLock:
         self._sessions, self._request = nodes, request
         self._timeout = None if timeout is None else _checked_timeout(timeout)
         self._entered = Entered()
+        self._is_job = False
 
     @property
     def _acquired(self) -> Acquired:
@@ -64,7 +65,9 @@ class BaseLock:
                     held = other.granted.get()
                     if not other.is_over and held.remaining and not (held.shared and self._request["mode"] == "shared"):
                         raise RuntimeError(f"this thread or task already holds {name}, so it would wait for itself forever")
-        return Acquisition(self._sessions, self._request, timeout)
+        acquisition = Acquisition(self._sessions, self._request, timeout)
+        acquisition.is_job = self._is_job
+        return acquisition
 
     def _prepare_acquire(self, owner: object, caller: object, blocking: bool, blocking_timeout: Seconds | None) -> Acquisition:
         timeout = self._timeout if blocking_timeout is None else _checked_timeout(blocking_timeout)

@@ -96,6 +96,7 @@ class Once(BaseOnce):
     def __init__(self, lock: Lock, key: str) -> None:
         super().__init__(key)
         self._lock = lock
+        lock._is_job = True
 
     def __enter__(self) -> Run:
         frame = sys._getframe(1)
@@ -129,6 +130,7 @@ class AsyncOnce(BaseOnce):
     def __init__(self, lock: AsyncLock, key: str) -> None:
         super().__init__(key)
         self._lock = lock
+        lock._is_job = True
 
     async def __aenter__(self) -> Run:
         frame = sys._getframe(1)

@@ -213,6 +213,9 @@ class Outbox:
             return False
         if failure.result.scope == "request":
             self._session.lease.failure = failure.error
+        elif request.warns_of_outage:
+            request.warns_of_outage = False
+            log.warning("the job %s is waiting for the cluster: %s", request.name, failure.error)
         request.is_patient = request.is_patient or failure.result.timed_out
         return True
 

@@ -27,6 +27,8 @@ class Request:
     is_patient: bool = False
     # It is set once the caller's timeout has passed, and is the result if the cluster says that the lock is busy.
     timeout: LockTimeout | None = None
+    # It is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence.
+    warns_of_outage: bool = False
     number: int = 0
     was_sent: bool = False
     # A log entry at which the request waited or held. It is 0 until the cluster has responded.

@@ -250,6 +250,11 @@ async fn wait_in_new_session(
             // An earlier session expired in the queue, so the endpoints are right and the cluster is only down for now. Keep
             // trying, so that a standby process that waits for the lock survives the outage.
             Some(Err(OpenError::Unavailable { .. })) if had_session => continue,
+            Some(Err(OpenError::Unavailable { .. }))
+                if spec.is_job && matches!(spec.wait, WaitFor::Limited(_)) =>
+            {
+                continue;
+            }
             Some(opened) => opened?,
             // This isn't `TimedOut`, because callers take that to mean that somebody else holds the lock. A job would then skip
             // its work and never notice that the cluster is unreachable.

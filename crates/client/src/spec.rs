@@ -123,6 +123,8 @@ pub(crate) struct AcquireSpec {
     pub(crate) progress_timeout: Option<Duration>,
     pub(crate) metadata: String,
     pub(crate) task: Option<TaskName>,
+    /// A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage.
+    pub(crate) is_job: bool,
 }
 
 /// How long to wait in the queue.
@@ -145,6 +147,7 @@ impl AcquireSpec {
             progress_timeout: None,
             metadata: String::new(),
             task: None,
+            is_job: false,
         }
     }
 

@@ -23,7 +23,9 @@ func main() {
 	_, err = scheduler.Cron("* * * * *").Do(func() {
 		// A tick keeps its key from 1 s early to 59 s late.
 		key := time.Now().UTC().Add(time.Second).Truncate(time.Minute).Format(time.RFC3339)
-		if _, err := client.Once(context.Background(), "report", key, report, palisade.HoldMax(time.Minute)); err != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+		defer cancel()
+		if _, err := client.Once(ctx, "report", key, report, palisade.HoldMax(time.Minute)); err != nil {
 			log.Print(err)
 		}
 	})

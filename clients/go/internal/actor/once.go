@@ -49,7 +49,7 @@ func once(ctx context.Context, c command) {
 		ctx, cancel = context.WithTimeout(ctx, *c.Timeout*time.Millisecond)
 		defer cancel()
 	}
-	waiting := &waitContext{Context: context.Background(), done: make(chan struct{})}
+	waiting := &waitContext{Context: ctx, done: make(chan struct{})}
 	go waiting.endWith(ctx)
 	// The result answers the finish command if the job has run.
 	last := c

@@ -91,6 +91,7 @@ impl AcquireBuilder {
         self.check_once(key)
             .map_err(|message| OnceError::NotAcquired(AcquireError::BadArgument { message }))?;
         self.spec.metadata = Label { key, detail: "" }.append_to(&self.spec.metadata);
+        self.spec.is_job = true;
         let guard = self.acquire().await.map_err(OnceError::NotAcquired)?;
         let run = Run { idempotency_key: OnceRecord::idempotency_key(guard.lock(), key), guard };
         let result = run_unless_recorded(&run, key, job).await;

@@ -26,6 +26,8 @@ final class Acquisition {
     long number;
     /** The request may be in the queue, or has been. An outage doesn't end its wait. */
     boolean isPatient;
+    /** Is set until the warning is logged. A job with wrong endpoints would otherwise wait in silence. */
+    boolean warnsOfOutage;
     boolean wasSent;
     /** The caller's timeout has passed. So the wait ends as soon as the cluster says that the lock is busy. */
     boolean hasTimedOut;

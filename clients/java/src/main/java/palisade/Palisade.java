@@ -120,7 +120,7 @@ public final class Palisade implements AutoCloseable {
      * <p>A run isn't recorded if the job throws, if its thread is interrupted, or if the lock is lost. The next caller then repeats it.
      *
      * @param key names the run, such as its scheduled time; it has at most 100 bytes
-     * @param timeout limits the time until the job starts
+     * @param timeout limits the time until the job starts, also while no node is reachable
      * @return true if the job has run now, and false if it had succeeded before
      * @throws LockLostException if the lock was lost before the run was recorded
      * @throws PalisadeException with the name {@code WAIT_TIMED_OUT} after the timeout, or for the same reasons as {@link #lock}
@@ -133,7 +133,8 @@ public final class Palisade implements AutoCloseable {
             throw PalisadeException.badArgument("`once` needs an exclusive lock with one slot; remove `shared` and `capacity`");
         }
         Wait wait = prepare(name, toMillis(timeout), OnceRecord.labeled(options, key));
-        Lock lock = wait.run(this::send).orElseThrow(() -> new PalisadeException("WAIT_TIMED_OUT", name + " was not free in time", ""));
+        Lock lock = wait.run(toMillis(timeout) < FOREVER_MILLIS ? this::sendJob : this::send)
+                .orElseThrow(() -> new PalisadeException("WAIT_TIMED_OUT", name + " was not free in time", ""));
         return new Once(lock, key, wait).runAndRelease(job);
     }
 
@@ -207,6 +208,13 @@ public final class Palisade implements AutoCloseable {
         var fields = new HashMap<>(options.fields);
         fields.putAll(Map.of("lock", Objects.requireNonNull(name, "name"), "wait", timeoutMillis > 0));
         return new Wait(name, Json.write(fields), timeoutMillis, options.holdMaxMillis(), Moment.now());
+    }
+
+    /** A scheduler doesn't repeat a tick, so a job with a timeout waits through an outage. */
+    private Session sendJob(Acquisition acquisition) {
+        acquisition.isPatient = true;
+        acquisition.warnsOfOutage = true;
+        return send(acquisition);
     }
 
     /** Sends an acquisition in the client's session, and begins a new session if necessary. */

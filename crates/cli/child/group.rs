@@ -39,6 +39,7 @@ pub(super) struct State {
     pub(super) has_only_detached: bool,
     pub(super) has_failed_to_execute: bool,
     pub(super) was_interrupted: bool,
+    pub(super) has_got_ctrl_c: bool,
     /// The guard has ended before the command. A new stopper has taken over, which knows no earlier request.
     pub(super) has_lost_guard: bool,
 }
@@ -137,6 +138,7 @@ impl Group {
             Report::NotExecuted => self.state.has_failed_to_execute = true,
             Report::Stopped(signal) => self.state.stop_signal = Some(signal),
             Report::Interrupted => self.state.was_interrupted = true,
+            Report::CtrlC => self.state.has_got_ctrl_c = true,
             Report::Ended(status) => self.state.status = Some(ExitStatus::from_raw(status)),
             Report::Unfinished(names) => self.state.unfinished = Some(names),
             Report::OnlyDetached => self.state.has_only_detached = true,

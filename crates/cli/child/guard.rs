@@ -13,7 +13,7 @@ use nix::sys::signal::SigSet;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, getppid, kill_process, set_child_subreaper,
+    Pid, Signal, WaitOptions, getpgrp, getpid, getppid, kill_process, set_child_subreaper,
     set_parent_process_death_signal, setpgid, wait,
 };
 
@@ -59,8 +59,14 @@ pub(super) fn run(arguments: &ExecChildArgs) -> io::Result<Exit> {
     send(&reporter, &[Report::Started(leader.as_raw_pid())]);
     let stopper = Stopper::new(Scope::Descendants, Some(leader));
     // After an error, `palisade` inherits the processes.
-    Guard { parent: arguments.parent, leader: Some(leader), stopper, reporter, requests, signals }
-        .supervise()?;
+    let mut guard =
+        Guard { parent: arguments.parent, leader: Some(leader), stopper, reporter, requests, signals };
+    guard.supervise()?;
+    if guard.stopper.has_stopped() {
+        // Freeing this process costs more than all its signals. If many shards are lost, the other guards must send theirs first.
+        let _ = rustix::process::nice(19);
+        std::thread::yield_now();
+    }
     Ok(Exit::OK)
 }
 
@@ -135,12 +141,15 @@ impl Guard {
     }
 
     /// Passes a signal on to `palisade`, because `kill $PPID` in the command is meant for it. `sender` is 0 for a terminal.
-    fn pass_on(&self, number: u32, sender: u32) {
+    fn pass_on(&mut self, number: u32, sender: u32) {
         let signal = FORWARDED.into_iter().find(|signal| u32::try_from(signal.as_raw()) == Ok(number));
         let Some(signal) = signal.filter(|_| ![self.parent, std::process::id()].contains(&sender)) else {
             return;
         };
-        if asks_to_end(signal) {
+        if signal == Signal::INT && sender == 0 {
+            self.stopper.note_ctrl_c(getpgrp());
+            send(&self.reporter, &[Report::CtrlC]);
+        } else if asks_to_end(signal) {
             send(&self.reporter, &[Report::Interrupted]);
         }
         if let Some(parent) = living_parent(self.parent).filter(|_| sender != 0) {

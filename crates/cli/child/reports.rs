@@ -43,6 +43,8 @@ pub(super) enum Report {
     Stopped(i32),
     /// The guard got a signal that asks the command to end.
     Interrupted,
+    /// A terminal has sent SIGINT to the process group of the command.
+    CtrlC,
     /// The first process has ended with this status of `wait`.
     Ended(i32),
     /// The processes with these names have outlived the first one, and get SIGTERM now.

@@ -93,10 +93,18 @@ impl Stopper {
     pub(super) fn leader_ended(&mut self, signal: Option<i32>) {
         let Some(leader) = self.leader.take() else { return };
         if signal == Some(Signal::INT.as_raw()) {
-            for process in self.scope.list().iter().filter(|process| process.is_in(leader)) {
-                self.note(process, Signal::INT);
-            }
+            self.note_ctrl_c(leader);
         }
+    }
+
+    pub(super) fn note_ctrl_c(&mut self, group: Pid) {
+        for process in self.scope.list().iter().filter(|process| process.is_in(group)) {
+            self.note(process, Signal::INT);
+        }
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.phase >= Phase::Terminating
     }
 
     /// Returns the time until the next call of [`Self::advance`], unless a child ends or a request arrives earlier.

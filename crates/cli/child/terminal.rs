@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
+use std::process::ExitStatus;
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_process_group};
@@ -24,6 +25,7 @@ pub(crate) struct Terminal {
     settings: Option<Termios>,
     /// The command's process group is the foreground group.
     lent: bool,
+    was_lent_at_end: bool,
 }
 
 impl Terminal {
@@ -32,7 +34,7 @@ impl Terminal {
         let device = File::options().read(true).write(true).open("/dev/tty").ok()?;
         sigttou().thread_block().ok()?;
         let settings = tcgetattr(&device).ok();
-        Some(Self { device, settings, lent: false })
+        Some(Self { device, settings, lent: false, was_lent_at_end: false })
     }
 
     /// Lends the terminal to the command, if stdin and stdout are a terminal.
@@ -80,22 +82,26 @@ impl Terminal {
         }
     }
 
-    /// Takes the terminal back after a signal has killed the command, and restores the settings of the terminal.
-    ///
-    /// While the terminal was lent, Ctrl-C reached only the command's process group. If a script started `palisade lock`, the
-    /// user expects that script to end as well. So if `signal` is SIGINT, it is also sent to the group of this process.
-    pub(super) fn take_back_after(&mut self, signal: i32) {
+    /// Takes the terminal back when the command has ended. If a signal has killed it, this also restores the terminal's settings.
+    pub(super) fn take_back_after(&mut self, status: ExitStatus) {
         if !self.lent {
             return;
         }
         self.take_back();
+        self.was_lent_at_end = true;
         // `Drain` would wait for the terminal's output, which Ctrl-S can stop for any time.
         if let Some(settings) = &self.settings
+            && status.code().is_none()
             && let Err(error) = tcsetattr(&self.device, OptionalActions::Now, settings)
         {
             tracing::debug!(%error, "could not restore the settings of the terminal");
         }
-        if signal == Signal::INT.as_raw() {
+    }
+
+    /// While the terminal was lent, Ctrl-C reached only the command's process group. If a script started `palisade lock`, the
+    /// user expects that script to end as well. So this sends SIGINT to the group of this process.
+    pub(super) fn pass_on_ctrl_c(&self) {
+        if self.was_lent_at_end {
             signal_own_group(Signal::INT);
         }
     }

@@ -103,8 +103,10 @@ impl Watch<'_> {
     /// Decides about the other processes when the first one has ended.
     fn end_rest(&mut self, status: ExitStatus) {
         let kill_after = self.program.kill_after;
-        self.ended.interrupted |=
-            self.group.state.was_interrupted || status.signal() == Some(Signal::INT.as_raw());
+        let state = &mut self.group.state;
+        state.has_got_ctrl_c |= status.signal() == Some(Signal::INT.as_raw());
+        // A program such as psql goes on after Ctrl-C, and can still succeed.
+        self.ended.interrupted |= state.was_interrupted || (state.has_got_ctrl_c && !status.success());
         if self.ended.interrupted || self.program.kind == Kind::Service {
             return self.stop(Request::StopRest(kill_after));
         }
@@ -179,28 +181,28 @@ impl Watch<'_> {
     }
 
     fn name_unfinished(&mut self) {
-        let Some(names) = self.group.state.unfinished.take().filter(|_| !self.ended.interrupted) else {
-            return;
-        };
-        self.ended.has_stopped_unfinished = true;
-        let Program { lock, kill_after, kind, .. } = self.program;
+        let Some(names) = self.group.state.unfinished.take() else { return };
+        let lock = self.program.lock;
         let has_succeeded = self.group.state.status.is_some_and(|status| status.success());
+        // The sender of a signal expects this, unless a job reports a success.
+        if self.ended.interrupted && !(has_succeeded && self.program.kind == Kind::Job) {
+            return;
+        }
+        self.ended.has_stopped_unfinished = true;
+        if self.stage != Stage::Finishing {
+            return say!("palisade: stopping {names}, because the command for {lock} has ended");
+        }
+        let time = span(self.program.kill_after);
         let advice =
             if has_succeeded { "; add `wait` to the script, or start a daemon with setsid" } else { "" };
-        match kind {
-            Kind::Job => say!(
-                "palisade: stopping {names}, still running {} (--kill-after) after the command for {lock} has ended{advice}",
-                span(*kill_after)
-            ),
-            Kind::Service => say!("palisade: stopping {names}, because the command for {lock} has ended"),
-        }
+        say!(
+            "palisade: stopping {names}, still running {time} (--kill-after) after the command for {lock} has ended{advice}"
+        );
     }
 
     fn take_terminal_back(&mut self, status: ExitStatus) {
-        match (&mut self.terminal, status.signal()) {
-            (Some(terminal), Some(signal)) => terminal.take_back_after(signal),
-            (Some(terminal), None) => terminal.take_back(),
-            (None, _) => {}
+        if let Some(terminal) = &mut self.terminal {
+            terminal.take_back_after(status);
         }
     }
 
@@ -212,6 +214,10 @@ impl Watch<'_> {
             self.ended.exit = status.map_or(Exit::FAILED, Exit::of);
         }
         let state = &self.group.state;
+        if let Some(terminal) = self.terminal.as_ref().filter(|_| state.has_got_ctrl_c) {
+            terminal.pass_on_ctrl_c();
+        }
+        self.ended.interrupted |= state.has_got_ctrl_c;
         Ended {
             survivors: state.survivors.unwrap_or(1),
             has_failed_to_execute: state.has_failed_to_execute,

@@ -133,9 +133,10 @@ async fn run_once(
         Ok(acquired) => acquired,
         Err(error) => {
             let has_waited = matches!(error, AcquireError::TimedOut { .. });
-            // A wait in vain is worth a mail from cron, unless the user has said that it is normal.
-            let is_reported =
-                !plan.is_silent || (has_waited && options.conflict_exit_code != 0 && !globals.quiet);
+            // A wait in vain is worth a mail from cron, unless the user has said that it is normal. With `--once`, it may have
+            // cost a run.
+            let is_quiet = globals.quiet && plan.once.is_none();
+            let is_reported = !plan.is_silent || (has_waited && options.conflict_exit_code != 0 && !is_quiet);
             let obstacle = match has_waited && is_reported {
                 true => timeout(CLOSE_MAX, waiting::obstacle(&client, plan)).await.ok().flatten(),
                 false => None,

@@ -85,6 +85,7 @@ async fn commands_with_a_result_also_print_json() {
         (&["history", "orders"], 0),
         (&["incidents"], 0),
         (&["incidents", "orders", "--since", "1h"], 0),
+        (&["jobs"], 0),
         (&["locks"], 0),
         (&["locks", "no-such-prefix"], 0),
         (&["check", &sequencer], 0),

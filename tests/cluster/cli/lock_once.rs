@@ -150,19 +150,25 @@ async fn result_of_a_finished_command_arrives_after_an_outage() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finished_job_is_recorded_if_its_lock_is_lost_before_the_record() {
-    let live = Live::start(1).await;
-    // The record waits for this background process, which says when the job has ended.
-    let script = r#"exec 4>&1
-        { sh -c 'trap "echo $$ >&4; exec sleep 1000" TERM; echo ready; while :; do sleep 0.05; done' & } | read ready"#;
-    let mut job =
-        Wrapper::start(&live, &["nightly", "--once", "monday", "--kill-after", "600s", "-c", script]);
-    let background = job.read_pid().await;
+    let mut live = Live::start(1).await;
+    let mut command = live.palisade();
+    command.args(["lock", "nightly", "--ttl", "60s", "--once", "monday", "-c", UNTIL_USR1]);
+    command.stderr(std::process::Stdio::piped());
+    let mut job = Wrapper::from_command(command);
+    let script = job.read_pid().await;
+    live.cluster.kill(0);
+    kill_process(script, Signal::USR1).unwrap();
+    let mut lines = BufReader::new(job.stderr()).lines();
+    while !soon("a message", lines.next_line()).await.unwrap().unwrap().contains("to save its result") {}
+    job.signal(Signal::STOP);
+    live.cluster.start_node(0).unwrap();
+    live.ready().await;
     let lock = live.client_of(0).get_lock(&name("nightly")).await.unwrap();
     let token = lock.token.to_string();
     let arguments = ["admin", "break", "nightly", "--token", &token, "--lock-delay", "0s", "--yes"];
     let (code, message) = code_and_stderr(&live, &arguments).await;
     assert_eq!(code, Some(0), "{message}");
-    kill_process(background, Signal::KILL).unwrap();
+    job.signal(Signal::CONT);
     job.code().await;
     assert!(runs([start(&live, "monday", PRINT_KEY)]).await.is_empty());
 }

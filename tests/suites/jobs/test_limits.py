@@ -14,13 +14,15 @@ def cluster():
     """Has 8 of everything."""
     with Cluster("--watches-max", "11", size=1) as cluster:
         acquire = [{"number": number + 1, "lock": f"held/{number}"} for number in range(8)]
-        granted = cluster.call("batch", key=KEY, ttl_ms=60_000, acquire=acquire)["granted"]
+        granted = cluster.call("batch", key=KEY, ttl_ms=600_000, acquire=acquire)["granted"]
         for number, grant in enumerate(granted):
             hold = {"number": grant["number"], "token": grant["token"], "lock": f"held/{grant['number'] - 1}"}
             cluster.call("set_checkpoint", key=KEY, checkpoint="x" * 1000, revision=1, **hold)
-            cluster.call("batch", key=f"{KEY}{number}", ttl_ms=60_000, acquire=[{"number": 1, "lock": "held/0", "wait": True}])
+            cluster.call("batch", key=f"{KEY}{number}", ttl_ms=600_000, acquire=[{"number": 1, "lock": "held/0", "wait": True}])
+            cluster.call("keep_alive", key=f"{KEY}{number}")
             cluster.call("add_principal", principal=f"p{number}", request_id=number + 1)
             cluster.call("set_delay_rule", prefix=f"ruled/{number}", rule={"max_ms": 60_000})
+        cluster.call("keep_alive", key=KEY)
         yield cluster
 
 
@@ -74,3 +76,10 @@ def test_limit_of_a_node_warns(shell):
         shell.start("sh", "-c", "exec palisade watch a > /dev/null")
     (line,) = wait_until(lambda: findings(shell), "the watches are open", 20)
     assert "4 of the 5 watches" in line and "--watches-max" in line
+
+
+def test_job_is_recorded_if_its_record_cannot_grow(shell, cluster):
+    cluster.run("lock", "tight", "--once", "2027-01", "true")
+    with setting(cluster, "checkpoint_bytes_max", 5000):
+        runs = [cluster.run("lock", "tight", "--once", f"2027-0{month}", "echo", month) for month in "231234"]
+    assert "".join(runs).split() == ["2", "3", "4"]

@@ -54,6 +54,12 @@ def test_wait_outlasts_the_session_of_the_waiter(shell):
     assert job.wait(60) == 0, shell.read("stderr")
 
 
+def test_quiet_job_says_that_it_has_waited_in_vain(shell):
+    shell.cluster.call("lock", key=shell.lock.ljust(32, "."), lock=shell.lock, ttl_ms=60_000)
+    assert shell.run("palisade", "--quiet", "lock", shell.lock, "--once", "a", "--wait", "200ms", "true") == 124
+    assert shell.lock in shell.read("stderr")
+
+
 def test_wrong_context_fails_despite_wait(shell):
     with Cluster(size=1) as other:
         wrong = [{"token": other.root["token"]}, {"authority": other.root["authority"]}, {"authority": None, "token": None}]

@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import subprocess
 import sys
 
 import pytest
@@ -110,3 +111,16 @@ def test_first_process_of_a_container_reaps_orphans(shell):
 def test_last_processes_finish_without_proc(shell):
     job = f"mount -t tmpfs none /proc; palisade lock {shell.lock} -c '(sleep 0.3; echo late) &'; echo end"
     assert (shell.run("unshare", "-rm", "sh", "-ec", job), shell.read("stdout")) == (0, "late\nend\n")
+
+
+def test_ctrl_c_reaches_the_script_if_the_command_handles_it(shell):
+    job = "trap 'exit 20' INT; read line; touch ready; while :; do sleep 0.05; done"
+    script = f"""trap 'exit 9' INT; palisade lock {shell.lock} -c "{job}"; exit 0"""
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal) as screen:
+        command = ["setsid", "--ctty", "bash", "-c", script]
+        deploy = subprocess.Popen(command, cwd=shell.folder, env=shell.environment, stdin=screen, stdout=screen)
+        keys.write(b"\n")
+        shell.wait_for("ready")
+        keys.write(b"\x03")
+        assert deploy.wait(30) == 9

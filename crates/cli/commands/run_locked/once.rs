@@ -29,9 +29,13 @@ pub(super) async fn run(work: &Work<'_>, key: &str, signals: &mut Signals) -> Re
         Ok(record) => record,
         Err(RecordError::OtherCheckpoint(_)) => {
             let error = format!("the checkpoint of {name} doesn't come from --once; use another lock");
+            report(work, "the lock has another checkpoint").await;
             return Ok(not_started(error));
         }
-        Err(error) => return Ok(not_started(format_args!("--once needs a checkpoint: {error}"))),
+        Err(error) => {
+            report(work, "could not create its checkpoint").await;
+            return Ok(not_started(format_args!("--once needs a checkpoint: {error}")));
+        }
     };
     if record.contains(key) {
         if !work.globals.quiet {
@@ -63,13 +67,17 @@ pub(super) fn metadata(plan: &LockPlan<'_>, detail: &str) -> String {
 /// Adds the reason of a failure to the label, for `palisade why`. Without it, the run still shows as failed.
 async fn report_failure(work: &Work<'_>, ended: &Ended) {
     let detail = match ended.exit {
-        Exit::LOST => return,
+        Exit::LOST => "its lease or time limit had ended".to_owned(),
         _ if ended.interrupted => "interrupted".to_owned(),
         Exit::OK if ended.has_stopped_unfinished => "unfinished processes were stopped".to_owned(),
         Exit::OK => return,
         exit => format!("exit code {}", exit.code()),
     };
-    let _ = timeout(REPORT_MAX, work.guard().set_metadata(&metadata(work.plan, &detail))).await;
+    report(work, &detail).await;
+}
+
+async fn report(work: &Work<'_>, detail: &str) {
+    let _ = timeout(REPORT_MAX, work.guard().set_metadata(&metadata(work.plan, detail))).await;
 }
 
 /// Records a run. If the lock is lost before that, it is acquired again, so that at least later starts find the key.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use palisade_client::{Client, ContextInUse, GuardSet, LockGuard, OnceRecord, Session, SessionState};
 use palisade_host::{Clock, SystemClock};
-use rustix::process::Signal;
+use rustix::process::{Signal, getpgrp, getpid};
 
 use super::saving::persist;
 use super::{LockPlan, RunLockedArgs};
@@ -67,8 +67,9 @@ impl Work<'_> {
         let started = async {
             let mut exposed = ExposedLock::new(environment)?;
             let mut launch = Launch::new(program.command, program.process_group)?;
-            // A job can handle Ctrl-C and exit with 0, but then it isn't done.
-            if self.plan.once.is_some() && Terminal::open().is_some() {
+            // A job can handle Ctrl-C and exit with 0, but then it isn't done. And a calling script must learn of Ctrl-C.
+            let is_in_script = getpgrp() != getpid();
+            if (self.plan.once.is_some() || is_in_script) && Terminal::open().is_some() {
                 launch.notice_ctrl_c();
             }
             std::io::Result::Ok((child::spawn(launch, &mut exposed).await?, exposed))

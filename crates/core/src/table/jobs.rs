@@ -5,13 +5,15 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::LockTable;
-use crate::command::ClusterVersion;
-use crate::ids::{AcquisitionId, LockName, Slot};
+use crate::command::{ClusterVersion, SetCheckpoint};
+use crate::ids::{AcquisitionId, LockName, Principal, Slot};
 use crate::jobs::JobSummary;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::payload::{Checkpoint, Payload};
 use crate::runs::{Label, Outcome, Run, parse_record};
 
+/// The clients keep this number of keys in a record.
+const RECORD_KEYS_MAX: usize = 32;
 /// A client drops no key from a shorter record.
 const FULL_RECORD_MIN: usize = 16;
 /// A job that could not create its record is listed for this time, because there is no record to delete.
@@ -109,9 +111,26 @@ impl LockTable {
         if !is_record {
             return jobs.forget_keys(lock);
         }
-        for key in old.iter().flatten().take(FULL_RECORD_MIN).take_while(|key| !new.contains(key)) {
+        for key in old.iter().flatten().take(RECORD_KEYS_MAX).take_while(|key| !new.contains(key)) {
             jobs.keep_key(lock, key, self.header.wall_max);
         }
+    }
+
+    /// Returns a job's new record without its oldest keys, if it has no room to grow. The job has run by now, so a refusal would
+    /// make each machine repeat it. The newest key always stays, even if that exceeds a limit.
+    pub(super) fn shorten_record(&self, set: &SetCheckpoint, owner: &Principal) -> Option<Payload> {
+        if set.slot != Slot(0) || !self.remembers_jobs() || !self.has_label(set.acquisition) {
+            return None;
+        }
+        let old = self.first_checkpoint(&set.lock).filter(|old| old.owner == *owner)?;
+        let new = Checkpoint { data: set.checkpoint.clone(), ..old.clone() };
+        let room = self.slot_memories.check_room(&set.lock, set.slot, Some(&new), self.slot_memory_limits());
+        room.and_then(|()| self.check_checkpoint_usage(owner, &set.lock, set.slot, &new.data)).err()?;
+        let keys = parse_record(new.data.as_bytes()).filter(|keys| keys.len() <= RECORD_KEYS_MAX)?;
+        let text = |first: usize| json!(keys[first..]).to_string();
+        let last = keys.len().checked_sub(1)?;
+        let first = (0..last).find(|first| text(*first).len() as u64 <= old.data.size()).unwrap_or(last);
+        Payload::new(text(first).as_bytes()).ok()
     }
 
     fn has_label(&self, id: AcquisitionId) -> bool {

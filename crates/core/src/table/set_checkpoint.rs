@@ -21,7 +21,11 @@ impl LockTable {
         else {
             return Reply::Refused(Refusal::SessionUnknown);
         };
-        if let Err(refusal) = self.check_checkpoint_usage(&owner, &set.lock, set.slot, &set.checkpoint) {
+        let shortened = self.shorten_record(set, &owner);
+        let needs_room = shortened.is_none();
+        if needs_room
+            && let Err(refusal) = self.check_checkpoint_usage(&owner, &set.lock, set.slot, &set.checkpoint)
+        {
             return Reply::Refused(refusal);
         }
         let Some(part) = self.held_part_mut(set) else {
@@ -33,11 +37,12 @@ impl LockTable {
         };
         let checkpoint = (!set.checkpoint.is_empty()).then(|| Checkpoint {
             token: set.token,
-            data: set.checkpoint.clone(),
+            data: shortened.unwrap_or_else(|| set.checkpoint.clone()),
             owner,
         });
         let limits = self.slot_memory_limits();
-        if limits.keeps_checkpoints
+        if needs_room
+            && limits.keeps_checkpoints
             && let Err(refusal) =
                 self.slot_memories.check_room(&set.lock, set.slot, checkpoint.as_ref(), limits)
         {

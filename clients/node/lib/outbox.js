@@ -169,8 +169,8 @@ export class Outbox {
     if (outcome.scope === "call" && acquisition.warnsOfOutage) {
       // A job with wrong endpoints would otherwise wait in silence.
       acquisition.warnsOfOutage = false;
-      const text = `the job ${acquisition.name} is waiting for the cluster: ${outcome.error.detail}`;
-      process.emitWarning(text, { type: "PalisadeWarning", code: outcome.error.code });
+      const text = `the job ${acquisition.name} is waiting for the cluster: ${outcome.error?.detail}`;
+      process.emitWarning(text, { type: "PalisadeWarning", code: outcome.error?.code });
     }
     this.#session.failure = outcome.error;
     return true;

@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal};
 use std::process::ExitStatus;
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
-use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_process_group};
+use rustix::process::{Pid, Signal, getpgid, getpgrp, getppid, getsid, kill_process_group};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
 use super::group::Group;
@@ -32,6 +32,8 @@ impl Terminal {
     /// Opens the terminal. Returns `None` if this process has none, for example under cron or systemd.
     pub(crate) fn open() -> Option<Self> {
         let device = File::options().read(true).write(true).open("/dev/tty").ok()?;
+        // After `unshare --pid`, the group of this process has no ID, so it could never take the terminal back.
+        Pid::from_raw(nix::unistd::getpgrp().as_raw())?;
         sigttou().thread_block().ok()?;
         let settings = tcgetattr(&device).ok();
         Some(Self { device, settings, lent: false, was_lent_at_end: false })

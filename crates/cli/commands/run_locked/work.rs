@@ -68,8 +68,7 @@ impl Work<'_> {
             let mut exposed = ExposedLock::new(environment)?;
             let mut launch = Launch::new(program.command, program.process_group)?;
             // A job can handle Ctrl-C and exit with 0, but then it isn't done. And a calling script must learn of Ctrl-C.
-            let is_in_script = getpgrp() != getpid();
-            if (self.plan.once.is_some() || is_in_script) && Terminal::open().is_some() {
+            if Terminal::open().is_some() && (self.plan.once.is_some() || getpgrp() != getpid()) {
                 launch.notice_ctrl_c();
             }
             std::io::Result::Ok((child::spawn(launch, &mut exposed).await?, exposed))

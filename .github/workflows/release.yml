@@ -18,15 +18,15 @@ jobs:
   tests:
     uses: ./.github/workflows/ci.yml
 
-  # These steps concern the files of a release, and aren't among those for each change.
+  # The run for each change leaves out these steps, or a part of them.
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
-      - run: .ci/run advisories deny deploy monitoring
+      - run: .ci/run advisories deny deploy monitoring migrating random clients inputs earlier attacks leases examples verify power clock
 
   program:
     strategy:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures how fast commands start and stop, and how fast 10,000 jobs are listed. The programs take turns in each round.
+"""Measures how fast commands start and stop, and how fast 10,000 jobs are listed. Two programs take turns at starting.
 
     benches/jobs.py PROGRAM [EARLIER_PROGRAM]
 
@@ -83,7 +83,7 @@ def compare(title: str, programs: list[str], rounds: int, measure: Callable[[str
 def measure_all(programs: list[str]) -> None:
     run(programs[0], "status", "--wait-ready")
     compare("lock NAME -- true", programs, 200, lambda program: run(program, "lock", "a", "--", "true"))
-    compare(f"{SHARDS} lost shards", programs, 3, lose_shards)
+    compare(f"{SHARDS} lost shards", programs[:1], 3, lose_shards)
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(add_job, range(JOBS)))
     compare(f"first page of {JOBS} jobs", programs[:1], 20, lambda program: run(program, "jobs"))

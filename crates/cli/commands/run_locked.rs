@@ -167,12 +167,7 @@ async fn run_once(
         session: &session,
         guards: &guards,
     };
-    let ended = match (plan.once, &options.fence_command) {
-        (Some(key), _) => once::run(&work, key, signals).await,
-        (None, Some(script)) => fencing::run(&work, script, signals).await,
-        (None, None) => work.run(signals).await,
-    };
-    let ended = match ended {
+    let ended = match perform(&work, signals).await {
         Ok(ended) if ended.survivors == 0 => ended,
         // Processes of the command may still be running. Dropping the guards would release the lock, so leak them instead. Then
         // nobody else gets the lock before the lease and the lock-delay have passed.
@@ -189,6 +184,21 @@ async fn run_once(
     Ok(finish(globals, plan, options, signals, client, guards, ended).await)
 }
 
+async fn perform(work: &Work<'_>, signals: &mut Signals) -> Result<Ended, Failure> {
+    let running = Box::pin(async {
+        match (work.plan.once, &work.options.fence_command) {
+            (Some(key), _) => once::run(work, key, signals).await,
+            (None, Some(script)) => fencing::run(work, script, signals).await,
+            (None, None) => work.run(signals).await,
+        }
+    });
+    let ended = Fencing::beside(work.database, work.client, running).await;
+    if let Some(database) = work.database {
+        database.finish(work.client).await;
+    }
+    ended
+}
+
 fn first_token(guards: &GuardSet) -> u64 {
     guards.guards().next().map_or(0, |guard| guard.token().get())
 }
@@ -196,11 +206,12 @@ fn first_token(guards: &GuardSet) -> u64 {
 /// Warns if the cluster can grant the lock to the next holder before this command must have ended.
 ///
 /// When the lease ends, the command gets SIGTERM and can run on for `--kill-after`. During that time, only the lock-delay
-/// keeps the next holder waiting. With `--fenced-by`, there is no warning, because the resources reject the old command's writes.
+/// keeps the next holder waiting. With `--fenced-by` or `--fence`, there is no warning, because the old command's writes are rejected.
 /// With `--fence-command`, the next holder stops the old command.
 fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &GuardSet) {
     let shortest = guards.guards().map(|guard| guard.lock_delay()).min().unwrap_or_default();
-    let is_fenced = !options.fenced_by.is_empty() || options.fence_command.is_some();
+    let is_fenced =
+        !options.fenced_by.is_empty() || options.fence_command.is_some() || options.database.fence.is_some();
     if shortest < options.kill_after && !is_fenced && !plan.command.is_empty() {
         say!(
             "palisade: warning: if the lease is lost, the next holder can start while this command is still ending, because the lock-delay ({}) is shorter than --kill-after ({})",

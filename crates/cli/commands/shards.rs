@@ -145,7 +145,13 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
         shards = joining => shards?,
         _ = signals.next_ending() => return Ok(Exit::OK),
     };
-    LocalSet::new().run_until(be_member(shards, Rc::new(workers), &mut signals)).await
+    let workers = Rc::new(workers);
+    let member = Box::pin(be_member(shards, workers.clone(), &mut signals));
+    let result = LocalSet::new().run_until(Fencing::beside(workers.database.as_ref(), &client, member)).await;
+    if let Some(database) = &workers.database {
+        database.finish(&client).await;
+    }
+    result
 }
 
 async fn be_member(mut shards: Shards, workers: Rc<Workers>, signals: &mut Signals) -> Result<Exit, Failure> {

@@ -10,33 +10,24 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::DatabaseError;
+use super::inspection::Scope;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The SQL for the `application_name` of a holder, without the token at its end. `m` is its row of the marks.
 pub(super) const NAME_START: &str =
     "'palisade:' || to_hex(hashtextextended(concat_ws('/', m.cluster, m.slot, m.lock), 0)) || ':'";
 
-/// The marks whose earlier holders are watched.
-pub(super) struct Watched {
-    /// The schema of the marks, with its quotes.
-    pub(super) home: String,
-    pub(super) cluster: String,
-    pub(super) locks: Vec<String>,
-}
-
-/// Returns when no earlier holder has a session.
-pub(super) async fn end_blockers(db: &Client, watched: &Watched) -> Result<(), DatabaseError> {
+/// Returns when no earlier holder has a session. `home` is the schema of the marks.
+pub(super) async fn end_blockers(db: &Client, home: &str, scope: &Scope) -> Result<(), DatabaseError> {
     let sql = format!(
         "SELECT pid, pid IN (SELECT unnest(pg_blocking_pids(waiter.pid)) FROM pg_locks AS waiter WHERE NOT granted)
-            FROM pg_stat_activity JOIN {}.palisade_marks AS m ON {NAME_START} = substring(application_name, '^.*:')
+            FROM pg_stat_activity JOIN {home}.palisade_marks AS m ON {NAME_START} = substring(application_name, '^.*:')
             WHERE datname = current_database() AND m.cluster = $1 AND m.lock = ANY ($2)
-                AND substring(application_name, ':([0-9]{{1,16}})$')::bigint < m.mark",
-        watched.home
+                AND substring(application_name, ':([0-9]{{1,16}})$')::bigint < m.mark"
     );
     loop {
-        let stale = db
-            .query_typed(&sql, &[(&watched.cluster, Type::TEXT), (&watched.locks, Type::TEXT_ARRAY)])
-            .await?;
+        let stale =
+            db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks, Type::TEXT_ARRAY)]).await?;
         if stale.is_empty() {
             return Ok(());
         }

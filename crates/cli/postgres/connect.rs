@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
+use tokio_postgres::error::Severity;
 use tokio_postgres::{AsyncMessage, Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -14,16 +15,16 @@ use crate::exit::Exit;
 /// Time for each server, unless `connect_timeout` is set. psql would wait forever, but a holder keeps others waiting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) async fn connect(settings: &Settings) -> Result<Client, DatabaseError> {
+/// Returns the connection, and a text that says where it leads.
+pub(crate) async fn connect(settings: &Settings) -> Result<(Client, String), DatabaseError> {
     let mut last = DatabaseError::usage("the settings of PostgreSQL have no host");
     for server in settings.servers()? {
-        let error = match connect_to(settings, &server).await {
-            Ok(client) => return Ok(client),
-            Err(error) => error,
-        };
         let (database, user) = (settings.database()?, settings.user()?);
-        let Server { host, port, .. } = server;
-        last = error.during(format_args!("connect to the database {database} at {host}:{port} as {user}"));
+        let place = format!("the database {database} at {}:{} as {user}", server.host, server.port);
+        last = match connect_to(settings, &server).await {
+            Ok(client) => return Ok((client, place)),
+            Err(error) => error.during(format_args!("connect to {place}")),
+        };
         tracing::info!("{last}");
         if !last.is_temporary() {
             break;
@@ -57,9 +58,10 @@ async fn start(config: &Config, tls: MakeRustlsConnect) -> Result<Client, Databa
     tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
             if let AsyncMessage::Notice(notice) = message
-                && notice.severity() == "WARNING"
+                && notice.parsed_severity() == Some(Severity::Warning)
             {
-                say!("palisade: warning: {}", notice.message().trim_start_matches("palisade: "));
+                let text = notice.message().trim_start_matches("palisade: ").replace(char::is_control, " ");
+                say!("palisade: warning: {text}");
             }
         }
     });

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
+use super::spellings::translate;
+
 /// Values by the keywords of libpq, such as `host` and `sslmode`.
 pub(super) type Parameters = BTreeMap<String, String>;
 
@@ -14,10 +16,17 @@ const ESCAPE: &str = "write special characters in a password as %XX, for example
 /// Returns `None` if the URL is for another kind of database.
 pub(super) fn parse(text: &str) -> Result<Option<Parameters>, String> {
     let text = text.trim();
+    // `docker run --env-file` keeps the quotes around a value.
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote));
+    let text = unquoted.unwrap_or(text);
     match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
         // SQLAlchemy adds the driver to the scheme, and Django has one for PostGIS.
-        Some((scheme, rest)) => match scheme.trim_start_matches("jdbc:").split('+').next() {
+        Some((scheme, rest)) => match scheme.to_lowercase().trim_start_matches("jdbc:").split('+').next() {
             Some("postgres" | "postgresql" | "postgis" | "pgsql" | "psql") => parse_url(rest).map(Some),
+            // Otherwise the `PG*` variables would choose the database.
+            _ if scheme.contains("postgres") => {
+                Err("it must start with postgresql://, without a stray quote".to_owned())
+            }
             _ => Ok(None),
         },
         None if text.starts_with("sqlite") || text.starts_with("file:") => Ok(None),
@@ -49,10 +58,11 @@ fn parse_url(text: &str) -> Result<Parameters, String> {
         pairs.push(pair.ok_or_else(|| format!("a parameter isn't KEYWORD=VALUE; {ESCAPE}"))?);
     }
     pairs.retain(|(_, value)| !value.is_empty());
-    pairs.into_iter().map(|(keyword, value)| Ok((decode(keyword)?, decode(value)?))).collect()
+    let decoded = pairs.into_iter().map(|(keyword, value)| Ok((decode(keyword)?, decode(value)?)));
+    translate(decoded.collect::<Result<_, String>>()?)
 }
 
-fn split_port(server: &str) -> Result<(&str, &str), String> {
+pub(super) fn split_port(server: &str) -> Result<(&str, &str), String> {
     let (host, port) = match server.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, rest)) => (address, rest.strip_prefix(':').unwrap_or(rest)),
         None => server.split_once(':').unwrap_or((server, "")),
@@ -69,7 +79,7 @@ fn decode(text: &str) -> Result<String, String> {
 }
 
 fn parse_list(mut text: &str) -> Result<Parameters, String> {
-    let mut parameters = Parameters::new();
+    let mut pairs = Vec::new();
     while !text.is_empty() {
         let (keyword, rest) = text
             .split_once('=')
@@ -79,10 +89,10 @@ fn parse_list(mut text: &str) -> Result<Parameters, String> {
                 "it is neither a URL such as postgresql://USER@HOST/DATABASE, nor a list of KEYWORD=VALUE",
             )?;
         let (value, rest) = take_value(rest)?;
-        parameters.insert(keyword.to_owned(), value);
+        pairs.push((keyword.to_owned(), value));
         text = rest.trim_start();
     }
-    Ok(parameters)
+    translate(pairs)
 }
 
 /// Returns a value without its quotes and backslashes, and the text after it.
@@ -122,6 +132,11 @@ mod tests {
             ),
             ("postgresql://[::1]:1,b/?sslmode=require", "host=::1,b|port=1,|sslmode=require"),
             ("postgresql://a,b", "host=a,b"),
+            ("'postgresql://db/shop'", "dbname=shop|host=db"),
+            ("postgresql://?host=a:1&host=[::1]:2&database=shop", "dbname=shop|host=a,::1|port=1,2"),
+            ("postgresql://?host=/cloudsql/a:b:c&schema=App", "host=/cloudsql/a:b:c|search_path=\"App\""),
+            ("jdbc:postgresql://?currentSchema=a,b&sslMode=require", "search_path=a,b|sslmode=require"),
+            ("postgres://?serverVersion=16&socket_timeout=5&pgbouncer=true&pool_max_conns=4&ssl=false", ""),
             ("postgresql:///shop?host=%2Ftmp&user=a@b", "dbname=shop|host=/tmp|user=a@b"),
             (r"host = db password='it\'s a://b' dbname=a\ b", "dbname=a b|host=db|password=it's a://b"),
         ] {
@@ -138,6 +153,9 @@ mod tests {
             "postgres://a:1?secret@db/shop?sslmode=require",
             "postgres://a:secret?@db",
             "a:secret@db",
+            "\"postgres://a:secret@db",
+            "postgres://db?ssl=secret",
+            "postgres://db?socketFactory=secret",
             "password='secret",
             "password=my secret host=db",
         ] {

@@ -30,9 +30,13 @@ impl DatabaseError {
         Self { text: format!("could not {what}: {}", self.text), ..self }
     }
 
-    /// Adds advice if the error has this SQLSTATE.
+    /// Adds advice if the error has this SQLSTATE, unless the server has given some.
     pub(crate) fn advising(self, state: &str, advice: impl fmt::Display) -> Self {
-        if self.state == state { Self { text: format!("{}; {advice}", self.text), ..self } } else { self }
+        if self.state == state && !self.text.contains("; ") {
+            Self { text: format!("{}; {advice}", self.text), ..self }
+        } else {
+            self
+        }
     }
 
     /// Returns whether another try may succeed without an admin.

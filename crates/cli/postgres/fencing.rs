@@ -1,45 +1,54 @@
-//! `--fence postgres`: claims in the database, and gives the token to each connection of the command.
+//! `--fence postgres`: claims in the databases, and gives the token to each connection of the command.
 //!
 //! The token travels in `PGOPTIONS` as the setting `palisade.hold`, which the triggers of postgres.sql check. The command starts
 //! only if a table is protected by its lock, and if the setting reaches the server.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use palisade_client::{CallError, LockGuard};
+use palisade_client::CallError;
+use tempfile::TempDir;
 use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
-use super::blockers::{NAME_START, Watched, end_blockers};
+use super::blockers::end_blockers;
+use super::claim::{HOLD_VARIABLE, OWN_SETTINGS, POOLER, claim_in, hold_setting};
+use super::inspection::{Scope, protected_by, repair};
 use super::settings::variable;
-use super::{DatabaseError, Protection, Settings, connect, protections};
+use super::{DatabaseError, HeldSlot, Settings, connect, jdbc, late_writes};
 use crate::exit::Exit;
 
-const HOLD_VARIABLE: &str = "PALISADE_POSTGRES_HOLD";
 /// PostgreSQL accepts 10,000 bytes for all parameters of a new connection.
 const OPTIONS_BYTES_MAX: usize = 9_000;
 /// `palisade shards` can get thousands of shards at once, and a server accepts about 100 connections.
 const CLAIMS_AT_ONCE: usize = 8;
 /// A claim may have to wait 30 s until the server ends a frozen session of another role.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(60);
-/// The settings of the job must not break the claim. The server gives up before [`CLAIM_TIMEOUT`], so that its error is shown.
-const BEGIN_CLAIM: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE;
-    SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '45s';
-    SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'";
+/// Most late writes come soon after a takeover, so the time between two looks starts short, and doubles.
+const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// These limit how long a silent database or cluster delays the release of the lock.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-const POOLER: &str =
-    "a pooler such as PgBouncer doesn't pass on PGOPTIONS, so connect the job directly to PostgreSQL";
-
-/// The option `--fence`.
+/// The option `--fence`, and those that belong to it.
 #[derive(Debug, Args)]
 pub(crate) struct FenceArg {
     /// Give the token to each database connection of the command; see palisade fence --help
     #[arg(long, value_name = "STORE", value_enum)]
     pub(crate) fence: Option<Store>,
+    /// Further database that the command writes to, as a name or a URL; can be repeated
+    #[arg(long, value_name = "DATABASE", requires = "fence", hide_short_help = true)]
+    fence_also: Vec<String>,
+    /// Give the token to JDBC too; each JVM then prints a line about JAVA_TOOL_OPTIONS
+    #[arg(long, requires = "fence", hide_short_help = true)]
+    fence_jdbc: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -49,17 +58,26 @@ pub(crate) enum Store {
 }
 
 impl FenceArg {
-    /// Reads the settings of the database. Call it before the wait for the lock, so that the user sees a mistake at once.
+    /// Reads the settings of the databases. Call it before the wait for the lock, so that the user sees a mistake at once.
     pub(crate) fn prepare(&self) -> Result<Option<Fencing>, DatabaseError> {
         let Some(Store::Postgres) = self.fence else { return Ok(None) };
-        let settings = Settings::from_environment()?;
-        if settings.has_own_options {
+        let mut all = vec![Settings::from_environment()?];
+        for text in &self.fence_also {
+            all.push(all[0].further(text)?);
+        }
+        if all.iter().any(|settings| settings.has_own_options) {
             return Err(DatabaseError::usage(
-                "DATABASE_URL or the service has its own `options`, so drivers would ignore the token in PGOPTIONS; move these options to PGOPTIONS",
+                "the URL or the service of the database has its own `options`, so drivers would ignore the token in PGOPTIONS; move these options to PGOPTIONS",
             ));
         }
-        let watching = Arc::new(Semaphore::new(1));
-        Ok(Some(Fencing { settings, claiming: Semaphore::new(CLAIMS_AT_ONCE), watching }))
+        let database = |settings| Database { settings, watching: Arc::new(Semaphore::new(1)) };
+        Ok(Some(Fencing {
+            databases: all.into_iter().map(database).collect(),
+            claiming: Semaphore::new(CLAIMS_AT_ONCE),
+            jdbc_folders: self.fence_jdbc.then(RefCell::default),
+            scope: RefCell::default(),
+            warnings: RefCell::default(),
+        }))
     }
 }
 
@@ -67,28 +85,20 @@ pub(crate) async fn cluster_id(client: &palisade_client::Client) -> Result<Strin
     Ok(client.status(true).await?.cluster_id)
 }
 
-pub(crate) struct HeldSlot {
-    pub(crate) lock: String,
-    pub(crate) slot: u32,
-    pub(crate) token: u64,
-}
-
-impl HeldSlot {
-    pub(crate) fn of(guard: &LockGuard) -> Self {
-        Self { lock: guard.lock().to_string(), slot: guard.slot().0, token: guard.token().get() }
-    }
-
-    /// Returns the form that `palisade_holds` parses.
-    fn encode(&self, cluster: &str) -> String {
-        let lock: String = self.lock.bytes().map(|byte| format!("{byte:02x}")).collect();
-        format!("{cluster}:{}:{}:{lock}", self.slot, self.token)
-    }
-}
-
-/// Prepares the commands of one process for their writes.
+/// Prepares the commands of one process for their writes, and looks after their databases.
 pub(crate) struct Fencing {
-    settings: Settings,
+    databases: Vec<Database>,
     claiming: Semaphore,
+    /// With `--fence-jdbc`: the folders of the last two holds of each slot. A drill runs both at once.
+    jdbc_folders: Option<RefCell<BTreeMap<u32, Vec<TempDir>>>>,
+    /// `None` before the first claim.
+    scope: RefCell<Option<Scope>>,
+    /// Each warning is shown once, not for each shard.
+    warnings: RefCell<BTreeSet<String>>,
+}
+
+struct Database {
+    settings: Settings,
     /// One connection is enough to watch the earlier holders of all shards.
     watching: Arc<Semaphore>,
 }
@@ -101,40 +111,127 @@ impl Fencing {
         held: &[HeldSlot],
     ) -> Result<Vec<(&'static str, OsString)>, DatabaseError> {
         let hold = hold_setting(cluster, held)?;
-        let options = format!("{} -c palisade.hold={hold}", self.settings.get("options").unwrap_or_default());
-        let options = options.trim_start();
-        if options.len() > OPTIONS_BYTES_MAX {
-            return Err(DatabaseError::usage(format!(
-                "the tokens need {} bytes in PGOPTIONS, but the limit is {OPTIONS_BYTES_MAX}; hold fewer locks or slots",
-                options.len()
-            )));
-        }
+        let options = options_with(&hold)?;
+        let scope =
+            Scope { cluster: cluster.to_owned(), locks: held.iter().map(|slot| slot.lock.clone()).collect() };
         let _turn = self.claiming.acquire().await;
-        let db = connect(&self.settings.with_options(options))
-            .await
-            .map_err(|error| error.advising("08P01", POOLER))?;
-        let claimed = tokio::time::timeout(CLAIM_TIMEOUT, claim_in(&db, cluster, held, &hold)).await;
-        let late = |_| {
-            DatabaseError::new(
-                Exit::UNAVAILABLE,
-                format!(
-                    "PostgreSQL didn't confirm the claim within {CLAIM_TIMEOUT:?}; a synchronous standby may be down"
-                ),
-            )
-        };
-        let (name, watched) = claimed.map_err(late)??;
-        self.watch(db, watched);
-        let mut variables = vec![("PGOPTIONS", options.into()), (HOLD_VARIABLE, hold.into())];
-        if variable("PGAPPNAME")?.is_none() {
-            variables.push(("PGAPPNAME", name.into()));
+        let mut name = variable("PGAPPNAME")?;
+        for database in &self.databases {
+            let connected = connect(&database.settings.with("options", &options)).await;
+            let (db, place) = connected.map_err(|error| error.advising("08P01", POOLER))?;
+            let claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, held, &hold)).await;
+            let claimed = claimed.unwrap_or_else(|_| Err(unconfirmed()));
+            let claimed = claimed.map_err(|error| error.during(format_args!("fence {place}")))?;
+            self.warn(claimed.warnings);
+            name.get_or_insert(claimed.name);
+            database.watch(db, claimed.home, scope.clone());
         }
+        self.scope.replace(Some(scope));
+        let name = name.unwrap_or_default();
+        let mut variables = Vec::from_iter(self.for_jdbc(held[0].slot, &options, &name)?);
+        variables.extend([
+            ("PGOPTIONS", options.into()),
+            (HOLD_VARIABLE, hold.into()),
+            ("PGAPPNAME", name.into()),
+        ]);
         Ok(variables)
     }
 
-    fn watch(&self, db: Client, watched: Watched) {
+    fn for_jdbc(
+        &self,
+        slot: u32,
+        options: &str,
+        name: &str,
+    ) -> Result<Option<(&'static str, OsString)>, DatabaseError> {
+        let Some(folders) = &self.jdbc_folders else { return Ok(None) };
+        let failed =
+            |error| DatabaseError::new(Exit::NO, format!("could not write the file for JDBC: {error}"));
+        let (value, folder) = jdbc::write_defaults(options, name).map_err(failed)?;
+        let mut folders = folders.borrow_mut();
+        let of_slot = folders.entry(slot).or_default();
+        of_slot.insert(0, folder);
+        of_slot.truncate(2);
+        Ok(Some((jdbc::VARIABLE, value)))
+    }
+
+    /// Runs `work`, and meanwhile reports the late writes of earlier holders. Their own `palisade` may be dead or frozen.
+    pub(crate) async fn beside<T>(
+        fencing: Option<&Self>,
+        cluster: &palisade_client::Client,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let Some(fencing) = fencing else { return work.await };
+        tokio::select! {
+            result = work => result,
+            never = fencing.keep_reporting(cluster) => match never {},
+        }
+    }
+
+    async fn keep_reporting(&self, cluster: &palisade_client::Client) -> Infallible {
+        let mut interval = LOOK_INTERVAL_MIN;
+        loop {
+            sleep(interval).await;
+            self.visit(async |db, scope| late_writes::report(db, cluster, scope).await).await;
+            interval = (interval * 2).min(LOOK_INTERVAL_MAX);
+        }
+    }
+
+    /// Protects again what the commands have rebuilt, and reports late writes. Call it when the commands have ended.
+    pub(crate) async fn finish(&self, cluster: &palisade_client::Client) {
+        self.visit(async |db, scope| {
+            self.inspect(db, scope).await;
+            timeout(REPORT_TIMEOUT, late_writes::report(db, cluster, scope)).await?
+        })
+        .await;
+    }
+
+    /// Works like `finish`, but drops the late writes, because a drill makes its own report.
+    pub(crate) async fn finish_drill(&self) {
+        self.visit(async |db, scope| {
+            self.inspect(db, scope).await;
+            late_writes::take(db, scope).await.map(drop)
+        })
+        .await;
+    }
+
+    async fn inspect(&self, db: &Client, scope: &Scope) {
+        let repaired = async {
+            db.batch_execute("SET lock_timeout = '4s'").await?;
+            repair(db, &protected_by(db, scope).await?).await
+        };
+        self.warn(repaired.await.unwrap_or_else(|error| vec![format!("after the command, {error}")]));
+    }
+
+    /// Runs a task in each database. If that fails, the next holder does the work.
+    async fn visit(&self, task: impl AsyncFn(&Client, &Scope) -> anyhow::Result<()>) {
+        let Some(scope) = self.scope.borrow().clone() else { return };
+        for database in &self.databases {
+            let visiting = async {
+                let (db, _) = connect(&database.settings).await?;
+                db.batch_execute(OWN_SETTINGS).await?;
+                task(&db, &scope).await
+            };
+            if let Err(error) = timeout(LOOK_TIMEOUT, visiting).await.unwrap_or_else(|late| Err(late.into()))
+            {
+                tracing::info!("could not look after the database: {error:#}");
+            }
+        }
+    }
+
+    fn warn(&self, warnings: Vec<String>) {
+        for warning in warnings {
+            if self.warnings.borrow_mut().insert(warning.clone()) {
+                say!("palisade: warning: {}", warning.replace(char::is_control, " "));
+            }
+        }
+    }
+}
+
+impl Database {
+    fn watch(&self, db: Client, home: String, scope: Scope) {
         let Ok(turn) = self.watching.clone().try_acquire_owned() else { return };
         tokio::spawn(async move {
-            if let Err(error) = end_blockers(&db, &watched).await {
+            if let Err(error) = end_blockers(&db, &home, &scope).await {
                 say!("palisade: warning: {error}");
             }
             drop(turn);
@@ -142,129 +239,22 @@ impl Fencing {
     }
 }
 
-/// Returns the value of `palisade.hold`. It keeps the other locks of an outer `palisade lock --fence postgres`.
-fn hold_setting(cluster: &str, held: &[HeldSlot]) -> Result<String, DatabaseError> {
-    let mut holds: Vec<String> = held.iter().map(|slot| slot.encode(cluster)).collect();
-    let lock_of = |hold: &str| hold.rsplit(':').next().map(str::to_owned);
-    let own: BTreeSet<_> = holds.iter().map(|hold| lock_of(hold)).collect();
-    let outer = variable(HOLD_VARIABLE)?.unwrap_or_default();
-    let is_hold =
-        |hold: &&str| hold.split(':').count() == 4 && hold.chars().all(|c| c.is_ascii_hexdigit() || c == ':');
-    holds.extend(
-        outer.split(',').filter(is_hold).filter(|hold| !own.contains(&lock_of(hold))).map(String::from),
+/// Returns the user's `PGOPTIONS` with the hold.
+fn options_with(hold: &str) -> Result<String, DatabaseError> {
+    let options = format!("{} -c palisade.hold={hold}", variable("PGOPTIONS")?.unwrap_or_default());
+    let options = options.trim_start();
+    if options.len() > OPTIONS_BYTES_MAX {
+        return Err(DatabaseError::usage(format!(
+            "the tokens need {} bytes in PGOPTIONS, but the limit is {OPTIONS_BYTES_MAX}; hold fewer locks or slots",
+            options.len()
+        )));
+    }
+    Ok(options.to_owned())
+}
+
+fn unconfirmed() -> DatabaseError {
+    let text = format!(
+        "PostgreSQL didn't confirm the claim within {CLAIM_TIMEOUT:?}; a synchronous standby may be down"
     );
-    Ok(holds.join(","))
-}
-
-/// Returns the `application_name` for the command, and the marks that were claimed.
-async fn claim_in(
-    db: &Client,
-    cluster: &str,
-    held: &[HeldSlot],
-    hold: &str,
-) -> Result<(String, Watched), DatabaseError> {
-    let sql = "SELECT current_setting('palisade.hold', true), quote_ident(current_user)";
-    let session = db.query_typed_one(sql, &[]).await?;
-    if session.try_get::<_, Option<&str>>(0)? != Some(hold) {
-        return Err(DatabaseError::usage(format!("the token didn't reach the database; {POOLER}")));
-    }
-    let protected = protected_by(db, cluster, held).await?;
-    let mut name = String::new();
-    for home in protected.iter().map(|protection| &protection.home).collect::<BTreeSet<_>>() {
-        let grant =
-            format!("GRANT SELECT, INSERT, UPDATE ON {home}.palisade_marks TO {}", session.get::<_, &str>(1));
-        name = raise_marks(db, home, cluster, held).await.map_err(|error| {
-            error
-                .advising("42501", format_args!("an admin must run: {grant}"))
-                .advising("42P01", "the marks are lost, so restore them first")
-                .during("claim in PostgreSQL")
-        })?;
-    }
-    for protection in protected.iter().filter(|protection| !protection.gaps.is_empty()) {
-        close_gaps(db, protection).await?;
-    }
-    let locks = held.iter().map(|slot| slot.lock.clone()).collect();
-    Ok((name, Watched { home: protected[0].home.clone(), cluster: cluster.to_owned(), locks }))
-}
-
-/// Returns the tables that one of the held locks protects. Fails if there is none.
-async fn protected_by(
-    db: &Client,
-    cluster: &str,
-    held: &[HeldSlot],
-) -> Result<Vec<Protection>, DatabaseError> {
-    let mut protected = protections(db).await?;
-    protected.retain(|protection| held.iter().any(|slot| protection.rule.locks.contains(&slot.lock)));
-    let foreign = protected.first().cloned();
-    protected.retain(|protection| protection.rule.cluster == cluster);
-    let lock = &held[0].lock;
-    let protect = |table: &str| format!("palisade fence protect {table} --lock {lock}");
-    if let Some(old) = protected.iter().find(|protection| !protection.knows_connections) {
-        let text =
-            format!("the functions in the database are too old for --fence; run: {}", protect(&old.table));
-        return Err(DatabaseError::usage(text));
-    }
-    match foreign {
-        _ if !protected.is_empty() => Ok(protected),
-        Some(Protection { table, rule, .. }) => Err(DatabaseError::usage(format!(
-            "{table} is protected for the cluster {}, but {lock} comes from the cluster {cluster}; check your context",
-            rule.cluster
-        ))),
-        None => Err(DatabaseError::new(
-            Exit::NOT_FOUND,
-            format!("no table of the database is protected by the lock {lock}; run: {}", protect("TABLE")),
-        )),
-    }
-}
-
-/// Returns the `application_name` for the first slot.
-async fn raise_marks(
-    db: &Client,
-    home: &str,
-    cluster: &str,
-    held: &[HeldSlot],
-) -> Result<String, DatabaseError> {
-    let sql = format!(
-        "SELECT {NAME_START} || {home}.palisade_claim(m.cluster, m.lock, m.slot, $4)
-            FROM (SELECT $1 AS cluster, $2 AS lock, $3 AS slot) AS m"
-    );
-    let mut first = None;
-    // Each mark has its own transaction, so that two holders can't deadlock.
-    for HeldSlot { lock, slot, token } in held {
-        let (slot, token) = (i64::from(*slot), token.cast_signed());
-        db.batch_execute(BEGIN_CLAIM).await?;
-        let row = db
-            .query_typed_one(
-                &sql,
-                &[(&cluster, Type::TEXT), (lock, Type::TEXT), (&slot, Type::INT8), (&token, Type::INT8)],
-            )
-            .await?;
-        db.batch_execute("COMMIT").await?;
-        first.get_or_insert(row.try_get(0)?);
-    }
-    Ok(first.unwrap_or_default())
-}
-
-/// Without an event trigger, a later child table has no triggers. A stale holder could write to it, so it gets them now.
-async fn close_gaps(db: &Client, protection: &Protection) -> Result<(), DatabaseError> {
-    let Protection { table, rule, gaps, home, .. } = protection;
-    let renew = async {
-        db.batch_execute("BEGIN READ WRITE; SET LOCAL lock_timeout = '5s'").await?;
-        rule.apply(db, home, table).await?;
-        Ok::<_, DatabaseError>(db.batch_execute("COMMIT").await?)
-    };
-    let exit = match protection.is_renewable {
-        false => Exit::NO,
-        true => match renew.await {
-            Ok(()) => return Ok(()),
-            Err(error) => error.exit,
-        },
-    };
-    let gaps = gaps.join(", ");
-    Err(DatabaseError::new(
-        exit,
-        format!(
-            "the triggers of {gaps} are missing or disabled; run `palisade fence protect` for {table} again"
-        ),
-    ))
+    DatabaseError::new(Exit::UNAVAILABLE, text)
 }

@@ -1,11 +1,12 @@
-//! Finds out which version of postgres.sql a database has.
+//! Finds out which version of postgres.sql a database has, and installs it.
 
-use tokio_postgres::GenericClient;
+use tokio_postgres::Client;
 
 use super::{DatabaseError, SCHEMA};
+use crate::exit::Exit;
 
 /// The result of `palisade_version` in [`SCHEMA`].
-const VERSION: i32 = 3;
+const VERSION: i32 = 4;
 
 /// The functions and marks of a database.
 pub(crate) struct Functions {
@@ -16,33 +17,43 @@ pub(crate) struct Functions {
     pub(crate) is_outdated: bool,
     /// The event triggers exist.
     pub(crate) is_ddl_fenced: bool,
+    pub(crate) owner: String,
+    /// This role has the rights of the owner.
+    pub(crate) is_own: bool,
 }
 
 impl Functions {
-    /// Returns those in the search path, or `None` if it has none.
-    pub(crate) async fn find(db: &impl GenericClient) -> Result<Option<Self>, DatabaseError> {
-        let sql = "SELECT pronamespace::regnamespace::text, array_agg(proname::text), array_agg(prosrc),
-                (SELECT count(DISTINCT evtevent) = 3 FROM pg_event_trigger JOIN pg_proc AS f ON f.oid = evtfoid
-                    WHERE f.pronamespace = p.pronamespace AND f.proname = 'palisade_check_ddl' AND evtenabled IN ('O', 'A'))
-            FROM pg_proc AS p
-            WHERE proname LIKE 'palisade%' AND pronamespace = (SELECT pronamespace FROM pg_proc WHERE oid = to_regproc('palisade_raise'))
-            GROUP BY pronamespace";
-        let Some(row) = db.query_typed_opt(sql, &[]).await? else { return Ok(None) };
-        let home: String = row.try_get(0)?;
-        let names: Vec<&str> = row.try_get(1)?;
-        let bodies: Vec<&str> = row.try_get(2)?;
-        let version = match names.contains(&"palisade_version") {
-            true => {
-                db.query_typed_one(&format!("SELECT {home}.palisade_version()"), &[]).await?.try_get(0)?
-            }
-            false => 1 + i32::from(names.contains(&"palisade_protect")),
+    /// Returns those that the search path leads to, or else the first ones that have a schema of their own.
+    pub(crate) async fn find(db: &Client) -> Result<Option<Self>, DatabaseError> {
+        let Some(row) = db.query_typed_opt(include_str!("functions.sql"), &[]).await? else {
+            return Ok(None);
         };
-        let is_ours = |name: &str| SCHEMA.contains(&format!("FUNCTION {name}("));
-        // An editor on Windows may have changed the line ends of the file.
-        let differs =
-            |(name, body): (&&str, &&str)| is_ours(name) && !SCHEMA.contains(&body.replace('\r', ""));
-        let is_outdated = version < VERSION || (version == VERSION && names.iter().zip(&bodies).any(differs));
-        Ok(Some(Self { home, version, is_outdated, is_ddl_fenced: row.try_get(3)? }))
+        let version = row.try_get("version")?;
+        Ok(Some(Self {
+            home: row.try_get("home")?,
+            version,
+            is_outdated: version < VERSION || row.try_get("is_replaced")?,
+            is_ddl_fenced: row.try_get("is_ddl_fenced")?,
+            owner: row.try_get("owner")?,
+            is_own: row.try_get("is_own")?,
+        }))
+    }
+
+    /// Installs, upgrades or repairs them in the open transaction.
+    pub(crate) async fn install(db: &Client) -> Result<Self, DatabaseError> {
+        let sql = format!("SET LOCAL palisade.default_privileges = off; {SCHEMA}");
+        db.batch_execute(&sql).await.map_err(|error| {
+            DatabaseError::from(error)
+                .advising("42501", "use a superuser, or the owner of the database and of earlier functions")
+                .during("install the functions")
+        })?;
+        let missing = || DatabaseError::new(Exit::NO, "the functions aren't in the search path");
+        Self::find(db).await?.ok_or_else(missing)
+    }
+
+    /// Returns whether they store their rules by the names of the tables.
+    pub(crate) fn has_rules(&self) -> bool {
+        self.version >= 4
     }
 }
 
@@ -53,9 +64,8 @@ mod tests {
     #[test]
     fn version_is_that_of_the_file() {
         assert!(
-            SCHEMA
-                .contains(&format!("palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT {VERSION} $$"))
+            SCHEMA.contains(&format!("palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT {VERSION} "))
         );
-        assert!(SCHEMA.contains(&format!("IF installed > {VERSION} THEN")));
+        assert!(SCHEMA.contains(&format!("version CONSTANT int := {VERSION};")));
     }
 }

@@ -5,21 +5,27 @@
 
 mod blockers;
 mod certificates;
+mod claim;
 mod connect;
 mod connection_string;
 mod error;
 mod fencing;
 mod files;
 mod functions;
+mod inspection;
+mod jdbc;
+mod late_writes;
 mod protection;
 mod settings;
+mod spellings;
 mod tls;
 
+pub(crate) use self::claim::HeldSlot;
 pub(crate) use self::connect::connect;
 pub(crate) use self::error::DatabaseError;
-pub(crate) use self::fencing::{FenceArg, Fencing, HeldSlot, cluster_id};
+pub(crate) use self::fencing::{FenceArg, Fencing, cluster_id};
 pub(crate) use self::functions::Functions;
-pub(crate) use self::protection::{Protection, Rule, protections};
+pub(crate) use self::protection::{Origin, Protection, Rule, protections};
 pub(crate) use self::settings::Settings;
 
 /// Creates or upgrades the marks and the functions.

@@ -1,9 +1,12 @@
 -- Lists the protected tables, without the children that have the same protection. Every role may read these catalogs.
+-- It leaves out what palisade_protections lists in the schemas of $1.
 WITH RECURSIVE triggers AS (
     SELECT tgrelid AS relation, tgfoid AS function, proname::text, pronamespace, tgargs, tgtype & 1 = 1 AS is_for_rows,
             tgenabled IN ('O', 'A') AS is_enabled
         FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
         WHERE proname IN ('palisade_guard', 'palisade_require', 'palisade_stamp')
+            AND NOT (proname = 'palisade_guard' AND tgname ^@ 'palisade_' AND pronamespace IN (
+                SELECT pronamespace FROM pg_proc WHERE proname = 'palisade_version' AND substring(prosrc, '/[*] in (.*) [*]/') = ANY ($1)))
 ), roots AS (
     SELECT DISTINCT relation, function, proname, pronamespace, tgargs FROM triggers
         WHERE (relation, function, tgargs) NOT IN (

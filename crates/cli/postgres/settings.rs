@@ -7,7 +7,7 @@ use super::connection_string::{self, Parameters};
 use super::files;
 
 /// The keywords of libpq that matter here, with their variables.
-const VARIABLES: [(&str, &str); 22] = [
+pub(super) const VARIABLES: [(&str, &str); 22] = [
     ("host", "PGHOST"),
     ("hostaddr", "PGHOSTADDR"),
     ("port", "PGPORT"),
@@ -61,11 +61,23 @@ impl Server<'_> {
 
 impl Settings {
     pub(crate) fn from_environment() -> Result<Self, DatabaseError> {
-        let mut parameters = Parameters::new();
-        for (keyword, name) in VARIABLES {
-            parameters.extend(variable(name)?.map(|value| (keyword.to_owned(), value)));
+        Self::from_url(database_url(&variables()?)?)
+    }
+
+    /// Returns the settings for a further database. The text is its URL, or its name on the same server.
+    pub(super) fn further(&self, text: &str) -> Result<Self, DatabaseError> {
+        if !text.is_empty() && !text.contains([':', '=', '@']) {
+            return Ok(self.with("dbname", text));
         }
-        let url = database_url(&parameters)?;
+        let invalid = |reason: &str| DatabaseError::usage(format!("--fence-also is invalid: {reason}"));
+        let url = connection_string::parse(text).map_err(|reason| invalid(&reason))?;
+        Self::from_url(
+            url.filter(|url| !url.is_empty()).ok_or_else(|| invalid("it names no database of PostgreSQL"))?,
+        )
+    }
+
+    fn from_url(url: Parameters) -> Result<Self, DatabaseError> {
+        let mut parameters = variables()?;
         let mut own = match url.get("service").or(parameters.get("service")) {
             Some(name) => files::service(name).map_err(DatabaseError::usage)?,
             None => Parameters::new(),
@@ -89,7 +101,7 @@ impl Settings {
         }
     }
 
-    pub(super) fn get(&self, keyword: &str) -> Option<&str> {
+    pub(crate) fn get(&self, keyword: &str) -> Option<&str> {
         self.parameters.get(keyword).map(String::as_str)
     }
 
@@ -98,9 +110,9 @@ impl Settings {
         self.get(keyword).map_or_else(|| files::in_home(default), PathBuf::from)
     }
 
-    pub(super) fn with_options(&self, options: &str) -> Self {
+    pub(super) fn with(&self, keyword: &str, value: &str) -> Self {
         let mut settings = self.clone();
-        settings.parameters.insert("options".to_owned(), options.to_owned());
+        settings.parameters.insert(keyword.to_owned(), value.to_owned());
         settings
     }
 
@@ -138,6 +150,14 @@ impl Settings {
         };
         (0..count).map(server).collect()
     }
+}
+
+fn variables() -> Result<Parameters, DatabaseError> {
+    let mut parameters = Parameters::new();
+    for (keyword, name) in VARIABLES {
+        parameters.extend(variable(name)?.map(|value| (keyword.to_owned(), value)));
+    }
+    Ok(parameters)
 }
 
 /// An empty variable counts as missing.

@@ -44,12 +44,13 @@ pub(super) fn prepare(
     Ok((modes, MakeRustlsConnect::new(config(settings, check, identity)?)))
 }
 
+/// Returns `sslmode`, or the mode of the parameter `ssl` if that demands more.
 fn mode(settings: &Settings) -> &str {
-    match (settings.get("sslmode"), settings.get("sslrootcert"), settings.get("ssl")) {
-        (Some(mode), ..) => mode,
-        (None, Some("system"), _) => "verify-full",
-        (None, _, Some("true" | "1" | "require")) => "require",
-        (None, ..) => "prefer",
+    let default = if settings.get("sslrootcert") == Some("system") { "verify-full" } else { "prefer" };
+    match (settings.get("sslmode").unwrap_or(default), settings.get("ssl")) {
+        ("disable" | "allow" | "prefer" | "require" | "no-verify", Some(stricter)) => stricter,
+        ("verify-ca", Some("verify-full")) => "verify-full",
+        (mode, _) => mode,
     }
 }
 

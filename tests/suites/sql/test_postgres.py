@@ -107,7 +107,8 @@ def test_upgrade_keeps_marks_and_triggers(connect):
     # The admin's own schema comes first in the path, and must not get a second table of marks.
     db.execute("CREATE SCHEMA AUTHORIZATION postgres")
     db.execute(PostgresFence.SCHEMA)
-    assert warnings == ["palisade: writes through a parent or a partition can bypass the triggers of orders; call palisade_protect"]
+    [warning] = warnings
+    assert warning.endswith("a parent or a partition can bypass the triggers of public.orders; call palisade_protect")
     with pytest.raises(StaleToken):
         write(db, "DELETE FROM orders", OLD)
     assert_protected(db, "orders", 1)
@@ -118,7 +119,8 @@ def interface(db):
     """Lists the columns of the marks, and each way to call a function. So a later release may add arguments with defaults."""
     calls = """SELECT format('%s(%s) %s %s',
             proname, (proargtypes::regtype[])[0:count - 1], proargnames[1:count], prorettype::regtype)
-        FROM pg_proc, generate_series(pronargs::int - pronargdefaults, pronargs) count WHERE proname LIKE 'palisade%'"""
+        FROM pg_proc, generate_series(pronargs::int - pronargdefaults, pronargs) count
+        WHERE proname LIKE 'palisade%' AND pg_function_is_visible(oid)"""
     columns = "SELECT column_name || ' ' || data_type FROM information_schema.columns WHERE table_name LIKE 'palisade%'"
     return [line for (line,) in db.execute(f"{calls} UNION {columns}")]
 
@@ -153,7 +155,7 @@ def test_marks_and_triggers_of_each_release_still_reject(connect, release, is_up
 def test_schema_does_not_replace_lost_marks(connect):
     db = connect()
     fence.create(db)
-    db.execute("DROP TABLE palisade_marks")
+    db.execute("DROP TABLE palisade.palisade_marks CASCADE")
     assert state_of(db, PostgresFence.SCHEMA) == "PF410"
 
 
@@ -174,10 +176,10 @@ def test_only_one_of_several_workers_creates_the_marks(connect):
 def test_error_names_the_unsafe_setting(connect):
     db = connect()
     fence.create(db)
-    db.execute("ALTER TABLE palisade_marks SET UNLOGGED")
+    db.execute("ALTER TABLE palisade.palisade_marks SET UNLOGGED")
     with pytest.raises(FenceError, match="palisade_marks is UNLOGGED"):
         fence.claim(db, holder(NEW))
-    db.execute("ALTER TABLE palisade_marks SET LOGGED")
+    db.execute("ALTER TABLE palisade.palisade_marks SET LOGGED")
 
     def set_fsync(value):
         db.execute(f"ALTER SYSTEM SET fsync = {value}")

@@ -40,13 +40,32 @@ WRITES = [
     "ALTER TABLE orders ALTER body TYPE text USING 'old'",
     "ALTER TABLE orders RENAME body TO old",
     "ALTER TABLE orders DETACH PARTITION early",
-    "ALTER TABLE early DISABLE TRIGGER ALL",
+    "ALTER TABLE orders ALTER body TYPE varchar",
+    "ALTER TABLE orders RENAME TO old",
+    "ALTER INDEX orders RENAME TO old",
+    "ALTER TABLE orders SET SCHEMA public",
+    "ALTER SCHEMA data RENAME TO old",
+    "ALTER TABLE early SET UNLOGGED",
+    "CREATE TABLE more (LIKE orders); INSERT INTO more VALUES (9); ALTER TABLE orders ATTACH PARTITION more FOR VALUES IN (9)",
     "SET LOCAL session_replication_role = replica; DROP TABLE early",
     "DROP TABLE orders CASCADE",
     "DROP TYPE mood CASCADE",
     "DROP SCHEMA data CASCADE",
 ]
-OTHER_DDL = ["CREATE TABLE more ()", "CREATE INDEX ON orders (body)", "DROP VIEW shown", "GRANT ALL ON orders TO app"]
+OTHER_DDL = [
+    "CREATE TABLE more ()",
+    "CREATE INDEX ON orders (body)",
+    "DROP VIEW shown",
+    "GRANT ALL ON orders TO app",
+    "ALTER TABLE early DISABLE TRIGGER ALL",
+    "ALTER TABLE early SET (autovacuum_vacuum_scale_factor = 0.01), REPLICA IDENTITY FULL, OWNER TO app",
+    "ALTER TABLE orders ADD chance float DEFAULT random(), ADD CHECK (shard > 0), ALTER body SET NOT NULL",
+    "ALTER TABLE orders DROP CONSTRAINT orders_shard_key, ENABLE ROW LEVEL SECURITY",
+    "ALTER TYPE mood RENAME TO temper",
+    "ALTER SCHEMA data OWNER TO app",
+    "CREATE TABLE more (LIKE orders); ALTER TABLE orders ATTACH PARTITION more FOR VALUES IN (9)",
+    "CREATE TABLE more PARTITION OF orders DEFAULT; ALTER TABLE orders DETACH PARTITION more; DROP TABLE more",
+]
 
 
 def protect(db, table="orders", *roles):
@@ -194,7 +213,7 @@ def test_only_the_named_role_needs_a_token(admin, connect):
     as_job.execute(f"SET ROLE job_{name}")
     for db in (connect(f"job_{name}"), connect(f"member_{name}"), as_job):
         assert states_of(db, writes) == dict.fromkeys(writes, "PF428")
-    assert state_of(connect(f"job_{name}"), "ALTER TABLE early ADD CHECK (true)") == "PF428"
+    assert state_of(connect(f"job_{name}"), "ALTER TABLE early RENAME TO old") == "PF428"
     fence.claim(admin, holder(NEW))
     assert state_of(connect(hold=hold(OLD)), "DELETE FROM orders") == "PF412"
     admin.execute(f"ALTER ROLE job_{name} RENAME TO renamed_{name}")

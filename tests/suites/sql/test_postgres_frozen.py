@@ -110,7 +110,7 @@ def test_idle_time_is_limited_only_if_the_session_may_be_out_of_reach(connect):
     assert idle_limit(frozen) == "30s"
     frozen.execute("COMMIT")
     assert idle_limit(frozen) == "0"
-    connect().execute("ALTER FUNCTION palisade_end_stale OWNER TO postgres")
+    connect().execute("REASSIGN OWNED BY owner TO postgres")
     assert idle_limit(begin(frozen, OLD)) == "0"
 
 

@@ -97,7 +97,7 @@ def test_claim_ends_all_frozen_transactions(connect):
 def test_new_stale_transaction_waits_behind_the_claim(connect):
     admin, running, claimer, late = install(connect()), connect("app"), connect("batch"), connect()
     # The claim may not end the running transaction, so it waits for as long as the test needs.
-    admin.execute("GRANT ALL ON orders, palisade_marks TO app, batch; ALTER FUNCTION palisade_end_stale OWNER TO owner")
+    admin.execute("GRANT ALL ON orders, palisade_marks TO app, batch; ALTER FUNCTION palisade.palisade_end_stale OWNER TO owner")
     begin(running)
 
     def waits(db):

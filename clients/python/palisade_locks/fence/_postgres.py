@@ -2,10 +2,11 @@
 
 import contextlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from importlib.resources import files
 from typing import Any
 
+from .._client import connect
 from .._held import Held
 from ._databases import (
     AttachableFence,
@@ -20,6 +21,7 @@ from ._databases import (
     _stale,
     _unsafe,
 )
+from ._fence import is_pattern
 from ._link import Link
 from ._sequencer import Sequencer
 
@@ -47,8 +49,17 @@ class PostgresFence(DatabaseFence):
         """Creates or upgrades the table and the functions in your transaction, for example in a migration. It keeps the marks."""
         PostgresLink(_driver_connection(db)).run(cls.SCHEMA)
 
+    def protect_tables(self, db: Any, *tables: str, roles: Sequence[str] = ()) -> None:
+        """Does what `palisade fence protect` does, for this fence's locks. With `roles`, only these and their members need a token."""
+        if isinstance(roles, str):
+            roles = [roles]
+        cluster, locks = self._cluster or connect().cluster_id(), sorted(self._locks)
+        groups = [f"{lock}/shards" for lock in locks if not is_pattern(lock)]
+        arguments = f"{_texts(tables)}, {_text(cluster)}, {_texts(locks + groups)}, {_texts(roles)}"
+        PostgresLink(_driver_connection(db)).run(f"SELECT palisade_fence_tables({arguments})")
+
     def protect(self, db: Any, *tables: str) -> None:
-        """Gives the tables triggers that refuse each write without a current token of this fence's locks."""
+        """Works like `protect_tables`, but a session without a token may drop the tables, and a rebuilt one is unprotected."""
         cluster, locks = self._protected_by()
         groups = [f"{lock}/shards" for lock in locks]
         arguments = ", ".join(map(_text, [cluster, *locks, *groups]))
@@ -204,6 +215,10 @@ def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
 def _text(value: str) -> str:
     """Returns an expression for a text. The drivers have different placeholders, and hex needs no quoting."""
     return f"convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8')"
+
+
+def _texts(values: Sequence[str]) -> str:
+    return f"ARRAY[{', '.join(map(_text, values))}]::text[]"
 
 
 @contextlib.contextmanager

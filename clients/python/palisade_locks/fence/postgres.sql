@@ -1,4 +1,4 @@
--- Fencing for PostgreSQL 13 or newer, from any programming language.
+-- Fencing for PostgreSQL 13 or newer, from any programming language. This file is made from those in crates/fence/postgres.
 --
 -- A new holder claims before it reads, in a transaction of its own. Then it checks its token in each transaction that writes:
 --
@@ -15,7 +15,7 @@
 -- palisade_fence makes a table refuse writes without a token. Its triggers also check the token that `palisade lock --fence postgres`
 -- gives to each connection of a program, so that the program needs no call.
 --
--- The row of the high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s.
+-- The high-water mark stays locked until the commit, so the next holder waits for you. It ends your session after 1 s.
 -- With REPEATABLE READ and SERIALIZABLE, a transaction can fail with SQLSTATE 40001. Repeat it: if its token is stale now, it gets
 -- PF412.
 --
@@ -23,71 +23,396 @@
 -- keeps the marks. The file is one statement, so writers see either all old functions or all new ones.
 DO $install$
 DECLARE
+    version CONSTANT int := 4;
     callers_path text := current_setting('search_path');
+    callers_body_check text := current_setting('check_function_bodies');
+    callers_schema regnamespace := quote_ident(current_schema());
+    visible name[] := current_schemas(false);
     -- The libraries set this in `create`, which must fail if there are marks already.
     must_be_new boolean := coalesce(current_setting('palisade.must_be_new', true) = 'on', false);
-    callers_timeout text := current_setting('lock_timeout');
-    home text;
+    -- The schema of the tables and functions, which is usually `palisade`. Its name replaces each @home@ below.
+    home regnamespace;
+    -- The schema in which programs find the functions by their plain names, which is usually `public`.
+    front regnamespace;
+    -- What is there already: its version and its owner.
     installed int;
-    exposed text;
+    owner regrole;
+    label text;
+    free text;
+    source text;
+    -- The names of all functions, which replace @functions@.
+    names text[];
 BEGIN
+PERFORM set_config('search_path', 'pg_catalog, pg_temp', true), set_config('check_function_bodies', 'off', true),
+    set_config('palisade.protecting', 'on', true);
 -- Two workers may run this file at the same time. The second one waits here.
 PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
 
-SELECT relnamespace::regnamespace::text INTO home FROM pg_class
-    WHERE relname = 'palisade_marks' AND pg_table_is_visible(oid) AND relnamespace <> pg_my_temp_schema();
-IF home IS NULL OR (must_be_new AND home = quote_ident(current_schema())) THEN
-    IF home IS NULL AND to_regproc(quote_ident(current_schema()) || '.palisade_raise') IS NOT NULL THEN
-        RAISE EXCEPTION 'palisade: the table palisade_marks was lost; stop all writers, run DROP FUNCTION palisade_raise, %',
-            'create the marks again, and set them to the tokens of the current holders' USING ERRCODE = 'PF410';
+-- ## Finds an earlier installation, or chooses the schemas for a new one
+
+SELECT n.oid INTO front FROM pg_namespace AS n
+    WHERE nspname = ANY (visible) AND n.oid <> pg_my_temp_schema()
+        AND (to_regclass(format('%I.palisade_marks', nspname)) IS NOT NULL
+            OR n.oid IN (SELECT pronamespace FROM pg_proc WHERE proname = 'palisade_raise'))
+        AND (n.oid = callers_schema OR NOT must_be_new)
+    ORDER BY array_position(visible, nspname) LIMIT 1;
+IF must_be_new AND to_regclass(front || '.palisade_marks') IS NOT NULL THEN
+    RAISE duplicate_table USING MESSAGE = 'relation "palisade_marks" already exists';
+END IF;
+
+IF front IS NOT NULL THEN
+    SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
+    installed := coalesce(substring(label, '[0-9]+')::int, 1);
+    home := to_regnamespace(substring(label, '/[*] in (.*) [*]/'));
+ELSE
+    -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
+    SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
+        FROM pg_proc LEFT JOIN pg_class AS marks ON relnamespace = pronamespace AND relname = 'palisade_marks'
+        WHERE proname = 'palisade_version' AND strpos(prosrc, format('/* in %s */', pronamespace::regnamespace)) > 0
+            AND NOT pg_is_other_temp_schema(pronamespace) AND has_schema_privilege(pronamespace, 'USAGE')
+            AND (pg_has_role(proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
+        ORDER BY pronamespace LIMIT 1;
+    front := callers_schema;
+END IF;
+
+SELECT proowner INTO owner FROM pg_proc WHERE proname = 'palisade_raise' AND pronamespace = coalesce(home, front);
+IF owner IS NOT NULL AND to_regclass(coalesce(home, front) || '.palisade_marks') IS NULL THEN
+    RAISE EXCEPTION 'palisade: the table palisade_marks was lost; stop all writers, run DROP FUNCTION %.palisade_raise, %',
+        coalesce(home, front), 'create the marks again, and set them to the tokens of the current holders' USING ERRCODE = 'PF410';
+END IF;
+-- The owner of the marks could make the functions run any code. So they never get an owner with more rights.
+owner := coalesce(owner,
+    (SELECT relowner::regrole FROM pg_class WHERE oid = to_regclass(coalesce(home, front) || '.palisade_marks')),
+    (SELECT nspowner::regrole FROM pg_namespace WHERE oid = home AND home <> front),
+    quote_ident(current_user)::regrole);
+IF installed < version AND NOT pg_has_role(owner, 'USAGE') THEN
+    RAISE insufficient_privilege USING MESSAGE = format('palisade: only the role %s can upgrade the functions', owner);
+END IF;
+
+IF home IS NULL AND coalesce(installed, 0) <= version THEN
+    -- A schema with the name of a role would come first in the search path of that role.
+    SELECT name INTO free FROM generate_series(1, 10000) AS number, concat('palisade', '_' || nullif(number, 1)) AS name
+        WHERE to_regrole(name) IS NULL AND NOT EXISTS (
+            SELECT FROM pg_namespace AS n WHERE nspname = name AND (nspowner <> owner OR EXISTS (
+                SELECT FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = n.oid)))
+        LIMIT 1;
+    IF to_regnamespace(free) IS NULL AND has_database_privilege(current_database(), 'CREATE') THEN
+        EXECUTE format('CREATE SCHEMA %I AUTHORIZATION %s', free, owner);
     END IF;
-    CREATE TABLE palisade_marks (
+    home := coalesce(to_regnamespace(free), front);
+    IF home IS NULL OR home::text ~ E'[$''%*\\\\]' THEN
+        RAISE insufficient_privilege USING MESSAGE = 'palisade: this role needs the right CREATE on the database';
+    END IF;
+END IF;
+
+IF installed > version THEN
+    RAISE NOTICE 'palisade: the functions of the database have version %, which is newer than this file; they stay', installed;
+ELSIF installed = version AND NOT pg_has_role(owner, 'USAGE') THEN
+    EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING front;
+ELSE
+source := $functions$
+
+-- Returns the version of these functions. The versions 1 and 2 don't have this function. Installers read its text, without a call.
+CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 4 /* in @home@ */ $$;
+
+-- ## The tables of the marks and of the rules
+
+DO $$
+BEGIN
+    IF to_regclass('@home@.palisade_rules') IS NULL THEN
+        -- A rule belongs to the name of a table, so it also covers a table that gets this name later.
+        CREATE TABLE @home@.palisade_rules (
+            schema_name name NOT NULL,
+            table_name name NOT NULL,
+            cluster text NOT NULL,
+            -- Names and patterns. One of these locks is enough.
+            locks text[] NOT NULL,
+            -- The roles that need a token. If there are none, all do.
+            roles text[] NOT NULL,
+            -- The database had the event triggers when the rule was made.
+            is_ddl_fenced boolean NOT NULL,
+            allows_fsync_off boolean NOT NULL,
+            PRIMARY KEY (schema_name, table_name)
+        );
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_create_marks() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    CREATE TABLE @home@.palisade_marks (
         cluster text COLLATE "C" NOT NULL,
         lock text COLLATE "C" NOT NULL,
         slot bigint NOT NULL CHECK (slot >= 0),
         mark bigint NOT NULL CHECK (mark BETWEEN 1 AND 9007199254740991),
-        -- The last transaction that called palisade_admit. The triggers below compare it with the current one.
+        -- The last transaction that called palisade_admit.
         admitted xid8,
         PRIMARY KEY (cluster, lock, slot)
     );
-    home := quote_ident(current_schema());
-END IF;
--- The functions keep this path. With "$user" in it, or without pg_temp at its end, callers could see different marks.
-PERFORM set_config('search_path', home || ', pg_temp', true);
+    PERFORM @home@.palisade_revoke_defaults('@home@.palisade_marks'::regclass);
+END
+$$;
 
-IF to_regproc('palisade_version') IS NOT NULL THEN
-    installed := palisade_version();
-END IF;
-IF installed > 3 THEN
-    RAISE NOTICE 'palisade: the functions of the database have version %, which is newer than this file; they stay', installed;
-    PERFORM set_config('search_path', callers_path, true);
-    RETURN;
-END IF;
+-- Returns whether logical replication may send or receive the rows of a table.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_replicated(target regclass) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM pg_publication_tables WHERE format('%I.%I', schemaname, tablename) = target::text)
+        OR EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = target OR srrelid IN (
+            SELECT tgrelid FROM pg_trigger WHERE tgname ^@ 'palisade_'))
+$$;
 
--- Returns the version of these functions. The versions 1 and 2 don't have this function.
-CREATE OR REPLACE FUNCTION palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 3 $$;
-
--- Ends the sessions whose open transaction has a lower token for this mark. Returns those that the owner of this function may not
--- end, so that the caller can try with its own rights. Only roles that may change the marks can use it.
-CREATE OR REPLACE FUNCTION palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Takes over the marks of the versions 1 to 3. A view with the same grants takes their place.
+CREATE OR REPLACE FUNCTION @home@.palisade_move_marks(marks regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    caller name := coalesce(nullif(current_setting('role'), 'none'), session_user);
-    stale int;
+    place text := marks;
+    given record;
 BEGIN
-    PERFORM FROM pg_class WHERE oid = marks AND relname = 'palisade_marks' AND has_any_column_privilege(caller, marks, 'UPDATE');
-    IF NOT FOUND THEN
+    -- A subscriber finds a table by its name, so then the table stays.
+    IF @home@.palisade_is_replicated(marks) THEN
+        EXECUTE format('CREATE VIEW @home@.palisade_marks AS TABLE %s', marks);
+        PERFORM @home@.palisade_revoke_all('@home@.palisade_marks'::regclass);
         RETURN;
     END IF;
+    EXECUTE format('ALTER TABLE %s SET SCHEMA @home@', marks);
+    EXECUTE format('CREATE VIEW %s AS TABLE @home@.palisade_marks', place);
+    PERFORM @home@.palisade_revoke_all(place::regclass);
+    FOR given IN
+        SELECT acl.*, columns FROM (
+            SELECT coalesce(relacl, acldefault('r', relowner)), '' FROM pg_class WHERE oid = marks
+            UNION ALL SELECT attacl, format('(%I)', attname) FROM pg_attribute WHERE attrelid = marks
+        ) AS lists(list, columns), aclexplode(list) AS acl
+    LOOP
+        EXECUTE format('GRANT %s %s ON %s TO %s %s', given.privilege_type, given.columns, place,
+            @home@.palisade_grantee(given.grantee), CASE WHEN given.is_grantable THEN 'WITH GRANT OPTION' END);
+    END LOOP;
+    PERFORM @home@.palisade_revoke_all(marks);
+END
+$$;
+
+-- Adds the triggers that guard each change of the marks, also one by hand or by the functions of an earlier version.
+CREATE OR REPLACE FUNCTION @home@.palisade_guard_tables() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    marks regclass := (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks' AND relkind = 'r');
+    needed record;
+BEGIN
+    FOR needed IN
+        SELECT relation, name, definition, tgenabled FROM (VALUES
+            (marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
+                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
+            (marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
+                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()'),
+            (marks, 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
+                EXECUTE FUNCTION @home@.palisade_check_writer()'),
+            ('@home@.palisade_rules', 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
+                EXECUTE FUNCTION @home@.palisade_check_writer()')
+        ) AS wanted(relation, name, definition) LEFT JOIN pg_trigger ON tgrelid = relation AND tgname = name
+        WHERE tgenabled IS DISTINCT FROM 'A'
+    LOOP
+        PERFORM @home@.palisade_lock_tables(ARRAY[needed.relation], 'SHARE ROW EXCLUSIVE');
+        IF needed.tgenabled IS NULL THEN
+            EXECUTE 'CREATE ' || format(needed.definition, needed.name, needed.relation);
+        END IF;
+        EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', needed.relation, needed.name);
+    END LOOP;
+END
+$$;
+
+-- ## Who may claim
+--
+-- All roles may read the tables and call the functions. A role may claim if it may update the marks, or a view of them.
+-- A function with SECURITY DEFINER never reads or alters a user's table, because that could run the user's code.
+
+-- Returns the role of the session. Unlike current_user, it stays the same in a function with SECURITY DEFINER.
+CREATE OR REPLACE FUNCTION @home@.palisade_caller() RETURNS name LANGUAGE sql STABLE AS
+$$ SELECT coalesce(nullif(current_setting('role'), 'none')::name, session_user) $$;
+
+-- Only a superuser counts as a member of a role that doesn't exist. This is much faster than a query.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_superuser(who name) RETURNS boolean LANGUAGE sql STABLE AS
+$$ SELECT pg_has_role(who, 0::oid, 'USAGE') $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_is_member(who name, role oid) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT pg_get_userbyid(role) = who OR (pg_has_role(who, role, 'USAGE') AND NOT @home@.palisade_is_superuser(who))
+$$;
+
+-- Returns the table or view through which a role may change the marks, or NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_marks_of(who name) RETURNS regclass
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    marks regclass := '@home@.palisade_marks';
+BEGIN
+    IF who = session_user AND has_table_privilege(who, marks, 'UPDATE') THEN
+        RETURN marks;
+    END IF;
+    -- A web API switches to the role of its anonymous users. GRANT ALL ON ALL TABLES must not let such a role claim.
+    RETURN (SELECT c.oid FROM pg_class AS c, pg_roles AS r
+        WHERE relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()) AND rolname = who
+            AND has_any_column_privilege(who, c.oid, 'UPDATE') AND has_table_privilege(relowner, marks, 'UPDATE')
+            AND (rolcanlogin OR NOT has_table_privilege(who, c.oid, 'TRIGGER') OR pg_has_role(who, relowner, 'USAGE')
+                OR @home@.palisade_is_member(session_user, r.oid) OR who <> @home@.palisade_caller())
+        ORDER BY c.oid <> marks LIMIT 1);
+END
+$$;
+
+-- Like palisade_marks_of, but fails if the role may not claim.
+CREATE OR REPLACE FUNCTION @home@.palisade_require_claimer(who name) RETURNS regclass
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    marks regclass := @home@.palisade_marks_of(who);
+BEGIN
+    IF marks IS NULL THEN
+        RAISE insufficient_privilege USING MESSAGE = format('palisade: permission denied, because the role %I may not claim; '
+            'an admin must run: GRANT SELECT, INSERT, UPDATE ON @home@.palisade_marks TO %1$I', who);
+    END IF;
+    RETURN marks;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_user <> session_user OR TG_TABLE_NAME = 'palisade_rules' THEN
+        PERFORM @home@.palisade_require_claimer(current_user);
+    END IF;
+    RETURN NULL;
+END
+$$;
+
+-- Lets the roles of a rule and the owners of its tables claim.
+CREATE OR REPLACE FUNCTION @home@.palisade_grant_claims(target regclass, roles text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    who name;
+    marks regclass;
+BEGIN
+    FOR who IN
+        SELECT rolname FROM pg_roles
+            WHERE rolname = ANY (roles) OR oid IN (SELECT relowner FROM pg_class WHERE oid IN (SELECT @home@.palisade_family(target)))
+    LOOP
+        IF NOT has_schema_privilege(who, '@home@'::regnamespace, 'USAGE') THEN
+            EXECUTE format('GRANT USAGE ON SCHEMA @home@ TO %I', who);
+        END IF;
+        FOR marks IN
+            SELECT oid FROM @home@.palisade_relations()
+                WHERE relname = 'palisade_marks' AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege(who, oid, 'UPDATE')
+        LOOP
+            EXECUTE format('GRANT SELECT, INSERT, UPDATE ON %s TO %I', marks, who);
+        END LOOP;
+    END LOOP;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_grantee(role oid) RETURNS text LANGUAGE sql STABLE AS
+$$ SELECT coalesce(nullif(role, 0)::regrole::text, 'PUBLIC') $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_revoke_all(target regclass, kept oid[] DEFAULT '{}') RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    role oid;
+BEGIN
+    FOR role IN SELECT DISTINCT grantee FROM pg_class, aclexplode(relacl) WHERE oid = target AND grantee <> ALL (kept || relowner) LOOP
+        EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', target, @home@.palisade_grantee(role));
+    END LOOP;
+    -- A backup fails if it can't read one table or sequence.
+    EXECUTE format('GRANT SELECT ON %s TO PUBLIC', target);
+END
+$$;
+
+-- Removes the default privileges of new marks. An application that installs this file in a migration may claim through them, so
+-- its logins keep theirs. `palisade fence protect` turns that off.
+CREATE OR REPLACE FUNCTION @home@.palisade_revoke_defaults(marks regclass) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT @home@.palisade_revoke_all(marks, ARRAY(
+        SELECT grantee FROM pg_class AS c, aclexplode(relacl), pg_roles AS login
+            WHERE c.oid = marks AND current_setting('palisade.default_privileges', true) IS DISTINCT FROM 'off'
+                AND rolcanlogin AND login.oid <> relowner AND (grantee = 0 OR @home@.palisade_is_member(rolname, grantee))))
+$$;
+
+-- ## How the next holder gets past a frozen one
+--
+-- Each mark has a key of 62 bits for advisory locks. Other sessions can't see a token before its commit, but they can see these
+-- locks. So two shared ones, one for each half of the key, carry the halves of the token.
+
+CREATE OR REPLACE FUNCTION @home@.palisade_key(cluster text, lock text, slot bigint) RETURNS bigint
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    hash bigint := hashtextextended(concat_ws('/', cluster, slot, lock), 0);
+BEGIN
+    RETURN (((hash >> 32) & 2147483647) << 31) + (hash & 2147483647);
+END
+$$;
+
+-- Shows the token to other sessions. The server's table of locks is small, so this returns false beyond 16 marks in a transaction.
+CREATE OR REPLACE FUNCTION @home@.palisade_show_token(key bigint, token bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    high_key int := key >> 31;
+    others int[] := array_remove(nullif(current_setting('palisade.announced', true), '')::int[], high_key);
+BEGIN
+    IF cardinality(others) >= 16 THEN
+        RETURN false;
+    END IF;
+    RETURN pg_try_advisory_xact_lock_shared(high_key, (token >> 31)::int)
+        AND pg_try_advisory_xact_lock_shared((key & 2147483647)::int, (token & 2147483647)::int)
+        AND set_config('palisade.announced', (others || high_key)::text, true) IS NOT NULL;
+END
+$$;
+
+-- Returns whether a role may end this session. These are the rules of pg_terminate_backend.
+CREATE OR REPLACE FUNCTION @home@.palisade_may_end_session(who name) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT @home@.palisade_is_superuser(who) OR (NOT @home@.palisade_is_superuser(session_user)
+        AND (pg_has_role(who, session_user, 'USAGE') OR pg_has_role(who, 'pg_signal_backend', 'USAGE')))
+$$;
+
+-- Lets the server end this transaction when it is idle, unless each later holder could do that itself.
+CREATE OR REPLACE FUNCTION @home@.palisade_limit_idle_time(lock text, is_shown boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    question text := concat(session_user, '/', lock, '/');
+    answer text := coalesce(current_setting('palisade.has_rivals', true), '');
+BEGIN
+    IF current_setting('idle_in_transaction_session_timeout') <> '0'
+        OR (is_shown AND @home@.palisade_may_end_session(current_user)) THEN
+        RETURN;
+    END IF;
+    -- The session remembers the last answer, because its queries are slow.
+    IF is_shown AND left(answer, -1) <> question THEN
+        answer := set_config('palisade.has_rivals', concat(question, @home@.palisade_has_rivals(lock)), false);
+    END IF;
+    IF NOT is_shown OR right(answer, 1) = 't' THEN
+        PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
+    END IF;
+END
+$$;
+
+-- Returns whether a later holder might have a login that can't end this session. If the rules name roles, only these count.
+CREATE OR REPLACE FUNCTION @home@.palisade_has_rivals(lock text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    named oid[] := ARRAY(SELECT r.oid FROM @home@.palisade_rules JOIN pg_roles AS r ON rolname = ANY (roles)
+        WHERE @home@.palisade_covers(to_jsonb(locks), lock));
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_roles WHERE rolcanlogin AND NOT @home@.palisade_may_end_session(rolname) AND CASE
+        WHEN named = '{}' THEN rolname <> current_user AND @home@.palisade_marks_of(rolname) IS NOT NULL
+        ELSE EXISTS (SELECT FROM unnest(named) AS role WHERE pg_has_role(rolname, role, 'USAGE')) END);
+END
+$$;
+
+-- Ends the sessions whose open transaction has a lower token for this mark. Returns those that are left for the caller to try with
+-- its own rights. It ends none for a role that may not claim. `marks` is ignored.
+CREATE OR REPLACE FUNCTION @home@.palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stale int;
+BEGIN
     FOR stale IN
         SELECT pid FROM pg_locks
             WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND pid <> pg_backend_pid()
             GROUP BY pid
-            HAVING bool_or(relation = marks AND mode = 'RowExclusiveLock')
+            HAVING bool_or(relation IN (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks'))
                 AND (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
                     + max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) < token
     LOOP
         BEGIN
+            PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
             PERFORM pg_terminate_backend(stale);
         EXCEPTION WHEN insufficient_privilege THEN
             RETURN NEXT stale;
@@ -96,91 +421,32 @@ BEGIN
 END
 $$;
 
--- Makes sure that this transaction can't block a later holder forever.
-CREATE OR REPLACE FUNCTION palisade_announce(high_key int, low_key int, token bigint) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- Writes the token as the mark, or only takes the exclusive lock of the mark. While it waits, it ends the sessions of earlier holders.
+CREATE OR REPLACE FUNCTION @home@.palisade_insist(cluster text, lock text, slot bigint, token bigint, writes_mark boolean)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    announced int[] := coalesce(nullif(current_setting('palisade.announced', true), ''), '{}');
-    can_be_ended boolean := false;
-BEGIN
-    -- Other sessions can't see a token before its commit, but they can see advisory locks. So two shared ones carry its halves.
-    -- The server's table of locks is small, so a transaction announces at most 16 marks.
-    IF high_key = ANY (announced) OR cardinality(announced) < 16 THEN
-        PERFORM pg_try_advisory_xact_lock_shared(high_key, (token >> 31)::int),
-            pg_try_advisory_xact_lock_shared(low_key, (token & 2147483647)::int),
-            set_config('palisade.announced', (array_remove(announced, high_key) || high_key)::text, true);
-        -- These are the rules of pg_terminate_backend, for the owner of palisade_end_stale.
-        SELECT owner.rolsuper OR (NOT own.rolsuper
-                AND (pg_has_role(owner.oid, own.oid, 'USAGE') OR pg_has_role(owner.oid, 'pg_signal_backend', 'USAGE')))
-            INTO can_be_ended FROM pg_roles AS owner, pg_roles AS own
-            WHERE owner.oid = (SELECT proowner FROM pg_proc WHERE oid = 'palisade_end_stale'::regproc)
-                AND own.rolname = session_user;
-    END IF;
-    -- A later holder with another role might have no way to end this session, so the server has to do it.
-    IF NOT can_be_ended AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
-        PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
-    END IF;
-END
-$$;
-
--- Fails if a crash could undo a commit of this transaction.
-CREATE OR REPLACE FUNCTION palisade_check_settings() RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    unsafe text := CASE
-        WHEN current_setting('synchronous_commit') = 'off' THEN 'synchronous_commit is off'
-        WHEN current_setting('fsync') = 'off' AND current_setting('palisade.allow_fsync_off', true) IS DISTINCT FROM 'on'
-            THEN 'fsync is off'
-        WHEN (SELECT relpersistence FROM pg_class WHERE oid = 'palisade_marks'::regclass) <> 'p'
-            THEN 'the table palisade_marks is UNLOGGED'
-    END;
-BEGIN
-    IF unsafe IS NOT NULL THEN
-        RAISE EXCEPTION 'palisade: %, so a crash could lose the high-water mark', unsafe USING ERRCODE = 'PF500';
-    END IF;
-END
-$$;
-
--- Makes the commit of a changed mark wait for the disk and for the synchronous standbys. Otherwise a crash or a failover could undo
--- it. This trigger runs at the commit, so it also covers a setting that was changed after the check.
-CREATE OR REPLACE FUNCTION palisade_commit_durably() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
-        PERFORM set_config('synchronous_commit', 'on', true);
-    END IF;
-    RETURN NULL;
-END
-$$;
-
--- Raises the high-water mark of a new holder. While it waits for the row, it ends the sessions of earlier holders.
-CREATE OR REPLACE FUNCTION palisade_take_over(
-    of_cluster text, of_lock text, of_slot bigint, token bigint, high_key int, low_key int
-) RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
+    key bigint := @home@.palisade_key(cluster, lock, slot);
     callers_timeout text := current_setting('lock_timeout');
     patience interval := nullif(callers_timeout::interval, '0');
     began timestamptz := clock_timestamp();
     -- An earlier holder that is merely slow gets this time for its commit.
     wait interval := least('1 s', patience, nullif(current_setting('statement_timeout')::interval, '0') / 2);
-    is_announced boolean := high_key = ANY (nullif(current_setting('palisade.announced', true), '')::int[]);
     rounds int := 0;
-    known bigint;
     stale int;
 BEGIN
     LOOP
-        SELECT m.mark INTO known FROM palisade_marks AS m WHERE m.cluster = of_cluster AND m.lock = of_lock AND m.slot = of_slot;
-        EXIT WHEN known >= token;
+        EXIT WHEN writes_mark AND @home@.palisade_mark(cluster, lock, slot) >= token;
         BEGIN
             PERFORM set_config('lock_timeout', greatest(1, extract(epoch FROM wait) * 1000)::int::text, true);
-            -- New shared locks on a row pass a writer that waits for it. The queue of this lock is fair, and palisade_share joins it.
-            IF known IS NOT NULL AND is_announced THEN
-                PERFORM pg_advisory_xact_lock((high_key::bigint << 31) + low_key);
+            IF writes_mark THEN
+                PERFORM @home@.palisade_write_mark(cluster, lock, slot, token, false);
+            ELSE
+                PERFORM pg_advisory_xact_lock(key);
             END IF;
-            INSERT INTO palisade_marks AS m (cluster, lock, slot, mark) VALUES (of_cluster, of_lock, of_slot, token)
-                ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = excluded.mark WHERE m.mark < excluded.mark;
             PERFORM set_config('lock_timeout', callers_timeout, true);
             RETURN;
         EXCEPTION WHEN lock_not_available THEN
-            FOR stale IN SELECT palisade_end_stale('palisade_marks', high_key, low_key, token) LOOP
+            FOR stale IN SELECT @home@.palisade_end_stale(NULL::regclass, (key >> 31)::int, (key & 2147483647)::int, token) LOOP
                 BEGIN
                     PERFORM pg_terminate_backend(stale);
                 EXCEPTION WHEN insufficient_privilege THEN
@@ -200,8 +466,147 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION palisade_check_tokens(token bigint, floor bigint) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- ## Raises a mark
+
+-- Raises the high-water mark before a new holder reads. The transaction can't write to protected tables.
+CREATE OR REPLACE FUNCTION @home@.palisade_claim(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
+RETURNS bigint LANGUAGE sql AS $$ SELECT @home@.palisade_raise(cluster, lock, slot, token, floor, false) $$;
+
+-- Like palisade_share, but it needs no claim, and the transactions that call it for one mark run one after the other.
+CREATE OR REPLACE FUNCTION @home@.palisade_admit(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
+RETURNS bigint LANGUAGE sql AS $$ SELECT @home@.palisade_raise(cluster, lock, slot, token, floor, true) $$;
+
+-- Raises the high-water mark with the caller's rights, or fails if the token is below the mark or the floor.
+CREATE OR REPLACE FUNCTION @home@.palisade_raise(
+    of_cluster text, of_lock text, of_slot bigint, token bigint, floor bigint, writes boolean
+) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
+BEGIN
+    PERFORM @home@.palisade_check_tokens(token, floor), @home@.palisade_check_settings();
+    IF token >= greatest(known, floor, 1) THEN
+        PERFORM @home@.palisade_limit_idle_time(of_lock,
+            @home@.palisade_show_token(@home@.palisade_key(of_cluster, of_lock, of_slot), token));
+        IF known IS DISTINCT FROM token THEN
+            PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
+        END IF;
+        IF NOT writes AND @home@.palisade_has_claimed(of_cluster, of_lock, of_slot, token) THEN
+            RETURN token;
+        ELSIF @home@.palisade_write_mark(of_cluster, of_lock, of_slot, token, writes) THEN
+            PERFORM @home@.palisade_remember(of_cluster, of_lock, of_slot, token) WHERE writes;
+            RETURN token;
+        END IF;
+        known := @home@.palisade_mark(of_cluster, of_lock, of_slot);
+    END IF;
+    PERFORM @home@.palisade_reject(of_lock, of_slot, token, greatest(known, floor));
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_mark(of_cluster text, of_lock text, of_slot bigint) RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT mark FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot);
+END
+$$;
+
+-- Compares the token while it has the lock of the row. Returns whether it has written the row.
+CREATE OR REPLACE FUNCTION @home@.palisade_write_mark(cluster text, lock text, slot bigint, token bigint, admits boolean)
+RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    written bigint;
+BEGIN
+    EXECUTE format('INSERT INTO %s AS m (cluster, lock, slot, mark, admitted) VALUES ($1, $2, $3, $4, $5)
+            ON CONFLICT (cluster, lock, slot) DO UPDATE SET mark = $4, admitted = coalesce($5, m.admitted)
+            WHERE m.mark < $4 OR (m.mark = $4 AND $5 IS NOT NULL) RETURNING mark', @home@.palisade_require_claimer(current_user))
+        INTO written USING cluster, lock, slot, token, CASE WHEN admits THEN pg_current_xact_id() END;
+    RETURN written IS NOT NULL;
+END
+$$;
+
+-- Returns whether the token is the high-water mark. So a repeated claim doesn't wait for the holder's own shared transactions.
+CREATE OR REPLACE FUNCTION @home@.palisade_has_claimed(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known bigint;
+BEGIN
+    -- The first claim may have ended before a standby confirmed it.
+    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    BEGIN
+        SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
+        -- The error releases the lock. Two transactions that kept it would deadlock in palisade_admit.
+        RAISE SQLSTATE 'PF200';
+    EXCEPTION WHEN SQLSTATE 'PF200' THEN
+        RETURN known IS NOT DISTINCT FROM token;
+    END;
+END
+$$;
+
+-- Makes each change of a mark wait for the transactions that have checked it. An INSERT waits here before ON CONFLICT locks the row.
+CREATE OR REPLACE FUNCTION @home@.palisade_lock_change() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target record := coalesce(OLD, NEW);
+    locked int := coalesce(nullif(current_setting('palisade.locked', true), ''), '0');
+    is_change boolean := CASE TG_OP
+        WHEN 'INSERT' THEN NEW.mark > @home@.palisade_mark(NEW.cluster, NEW.lock, NEW.slot)
+        ELSE (OLD.cluster, OLD.lock, OLD.slot, OLD.mark) IS DISTINCT FROM (NEW.cluster, NEW.lock, NEW.slot, NEW.mark) END;
+BEGIN
+    IF is_change AND locked <= 1000 THEN
+        -- More locks might not fit into the server's table of locks. Each check reads the marks, so one lock on them covers the rest.
+        IF locked = 1000 THEN
+            EXECUTE format('LOCK TABLE %s', @home@.palisade_require_claimer(current_user));
+        ELSIF NOT pg_try_advisory_xact_lock(@home@.palisade_key(target.cluster, target.lock, target.slot)) THEN
+            PERFORM @home@.palisade_insist(target.cluster, target.lock, target.slot, NEW.mark, false);
+        END IF;
+        PERFORM set_config('palisade.locked', (locked + 1)::text, true) WHERE TG_OP <> 'INSERT';
+    END IF;
+    RETURN coalesce(NEW, OLD);
+END
+$$;
+
+-- Makes the commit of a changed mark wait for the disk and for the synchronous standbys. Otherwise a crash or a failover could undo
+-- it. This trigger runs at the commit, so it also covers a setting that was changed after the check.
+CREATE OR REPLACE FUNCTION @home@.palisade_commit_durably() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+        PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    RETURN NULL;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_allows_fsync_off() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT current_setting('palisade.allow_fsync_off', true) IS NOT DISTINCT FROM 'on'
+        OR EXISTS (SELECT FROM @home@.palisade_rules WHERE allows_fsync_off)
+$$;
+
+-- Fails if a crash could undo a commit of this transaction, or if a change of a mark wouldn't wait for earlier holders.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_settings() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    persistence "char" := (
+        SELECT relpersistence FROM pg_class AS c JOIN pg_trigger ON tgrelid = c.oid
+            WHERE relname = 'palisade_marks' AND tgfoid = '@home@.palisade_lock_change()'::regprocedure
+                AND (tgenabled = 'A' OR (tgenabled = 'O' AND current_setting('session_replication_role') <> 'replica'))
+            ORDER BY c.oid LIMIT 1);
+    unsafe text := CASE
+        WHEN current_setting('synchronous_commit') = 'off' THEN 'synchronous_commit is off'
+        WHEN current_setting('fsync') = 'off' AND NOT @home@.palisade_allows_fsync_off() THEN 'fsync is off'
+        WHEN persistence <> 'p' THEN 'the table palisade_marks is UNLOGGED'
+    END;
+BEGIN
+    IF unsafe IS NOT NULL THEN
+        RAISE EXCEPTION 'palisade: %, so a crash could lose the high-water mark', unsafe USING ERRCODE = 'PF500';
+    ELSIF persistence IS NULL THEN
+        RAISE EXCEPTION 'palisade: the triggers of palisade_marks are missing or disabled; run `palisade fence protect`'
+            USING ERRCODE = 'PF500';
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_tokens(token bigint, floor bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF token IS NULL OR token NOT BETWEEN 1 AND 9007199254740991 THEN
         RAISE EXCEPTION 'palisade: % is not a token', token USING ERRCODE = 'PF400';
@@ -212,237 +617,251 @@ BEGIN
 END
 $$;
 
-CREATE OR REPLACE FUNCTION palisade_reject(lock text, slot bigint, token bigint, lowest bigint) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-BEGIN
-    RAISE EXCEPTION 'palisade: stale token % of % (slot %), the lowest accepted is %; stop working, then acquire the lock again',
-        token, lock, slot, lowest
-        USING ERRCODE = 'PF412', DETAIL = json_build_object('presented', token, 'mark', lowest)::text;
-END
-$$;
+-- ## Checks the tokens of a transaction
+--
+-- A hold is written as CLUSTER:SLOT:TOKEN:LOCK. The lock is in hex, so that no name needs quotes in PGOPTIONS. The setting
+-- palisade.hold lists those of the connection, and palisade.shared those that the transaction has checked itself.
+--
+-- PL/pgSQL prepares each expression again in each transaction, so the usual path has as few as possible. Functions without a search
+-- path of their own use that of the function which calls them.
 
--- Raises the high-water mark, or fails if the token is below the mark or the floor. Use palisade_claim or palisade_admit instead.
-CREATE OR REPLACE FUNCTION palisade_raise(
-    of_cluster text, of_lock text, of_slot bigint, token bigint, floor bigint, writes boolean
-) RETURNS bigint LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- Returns the mark. If it equals the token, it stays so until the end of this transaction.
+CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
+LANGUAGE plpgsql AS $$
 DECLARE
-    hash bigint := hashtextextended(concat_ws('/', of_cluster, of_slot, of_lock), 0);
-    high_key int := (hash >> 32) & 2147483647;
-    low_key int := hash & 2147483647;
+    key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
+    -- The queue of this lock is fair, so busy stale writers can't delay a claim.
+    is_locked boolean := @home@.palisade_show_token(key, token) AND pg_advisory_xact_lock_shared(key) IS NOT NULL;
     known bigint;
 BEGIN
-    PERFORM palisade_check_tokens(token, floor), palisade_check_settings();
-    SELECT m.mark INTO known FROM palisade_marks AS m WHERE m.cluster = of_cluster AND m.lock = of_lock AND m.slot = of_slot;
-    IF token >= greatest(known, floor, 1) THEN
-        PERFORM palisade_announce(high_key, low_key, token);
-        IF known IS DISTINCT FROM token THEN
-            PERFORM palisade_take_over(of_cluster, of_lock, of_slot, token, high_key, low_key);
-        END IF;
-        IF NOT writes AND palisade_has_claimed(of_cluster, of_lock, of_slot, token) THEN
-            RETURN token;
-        END IF;
-        -- This statement compares the token while it has the lock of the row.
-        INSERT INTO palisade_marks AS m (cluster, lock, slot, mark, admitted)
-            VALUES (of_cluster, of_lock, of_slot, token, CASE WHEN writes THEN pg_current_xact_id() END)
-            ON CONFLICT (cluster, lock, slot) DO UPDATE
-                SET mark = excluded.mark, admitted = coalesce(excluded.admitted, m.admitted)
-                WHERE m.mark <= excluded.mark;
-        IF FOUND THEN
-            RETURN token;
-        END IF;
-        SELECT m.mark INTO known FROM palisade_marks AS m WHERE m.cluster = of_cluster AND m.lock = of_lock AND m.slot = of_slot;
+    SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot;
+    IF NOT (is_locked AND @home@.palisade_is_superuser(current_user)) THEN
+        PERFORM @home@.palisade_limit_idle_time(of_lock, is_locked) WHERE known = token;
     END IF;
-    PERFORM palisade_reject(of_lock, of_slot, token, greatest(known, floor));
+    -- In READ COMMITTED, the read has seen each change before the lock. With an older snapshot, FOR SHARE fails after a change.
+    IF NOT (is_locked AND current_setting('transaction_isolation') = 'read committed') THEN
+        IF known = token THEN
+            SELECT mark INTO known FROM @home@.palisade_marks
+                WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
+        END IF;
+    END IF;
+    RETURN known;
 END
 $$;
-
--- Returns whether the token is the high-water mark. So a repeated claim doesn't wait for the holder's own shared transactions.
-CREATE OR REPLACE FUNCTION palisade_has_claimed(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS boolean
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    known bigint;
-BEGIN
-    -- The first claim may have ended before a standby confirmed it.
-    IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
-        PERFORM set_config('synchronous_commit', 'on', true);
-    END IF;
-    BEGIN
-        SELECT m.mark INTO known FROM palisade_marks AS m
-            WHERE m.cluster = of_cluster AND m.lock = of_lock AND m.slot = of_slot FOR SHARE;
-        -- The error releases the lock. Two transactions that kept it would deadlock in palisade_admit.
-        RAISE SQLSTATE 'PF200';
-    EXCEPTION WHEN SQLSTATE 'PF200' THEN
-        RETURN known IS NOT DISTINCT FROM token;
-    END;
-END
-$$;
-
--- Like palisade_share, but it needs no claim, and the transactions that call it for one mark run one after the other.
-CREATE OR REPLACE FUNCTION palisade_admit(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
-RETURNS bigint LANGUAGE sql SET search_path FROM CURRENT AS
-$$ SELECT palisade_raise(cluster, lock, slot, token, floor, true) $$;
-
--- Raises the high-water mark before a new holder reads. The transaction can't write to tables with the triggers below.
-CREATE OR REPLACE FUNCTION palisade_claim(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
-RETURNS bigint LANGUAGE sql SET search_path FROM CURRENT AS
-$$ SELECT palisade_raise(cluster, lock, slot, token, floor, false) $$;
 
 -- Accepts or rejects the token of a transaction that writes, and returns it. The holder must have claimed. The lock on the mark is
 -- shared, so it delays the next claim, but not the other transactions of this holder.
-CREATE OR REPLACE FUNCTION palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
-RETURNS bigint LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-#variable_conflict use_variable
+CREATE OR REPLACE FUNCTION @home@.palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
+RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    hash bigint := hashtextextended(concat_ws('/', cluster, slot, lock), 0);
-    high_key int := (hash >> 32) & 2147483647;
-    low_key int := hash & 2147483647;
-    hold text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'));
-    -- A rollback to a savepoint undoes this setting together with the locks.
-    shared text := nullif(current_setting('palisade.shared', true), '');
     known bigint;
 BEGIN
-    IF (hold = ANY (string_to_array(shared, ','))) IS NOT TRUE THEN
-        PERFORM palisade_check_tokens(token, floor);
-        SELECT m.mark INTO known FROM palisade_marks AS m WHERE m.cluster = cluster AND m.lock = lock AND m.slot = slot;
-        IF token < known THEN
-            PERFORM palisade_reject(lock, slot, token, greatest(known, floor));
-        END IF;
-        -- The next holder finds this session by the next two statements, so they come before each wait.
-        LOCK TABLE palisade_marks IN ROW EXCLUSIVE MODE;
-        PERFORM palisade_announce(high_key, low_key, token);
-        IF high_key = ANY (current_setting('palisade.announced')::int[]) THEN
-            PERFORM pg_advisory_xact_lock_shared((high_key::bigint << 31) + low_key);
-        END IF;
-        PERFORM set_config('palisade.shared', concat_ws(',', shared, hold), true);
+    IF token BETWEEN 1 AND 9007199254740991 THEN
+        known := @home@.palisade_hold_mark(cluster, lock, slot, token);
     END IF;
-    -- Only this statement decides. With an old snapshot, it fails if the mark has changed.
-    SELECT m.mark INTO known FROM palisade_marks AS m WHERE m.cluster = cluster AND m.lock = lock AND m.slot = slot FOR SHARE;
+    IF token = known AND (floor IS NULL OR floor BETWEEN 0 AND token) THEN
+        RETURN @home@.palisade_remember(cluster, lock, slot, token);
+    END IF;
+    PERFORM @home@.palisade_check_tokens(token, floor);
     IF token < greatest(known, floor) THEN
-        PERFORM palisade_reject(lock, slot, token, greatest(known, floor));
-    ELSIF token IS DISTINCT FROM known THEN
-        RAISE EXCEPTION 'palisade: the token % of % (slot %) has not claimed in this database; call palisade_claim and commit first',
-            token, lock, slot USING ERRCODE = 'PF428';
+        PERFORM @home@.palisade_reject(lock, slot, token, greatest(known, floor));
+    END IF;
+    RAISE EXCEPTION 'palisade: the token % of % (slot %) has not claimed in this database; call palisade_claim and commit first',
+        token, lock, slot USING ERRCODE = 'PF428', HINT = 'With `palisade lock`, name each further database with --fence-also.';
+END
+$$;
+
+-- Notes a checked token with the schema of its marks, and returns it. A rollback to a savepoint undoes this together with the locks.
+CREATE OR REPLACE FUNCTION @home@.palisade_remember(cluster text, lock text, slot bigint, token bigint) RETURNS bigint
+LANGUAGE plpgsql AS $$
+DECLARE
+    hold text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'), '@home@');
+    shared text := nullif(current_setting('palisade.shared', true), '');
+BEGIN
+    IF (strpos(shared, hold) > 0) IS NOT TRUE THEN
+        shared := set_config('palisade.shared', concat_ws(',', shared, hold), true);
     END IF;
     RETURN token;
 END
 $$;
 
--- Parses a list of CLUSTER:SLOT:TOKEN:LOCK with commas. The lock is in hex, so that no name needs quotes in PGOPTIONS.
--- This function has no setting of its own, so that PostgreSQL can inline it.
-CREATE OR REPLACE FUNCTION palisade_holds(holds text) RETURNS TABLE (cluster text, lock text, slot bigint, token bigint)
+CREATE OR REPLACE FUNCTION @home@.palisade_holds(holds text) RETURNS TABLE (cluster text, lock text, slot bigint, token bigint)
 LANGUAGE sql STABLE AS $$
     SELECT split_part(hold, ':', 1), convert_from(decode(split_part(hold, ':', 4), 'hex'), 'UTF8'),
             split_part(hold, ':', 2)::bigint, split_part(hold, ':', 3)::bigint
         FROM unnest(string_to_array(holds, ',')) AS hold
 $$;
 
--- Returns the token with which this transaction may write to a table, or NULL if it has none. Fails if the token is stale.
-CREATE OR REPLACE FUNCTION palisade_token(of_cluster text, locks text[]) RETURNS bigint
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- Returns whether a JSON array has the lock, or a pattern for it.
+CREATE OR REPLACE FUNCTION @home@.palisade_covers(locks jsonb, lock text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-    accepted bigint;
-    holds text;
+    prefix text := '';
+    part text;
 BEGIN
-    IF pg_current_xact_id_if_assigned() IS NOT NULL THEN
-        SELECT max(mark) INTO accepted FROM palisade_marks
-            WHERE cluster = of_cluster AND lock = ANY (locks) AND admitted = pg_current_xact_id_if_assigned();
-    END IF;
+    FOREACH part IN ARRAY string_to_array(lock, '/') LOOP
+        IF jsonb_exists(locks, prefix || '*') THEN
+            RETURN true;
+        END IF;
+        prefix := prefix || part || '/';
+    END LOOP;
+    RETURN jsonb_exists(locks, lock);
+END
+$$;
+
+-- Returns the token with which this transaction may write under a rule, or NULL. Fails if any token of the connection is stale,
+-- whatever the rule says.
+CREATE OR REPLACE FUNCTION @home@.palisade_token_for(rule jsonb) RETURNS bigint
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hold text;
+    parts text[];
+    lock text;
+    token bigint;
+    known bigint;
+    accepted bigint;
+BEGIN
     -- NULL restores the value with which the connection started. Behind a pooler, a later SET could come from another client.
-    FOREACH holds IN ARRAY ARRAY[current_setting('palisade.shared', true), set_config('palisade.hold', NULL, true)] LOOP
-        IF accepted IS NULL AND holds <> '' THEN
-            SELECT max(palisade_share(cluster, lock, slot, token)) INTO accepted FROM palisade_holds(holds)
-                WHERE cluster = of_cluster AND lock = ANY (locks);
+    FOREACH hold IN ARRAY string_to_array(set_config('palisade.hold', NULL, true), ',') LOOP
+        parts := string_to_array(hold, ':');
+        lock := convert_from(decode(parts[4], 'hex'), 'UTF8');
+        token := parts[3];
+        known := @home@.palisade_hold_mark(parts[1], lock, parts[2]::bigint, token);
+        IF token < known THEN
+            PERFORM @home@.palisade_reject_connection(parts[1], lock, parts[2]::bigint, token, known);
+        ELSIF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', lock) OR @home@.palisade_covers(rule->'locks', lock)) THEN
+            IF token IS DISTINCT FROM known THEN
+                PERFORM @home@.palisade_share(parts[1], lock, parts[2]::bigint, token, NULL::bigint);
+            END IF;
+            accepted := greatest(accepted, token);
         END IF;
     END LOOP;
+    RETURN coalesce(accepted, @home@.palisade_own_token(rule));
+END
+$$;
+
+-- Returns the highest token for a rule that this transaction has given to palisade_share or palisade_admit, or NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_own_token(rule jsonb) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    hold text;
+    parts text[];
+    name text;
+    accepted bigint;
+BEGIN
+    FOREACH hold IN ARRAY string_to_array(coalesce(current_setting('palisade.shared', true), ''), ',') LOOP
+        parts := string_to_array(hold, ':');
+        name := convert_from(decode(parts[4], 'hex'), 'UTF8');
+        IF parts[1] = rule->>'cluster' AND (jsonb_exists(rule->'locks', name) OR @home@.palisade_covers(rule->'locks', name)) THEN
+            IF parts[5] IS DISTINCT FROM '@home@' THEN
+                PERFORM @home@.palisade_share(parts[1], name, parts[2]::bigint, parts[3]::bigint, NULL::bigint);
+            END IF;
+            accepted := greatest(accepted, parts[3]::bigint);
+        END IF;
+    END LOOP;
+    -- The palisade_admit of earlier versions leaves only this trace.
+    IF accepted IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL THEN
+        SELECT max(mark) INTO accepted FROM @home@.palisade_marks
+            WHERE cluster = rule->>'cluster' AND lock = ANY (@home@.palisade_texts(rule->'locks'))
+                AND admitted = pg_current_xact_id_if_assigned();
+    END IF;
     RETURN accepted;
 END
 $$;
 
-CREATE OR REPLACE FUNCTION palisade_refuse(target text, of_cluster text, locks text[]) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    others text := (SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', ')
-        FROM palisade_holds(set_config('palisade.hold', NULL, true)));
-BEGIN
-    RAISE EXCEPTION 'palisade: writing to % requires the lock %, but %', target, array_to_string(locks, ' or '),
-        coalesce('this connection has the token of ' || others, 'this connection has no token; either the program runs without '
-            || '`palisade lock --fence postgres`, or its driver ignores PGOPTIONS, or its URL has its own options, '
-            || 'or a pooler drops them')
-        USING ERRCODE = 'PF428', HINT = 'Pass $PGOPTIONS to the driver as the parameter "options", '
-            || 'or call palisade_share or palisade_admit at the start of the transaction.';
-END
-$$;
-
--- Returns whether a rule of palisade_fence lets this session write without a token.
-CREATE OR REPLACE FUNCTION palisade_is_exempt(rule jsonb) RETURNS boolean LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-BEGIN
-    -- The publisher has checked the writes that logical replication applies.
-    IF current_setting('session_replication_role') = 'replica' THEN
-        PERFORM FROM pg_stat_activity WHERE pid = pg_backend_pid() AND backend_type LIKE 'logical replication%';
-        IF FOUND THEN
-            RETURN true;
-        END IF;
-    END IF;
-    IF rule->'roles' = '[]' OR EXISTS (SELECT FROM palisade_holds(set_config('palisade.hold', NULL, true))
-            WHERE cluster = rule->>'cluster' AND rule->'locks' ? lock) THEN
-        RETURN false;
-    END IF;
-    -- A role that no longer exists may have been renamed, so then nobody is exempt. The current user doesn't count, because a
-    -- foreign key changes rows as the owner of their table. A superuser counts as a member of all roles, so only its name does.
-    RETURN NOT EXISTS (
-        SELECT FROM jsonb_array_elements_text(rule->'roles') AS named LEFT JOIN pg_roles AS job ON job.rolname = named,
-                pg_roles AS own
-            WHERE own.rolname IN (session_user, current_setting('role'))
-                AND (job.oid IS NULL OR job.oid = own.oid OR (NOT own.rolsuper AND pg_has_role(own.oid, job.oid, 'USAGE'))));
-END
-$$;
-
--- Fails unless a rule of palisade_fence lets this transaction write.
-CREATE OR REPLACE FUNCTION palisade_check_rule(target text, rule jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    locks text[] := ARRAY(SELECT jsonb_array_elements_text(rule->'locks'));
-BEGIN
-    IF palisade_is_exempt(rule) THEN
-        RETURN;
-    END IF;
-    IF palisade_token(rule->>'cluster', locks) IS NULL THEN
-        PERFORM palisade_refuse(target, rule->>'cluster', locks);
-    END IF;
-END
-$$;
+-- ## The trigger functions of protected tables
 
 -- The trigger function of palisade_fence. Its argument is the rule: the cluster ID, the locks and the roles as JSON.
-CREATE OR REPLACE FUNCTION palisade_guard() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- A setting of its own would cost more than the rest of a call. So it has the writer's rights and search path, and qualifies its names.
+CREATE OR REPLACE FUNCTION @home@.palisade_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    passed text := coalesce(current_setting('palisade.passed', true), '');
-    key text := '/' || hashtextextended(TG_ARGV[0], 0) || '/';
+    -- The condition of the row triggers also looks for this key in palisade.passed.
+    key pg_catalog.text := pg_catalog.concat('/', pg_catalog.hashtextextended(TG_ARGV[0], 0), '/', pg_catalog.current_setting('role'), '/');
+    passed pg_catalog.text := pg_catalog.current_setting('palisade.passed', true);
+    rule pg_catalog.jsonb;
+    job pg_catalog.oid;
+    is_exempt boolean;
 BEGIN
-    PERFORM palisade_check_rule(TG_TABLE_NAME, TG_ARGV[0]::jsonb);
-    -- The condition of the row triggers looks for this key, so they cost no call for the rest of the transaction.
-    IF strpos(passed, key) = 0 THEN
-        PERFORM set_config('palisade.passed', passed || key, true);
+    IF pg_catalog.strpos(passed, key) > 0 THEN
+        RETURN coalesce(NEW, OLD);
     END IF;
-    IF TG_OP = 'DELETE' THEN
-        RETURN OLD;
+    rule := TG_ARGV[0];
+    -- This is palisade_is_exempt without a query, and without a right on our schema.
+    IF pg_catalog.set_config('palisade.hold', NULL, true) = '' THEN
+        FOR place IN 1..pg_catalog.jsonb_array_length(rule->'roles') LOOP
+            job := pg_catalog.to_regrole(pg_catalog.quote_ident(rule->'roles'->>(place - 1)));
+            is_exempt := pg_catalog.pg_get_userbyid(job) <> session_user
+                AND pg_catalog.pg_has_role(session_user, job, 'USAGE') = pg_catalog.pg_has_role(session_user, 0, 'USAGE');
+            IF pg_catalog.current_setting('role') <> 'none' THEN
+                is_exempt := is_exempt AND NOT pg_catalog.pg_has_role(pg_catalog.current_setting('role'), job, 'USAGE');
+            END IF;
+            EXIT WHEN is_exempt IS NOT TRUE;
+        END LOOP;
     END IF;
-    RETURN NEW;
+    IF is_exempt IS NOT TRUE THEN
+        IF @home@.palisade_token_for(rule) IS NULL THEN
+            IF TG_LEVEL = 'STATEMENT' AND @home@.palisade_may_be_cascade(TG_RELID, TG_OP) THEN
+                RETURN NULL;
+            END IF;
+            PERFORM @home@.palisade_check_rule(TG_TABLE_NAME::pg_catalog.text, rule);
+        END IF;
+    END IF;
+    passed := pg_catalog.set_config('palisade.passed', pg_catalog.concat(passed, key), true);
+    RETURN coalesce(NEW, OLD);
+END
+$$;
+
+-- A foreign key runs its statement even if no row refers to the changed one. Then only the row trigger may refuse.
+CREATE OR REPLACE FUNCTION @home@.palisade_may_be_cascade(target oid, operation text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN operation IN ('UPDATE', 'DELETE') AND pg_trigger_depth() > 1 AND EXISTS (
+        SELECT FROM pg_trigger AS for_rows JOIN pg_trigger AS other USING (tgrelid, tgfoid, tgargs)
+            JOIN pg_class AS c ON c.oid = tgrelid
+            WHERE tgrelid = target AND for_rows.tgtype & 1 = 1 AND for_rows.tgenabled = other.tgenabled
+                AND other.tgname IN ('palisade_guard', 'palisade_statements') AND (relkind = 'p' OR NOT relhassubclass));
+END
+$$;
+
+-- Returns whether a rule lets this session write without a token.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_exempt(rule jsonb) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    -- The publisher has checked the writes that logical replication applies. Its workers have no client that sends them queries.
+    IF current_setting('session_replication_role') = 'replica' AND current_query() IS NULL THEN
+        RETURN true;
+    END IF;
+    -- A role that no longer exists may have been renamed, so then nobody is exempt. The current user doesn't count, because a
+    -- foreign key changes rows as the owner of their table.
+    RETURN rule->'roles' <> '[]' AND NOT EXISTS (
+        SELECT FROM jsonb_array_elements_text(rule->'roles') AS named, CAST(to_regrole(quote_ident(named)) AS oid) AS job
+            WHERE job IS NULL OR @home@.palisade_is_member(session_user, job) OR @home@.palisade_is_member(@home@.palisade_caller(), job));
+END
+$$;
+
+-- Fails unless a rule lets this transaction write.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_rule(target text, rule jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF @home@.palisade_token_for(rule) IS NULL AND @home@.palisade_is_exempt(rule) IS NOT TRUE THEN
+        PERFORM @home@.palisade_refuse(target, rule->>'cluster', @home@.palisade_texts(rule->'locks'));
+    END IF;
 END
 $$;
 
 -- The trigger function of palisade_protect. Its arguments are the cluster ID and the locks, of which one is enough.
-CREATE OR REPLACE FUNCTION palisade_require() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_require() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    key text := concat('/', hash_array_extended(TG_ARGV, 0), '/');
+    passed text := coalesce(current_setting('palisade.passed', true), '');
 BEGIN
-    PERFORM FROM palisade_marks
-        WHERE cluster = TG_ARGV[0] AND lock = ANY (TG_ARGV[1:]) AND admitted = pg_current_xact_id_if_assigned();
-    IF NOT FOUND THEN
-        PERFORM palisade_refuse(TG_TABLE_NAME, TG_ARGV[0], TG_ARGV[1:]) WHERE palisade_token(TG_ARGV[0], TG_ARGV[1:]) IS NULL;
+    IF strpos(passed, key) = 0 THEN
+        IF @home@.palisade_token(TG_ARGV[0], TG_ARGV[1:]) IS NOT NULL THEN
+            passed := set_config('palisade.passed', passed || key, true);
+        ELSIF TG_LEVEL = 'ROW' OR NOT @home@.palisade_may_be_cascade(TG_RELID, TG_OP) THEN
+            PERFORM @home@.palisade_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
+        END IF;
     END IF;
     -- If a row trigger returns NULL, PostgreSQL skips the row without an error.
-    IF TG_OP = 'DELETE' THEN
-        RETURN OLD;
-    END IF;
-    RETURN NEW;
+    RETURN coalesce(NEW, OLD);
 END
 $$;
 
@@ -451,12 +870,12 @@ $$;
 --
 --     CREATE TRIGGER stamped BEFORE INSERT OR UPDATE OR DELETE ON orders
 --         FOR EACH ROW EXECUTE FUNCTION palisade_stamp('<cluster ID>', 'orders/shard-7');
-CREATE OR REPLACE FUNCTION palisade_stamp() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_stamp() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    known bigint := palisade_token(TG_ARGV[0], TG_ARGV[1:]);
+    known bigint := @home@.palisade_token(TG_ARGV[0], TG_ARGV[1:]);
 BEGIN
     IF known IS NULL THEN
-        PERFORM palisade_refuse(TG_TABLE_NAME, TG_ARGV[0], TG_ARGV[1:]);
+        PERFORM @home@.palisade_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
     END IF;
     IF TG_OP <> 'INSERT' AND OLD.fencing_token > known THEN
         RAISE EXCEPTION 'palisade: stale token %, the row has %; stop working, then acquire the lock again',
@@ -472,300 +891,1106 @@ BEGIN
 END
 $$;
 
--- Copies the triggers of a protected table to new partitions and child tables. PostgreSQL itself copies only row triggers, and only
--- to partitions. This runs with the rights of any role that changes a table, so it uses nothing but the system catalog.
-CREATE OR REPLACE FUNCTION palisade_protect_children() RETURNS event_trigger
+CREATE OR REPLACE FUNCTION @home@.palisade_token(of_cluster text, locks text[]) RETURNS bigint LANGUAGE sql AS
+$$ SELECT @home@.palisade_token_for(pg_catalog.jsonb_build_object('cluster', of_cluster, 'locks', locks)) $$;
+
+-- ## Refuses writes, and counts the late ones
+--
+-- Only a sequence survives the rollback of a rejected write. So 8 pairs of them keep the rejections of 8 stale holders, until
+-- `palisade` reports them. The first of a pair has the token. The second has 42 bits of the mark's key, and a count of 20 bits.
+
+DO $$
+DECLARE
+    name text;
+BEGIN
+    FOR name IN SELECT format('@home@.palisade_late_%s_%s', kind, place)
+        FROM unnest('{token, count}'::text[]) AS kind, generate_series(1, 8) AS place
+    LOOP
+        IF to_regclass(name) IS NULL THEN
+            EXECUTE format('CREATE SEQUENCE %s MINVALUE 0', name);
+        END IF;
+    END LOOP;
+END
+$$;
+
+-- Locks the pairs until the end of the transaction, and lists them. A free pair has the token 0.
+CREATE OR REPLACE FUNCTION @home@.palisade_late_holders()
+RETURNS TABLE (tokens regclass, counts regclass, token bigint, key_start bigint, count bigint)
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
+    SELECT pg_advisory_xact_lock(hashtextextended('palisade_late', 0));
+    SELECT tokens, counts, coalesce(pg_sequence_last_value(tokens), 0), packed >> 20, packed & 1048575
+        FROM generate_series(1, 8) AS place, to_regclass('@home@.palisade_late_token_' || place) AS tokens,
+            to_regclass('@home@.palisade_late_count_' || place) AS counts, coalesce(pg_sequence_last_value(counts), 0) AS packed
+$$;
+
+-- Counts the stale token of a connection, and fails. A client that passes its token to a function reports the rejection itself.
+CREATE OR REPLACE FUNCTION @home@.palisade_reject_connection(cluster text, lock text, slot bigint, stale bigint, mark bigint)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    own_start bigint := @home@.palisade_key(cluster, lock, slot) >> 20;
+    pair record;
+BEGIN
+    BEGIN
+        SELECT *, token = stale AND key_start = own_start AS is_own INTO pair FROM @home@.palisade_late_holders()
+            ORDER BY is_own DESC, token LIMIT 1;
+        PERFORM setval(pair.tokens, stale),
+            setval(pair.counts, (own_start << 20) + least(pair.count * pair.is_own::int + 1, 1048575));
+    EXCEPTION WHEN OTHERS THEN
+        RAISE LOG 'palisade: could not count a late write: %', SQLERRM;
+    END;
+    PERFORM @home@.palisade_reject(lock, slot, stale, mark);
+END
+$$;
+
+-- Returns the rejections for these locks, and forgets them.
+CREATE OR REPLACE FUNCTION @home@.palisade_take_rejections(of_cluster text, locks text[])
+RETURNS TABLE (lock text, slot bigint, token bigint, mark bigint, count bigint)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT @home@.palisade_require_claimer(@home@.palisade_caller());
+    SELECT lock, slot, token, mark, count FROM (
+        SELECT *, setval(tokens, 0) FROM @home@.palisade_late_holders()
+            JOIN @home@.palisade_marks ON @home@.palisade_key(cluster, lock, slot) >> 20 = key_start
+            WHERE token > 0 AND cluster = of_cluster AND lock = ANY (locks)
+    ) AS taken
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_reject(lock text, slot bigint, token bigint, lowest bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE EXCEPTION 'palisade: stale token % of % (slot %), the lowest accepted is %; stop working, then acquire the lock again',
+        token, lock, slot, lowest
+        USING ERRCODE = 'PF412', DETAIL = json_build_object('presented', token, 'mark', lowest)::text;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_refuse(target text, of_cluster text, locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    changed oid[];
-    missing record;
+    holds text := concat_ws(',', nullif(set_config('palisade.hold', NULL, true), ''), nullif(current_setting('palisade.shared', true), ''));
+    others text;
+    is_foreign boolean;
 BEGIN
-    IF current_setting('palisade.protecting', true) = 'on' THEN
-        RETURN;
-    END IF;
-    PERFORM set_config('palisade.protecting', 'on', true);
-    WITH RECURSIVE family(relation) AS (
-        SELECT objid FROM pg_event_trigger_ddl_commands() WHERE classid = 'pg_class'::regclass
-        UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = relation
-    )
-    SELECT array_agg(relation) INTO changed FROM family WHERE has_table_privilege(relation, 'TRIGGER');
-    LOOP
-        SELECT inhparent::regclass AS parent, inhrelid::regclass AS child, pg_get_triggerdef(t.oid) AS definition INTO missing
-            FROM pg_inherits JOIN pg_trigger AS t ON tgrelid = inhparent JOIN pg_class AS c ON c.oid = inhrelid
-            WHERE inhrelid = ANY (changed) AND (tgname = 'palisade_rows' OR (tgname = 'palisade_statements' AND c.relkind <> 'f'))
-                AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = inhrelid AND tgname = t.tgname)
-            LIMIT 1;
-        EXIT WHEN NOT FOUND;
-        EXECUTE overlay(missing.definition PLACING missing.child::text
-            FROM strpos(missing.definition, ' ON ') + 4 FOR length(missing.parent::text));
-    END LOOP;
-    -- This also undoes DISABLE TRIGGER ALL, with which some programs load data.
-    FOR missing IN
-        SELECT tgrelid::regclass AS child, tgname FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-            WHERE tgrelid = ANY (changed) AND proname = 'palisade_guard' AND tgenabled <> 'A'
-    LOOP
-        EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', missing.child, missing.tgname);
-    END LOOP;
-    PERFORM set_config('palisade.protecting', '', true);
+    SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
+        bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);
+    RAISE EXCEPTION 'palisade: writing to % requires the lock %, but %', target, array_to_string(locks, ' or '),
+        coalesce('this connection has the token of ' || others, 'this connection has no token; either the program runs without '
+            '`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it')
+        USING ERRCODE = 'PF428', HINT = CASE
+            WHEN is_foreign THEN 'If this database is a copy, or the cluster is new, run `palisade fence protect` for the table again.'
+            WHEN others IS NOT NULL THEN 'Take that lock, or name both locks in `palisade fence protect`.'
+            ELSE 'Use `docker run -e PGOPTIONS`, `sudo --preserve-env=PGOPTIONS`, or --fence-jdbc for Java. Give other drivers '
+                '$PGOPTIONS as the parameter "options", or call palisade_share or palisade_admit at the start of the transaction.' END;
 END
 $$;
 
--- Checks the tokens of the connection for a DDL statement. A token without a mark belongs to another database.
-CREATE OR REPLACE FUNCTION palisade_check_connection(is_end boolean) RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    hold record;
+-- ## Stores the rules
+
+CREATE OR REPLACE FUNCTION @home@.palisade_texts(list jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE AS
+$$ SELECT ARRAY(SELECT jsonb_array_elements_text(list)) $$;
+
+-- Returns a rule as the argument of its triggers. It depends on the table of the rules, so a migration can't drop that by mistake.
+CREATE OR REPLACE FUNCTION @home@.palisade_argument(rule @home@.palisade_rules) RETURNS jsonb LANGUAGE sql STABLE AS
+$$ SELECT jsonb_build_object('cluster', rule.cluster, 'locks', rule.locks, 'roles', rule.roles) $$;
+
+-- Lists the rules with their tables. `relation` is NULL if no table has the name now.
+CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules()
+RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb, is_ddl_fenced boolean)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    FOR hold IN
-        SELECT * FROM palisade_holds(set_config('palisade.hold', NULL, true)) JOIN palisade_marks USING (cluster, lock, slot)
-    LOOP
-        -- At the start, this only reads, because DROP INDEX CONCURRENTLY fails in a transaction that has locked a row.
-        IF hold.token < hold.mark THEN
-            PERFORM palisade_reject(hold.lock, hold.slot, hold.token, hold.mark);
-        ELSIF is_end THEN
-            PERFORM palisade_share(hold.cluster, hold.lock, hold.slot, hold.token);
-        END IF;
-    END LOOP;
+    -- Without this, a lost table would make all DDL fail.
+    IF to_regclass('@home@.palisade_rules') IS NOT NULL THEN
+        RETURN QUERY SELECT r.schema_name, r.table_name,
+                (SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+                    WHERE nspname = r.schema_name AND relname = r.table_name AND relkind IN ('r', 'p')),
+                @home@.palisade_argument(r), r.is_ddl_fenced
+            FROM @home@.palisade_rules AS r;
+    END IF;
 END
 $$;
 
--- Rejects all DDL of a connection with a stale token. To alter or drop a table of palisade_fence, a session needs a token as for a
--- write. This runs for all roles, so it calls our other functions only in these cases.
-CREATE OR REPLACE FUNCTION palisade_check_ddl() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- Stores the rule for a name, or removes it if it is NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_store_rule(of_schema name, of_table name, rule jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    -- Anybody can name a function palisade_guard, so only the schemas of event triggers count.
-    homes regnamespace[] := ARRAY(SELECT DISTINCT pronamespace FROM pg_event_trigger JOIN pg_proc AS p ON p.oid = evtfoid
-        WHERE proname = 'palisade_check_ddl');
-    home regnamespace;
-    changed oid[];
-    guarded jsonb;
-    target record;
+    is_off_allowed boolean := current_setting('fsync') = 'off' AND @home@.palisade_allows_fsync_off();
 BEGIN
-    IF current_setting('palisade.protecting', true) = 'on' THEN
+    IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@home@.palisade_store_own_rule(name, name, jsonb)'::regprocedure), 'USAGE')
+    THEN
+        PERFORM @home@.palisade_store_own_rule(of_schema, of_table, rule);
         RETURN;
     END IF;
-    IF TG_EVENT <> 'sql_drop' AND set_config('palisade.hold', NULL, true) <> '' THEN
-        FOREACH home IN ARRAY homes LOOP
-            IF has_schema_privilege(home, 'USAGE') THEN
-                EXECUTE format('SELECT %s.palisade_check_connection($1)', home) USING TG_EVENT = 'ddl_command_end';
-            END IF;
-        END LOOP;
+    -- Two grants on one table at the same time would fail.
+    PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
+    DELETE FROM @home@.palisade_rules WHERE schema_name = of_schema AND table_name = of_table;
+    IF rule IS NOT NULL THEN
+        INSERT INTO @home@.palisade_rules VALUES (of_schema, of_table, rule->>'cluster', @home@.palisade_texts(rule->'locks'),
+            @home@.palisade_texts(rule->'roles'), @home@.palisade_is_ddl_fenced(), is_off_allowed);
+        PERFORM @home@.palisade_grant_claims(c.oid::regclass, @home@.palisade_texts(rule->'roles'))
+            FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE nspname = of_schema AND relname = of_table;
     END IF;
-    IF TG_TAG NOT LIKE 'DROP %' AND TG_TAG NOT IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'ALTER TYPE') THEN
-        RETURN;
+END
+$$;
+
+-- Does the same for a role that may claim and that owns the table. It may also remove the rule of a table that it could create.
+CREATE OR REPLACE FUNCTION @home@.palisade_store_own_rule(of_schema name, of_table name, rule jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    caller name := @home@.palisade_caller();
+    place oid := to_regnamespace(quote_ident(of_schema));
+    owner oid := (SELECT relowner FROM pg_class WHERE relnamespace = place AND relname = of_table);
+BEGIN
+    PERFORM @home@.palisade_require_claimer(caller);
+    IF NOT coalesce(pg_has_role(caller, owner, 'USAGE'), rule IS NULL AND has_schema_privilege(caller, place, 'CREATE') IS NOT FALSE) THEN
+        RAISE insufficient_privilege USING MESSAGE = format('must be owner of table %I', of_table);
     END IF;
-    -- The triggers of a dropped table are gone when PostgreSQL tells us about it. So the start of a statement saves their rules.
-    IF TG_EVENT <> 'sql_drop' THEN
-        SELECT jsonb_agg(rules) INTO guarded FROM (
-            SELECT pronamespace AS home, tgargs AS rule, array_agg(tgrelid) AS tables FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
-                WHERE proname = 'palisade_guard' AND pronamespace = ANY (homes) AND tgname = 'palisade_rows' GROUP BY 1, 2
-        ) AS rules;
-    END IF;
-    IF TG_EVENT = 'ddl_command_start' THEN
-        PERFORM set_config('palisade.guarded', guarded::text, true);
-        RETURN;
-    ELSIF TG_EVENT = 'sql_drop' THEN
-        guarded := nullif(current_setting('palisade.guarded', true), '');
-        changed := ARRAY(SELECT objid FROM pg_event_trigger_dropped_objects() WHERE classid = 'pg_class'::regclass);
-    ELSE
-        WITH RECURSIVE family(relation) AS (
-            SELECT coalesce(typed.oid, objid) FROM pg_event_trigger_ddl_commands()
-                LEFT JOIN pg_type ON typrelid = objid LEFT JOIN pg_class AS typed ON typed.reloftype = pg_type.oid
-            UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = relation
-        )
-        SELECT array_agg(relation) INTO changed FROM family;
-    END IF;
-    FOR target IN
-        SELECT rules.home::regnamespace, convert_from(btrim(rule, '\x00'), getdatabaseencoding())::jsonb AS rule
-            FROM jsonb_to_recordset(guarded) AS rules(home oid, rule bytea, tables oid[])
-            WHERE tables && changed AND rules.home = ANY (homes)
+    PERFORM @home@.palisade_store_rule(of_schema, of_table, rule);
+END
+$$;
+
+-- Stores the rules that only triggers have, after an upgrade or after the restore of a schema without its data. A table that was
+-- renamed gets none, because tools use the names of their backups again.
+CREATE OR REPLACE FUNCTION @home@.palisade_adopt_rules() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stray record;
+BEGIN
+    FOR stray IN
+        SELECT nspname, relname, arguments FROM @home@.palisade_roots()
+            JOIN pg_class AS c ON c.oid = root JOIN pg_namespace AS n ON n.oid = relnamespace
+            WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules())
+                -- Anybody can give an own table such a trigger, and a rule would let its roles claim.
+                AND @home@.palisade_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
     LOOP
-        EXECUTE format('SELECT %s.palisade_check_rule($1, $2)', target.home) USING 'this table with ' || TG_TAG, target.rule;
+        -- The first row would stop a subscriber that lacks the table.
+        EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
+        BEGIN
+            PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb);
+        EXCEPTION WHEN insufficient_privilege OR data_exception OR not_null_violation THEN
+            RAISE NOTICE 'palisade: could not store the rule of %: %', stray.relname, SQLERRM;
+        END;
     END LOOP;
 END
 $$;
 
--- Creates the event triggers that are missing, if this role may. Returns whether all exist.
-CREATE OR REPLACE FUNCTION palisade_watch_ddl() RETURNS boolean LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    missing record;
-BEGIN
-    -- Event triggers with the same event run in the order of their names, and new children must get their triggers first.
-    FOR missing IN
-        SELECT name, event, function FROM (VALUES
-                ('palisade_protect_children', 'ddl_command_end', 'palisade_protect_children'),
-                ('palisade_start ' || current_schema(), 'ddl_command_start', 'palisade_check_ddl'),
-                ('palisade_stop ' || current_schema(), 'ddl_command_end', 'palisade_check_ddl'),
-                ('palisade_drop ' || current_schema(), 'sql_drop', 'palisade_check_ddl')
-            ) AS needed(name, event, function)
-            WHERE NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = needed.name::name AND evtenabled = 'A')
-    LOOP
-        -- The owners of these objects could run any code as each role that runs DDL, so each must be a superuser or this role.
-        PERFORM FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user AND oid IN (
-            SELECT proowner FROM pg_proc WHERE pronamespace = quote_ident(current_schema())::regnamespace AND proname LIKE 'palisade\_%'
-            UNION SELECT relowner FROM pg_class WHERE oid = 'palisade_marks'::regclass);
-        IF FOUND THEN
-            RETURN false;
-        END IF;
-        IF EXISTS (SELECT FROM pg_event_trigger WHERE evtname = missing.name::name) THEN
-            EXECUTE format('DROP EVENT TRIGGER %I', missing.name);
-        END IF;
-        EXECUTE format('CREATE EVENT TRIGGER %I ON %s %s EXECUTE FUNCTION %s()', missing.name, missing.event,
-            CASE WHEN missing.function = 'palisade_protect_children' THEN
-                'WHEN TAG IN (''CREATE TABLE'', ''ALTER TABLE'', ''CREATE FOREIGN TABLE'', ''ALTER FOREIGN TABLE'', ''CREATE SCHEMA'')'
-            END, missing.function);
-        EXECUTE format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', missing.name);
-    END LOOP;
-    RETURN true;
-EXCEPTION WHEN insufficient_privilege THEN
-    RETURN false;
-END
-$$;
+-- ## Compares the triggers of tables with their rules
+--
+-- A root is a table with a protection of its own, and its members are itself and the children that share it. The protection of
+-- palisade_fence is strict. That of palisade_protect has no stored rule, doesn't cover DDL, and can be disabled.
 
 -- Lists a table with its partitions and child tables. Children come first.
-CREATE OR REPLACE FUNCTION palisade_family(target regclass) RETURNS SETOF regclass LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
-    WITH RECURSIVE family(relation, depth) AS (
+CREATE OR REPLACE FUNCTION @home@.palisade_family(target regclass) RETURNS SETOF regclass
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    RETURN QUERY WITH RECURSIVE family(relation, depth) AS (
         SELECT target::oid, 0 UNION SELECT inhrelid, depth + 1 FROM pg_inherits JOIN family ON inhparent = relation
     )
-    SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC
-$$;
-
--- Removes the protection of a table, and of its partitions and child tables. The marks stay.
-CREATE OR REPLACE FUNCTION palisade_unprotect(target regclass) RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    existing record;
-BEGIN
-    -- The lock covers the partitions, so none can be added meanwhile.
-    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', target);
-    PERFORM FROM pg_trigger WHERE tgrelid = target AND tgname = 'palisade_rows' AND tgparentid <> 0;
-    IF FOUND THEN
-        RAISE EXCEPTION 'palisade: % is a partition of a protected table; name that table instead', target USING ERRCODE = 'PF400';
-    END IF;
-    FOR existing IN
-        SELECT relation, tgname FROM palisade_family(target) AS relation JOIN pg_trigger ON tgrelid = relation
-            WHERE tgname IN ('palisade_rows', 'palisade_statements') AND tgparentid = 0
-    LOOP
-        EXECUTE format('DROP TRIGGER %I ON %s', existing.tgname, existing.relation);
-    END LOOP;
+    SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC;
 END
 $$;
 
--- Replaces the triggers of a table and its children. `call` is the trigger function with its arguments.
-CREATE OR REPLACE FUNCTION palisade_add_triggers(target regclass, call text, row_condition text) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+-- Splits pg_trigger.tgargs, where a zero byte ends each argument.
+CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    member record;
+    arguments text[] := '{}';
+    ends int;
 BEGIN
-    IF (SELECT relkind FROM pg_class WHERE oid = target) NOT IN ('r', 'p') THEN
-        RAISE EXCEPTION 'palisade: % is not a table; for a view, protect the tables that it reads', target USING ERRCODE = 'PF400';
-    END IF;
-    PERFORM palisade_unprotect(target);
-    FOR member IN
-        SELECT relation, relkind, relation = target OR NOT relispartition AS needs_row_trigger
-            FROM palisade_family(target) AS relation JOIN pg_class ON oid = relation
     LOOP
-        -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
-        IF member.relkind <> 'f' THEN
-            EXECUTE format('CREATE TRIGGER palisade_statements BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-                FOR EACH STATEMENT EXECUTE FUNCTION %s', member.relation, call);
-        END IF;
-        IF member.needs_row_trigger THEN
-            EXECUTE format('CREATE TRIGGER palisade_rows BEFORE INSERT OR UPDATE OR DELETE ON %s
-                FOR EACH ROW %s EXECUTE FUNCTION %s', member.relation, 'WHEN (' || row_condition || ')', call);
-        END IF;
+        ends := position(decode('00', 'hex') IN packed);
+        EXIT WHEN ends = 0;
+        arguments := arguments || convert_from(substr(packed, 1, ends - 1), getdatabaseencoding());
+        packed := substr(packed, ends + 1);
     END LOOP;
-    IF NOT palisade_watch_ddl() THEN
-        RAISE NOTICE 'palisade: DDL is not fenced, because that needs an event trigger; to create one, run this as a superuser who %',
-            'owns the functions. Otherwise protect the table again after you add a child table or a partition';
-    END IF;
+    RETURN arguments;
 END
 $$;
 
--- Makes a table refuse writes without a current token of one of the locks. The token comes from the connection, from palisade_share
--- or from palisade_admit. If there are roles, only they and their members need one. This covers partitions and child tables, ALTER
--- TABLE and DROP TABLE. A second call replaces the first one. `palisade fence protect` calls this function.
---
---     SELECT palisade_fence('orders', '<cluster ID>', ARRAY['orders/shard-7']);
-CREATE OR REPLACE FUNCTION palisade_fence(target regclass, cluster text, locks text[], roles text[] DEFAULT '{}') RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    rule text := jsonb_build_object('cluster', cluster, 'locks', locks, 'roles', roles);
-    unknown text := (SELECT min(named) FROM unnest(roles) AS named WHERE named NOT IN (SELECT rolname::text FROM pg_roles));
-    added record;
+-- Lists the triggers that these functions or their earlier versions have made. PostgreSQL inlines it.
+CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
+    relation oid, name name, function oid, arguments text[], is_strict boolean, is_for_rows boolean, is_clone boolean, mode "char"
+) LANGUAGE sql STABLE AS $$
+    SELECT tgrelid, tgname, tgfoid, @home@.palisade_split(tgargs),
+            tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')), tgtype & 1 = 1, tgparentid <> 0, tgenabled
+        FROM pg_trigger
+        WHERE tgname IN ('palisade_guard', 'palisade_guard_rows', 'palisade_guard_partitions', 'palisade_statements', 'palisade_rows')
+            AND tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc
+                WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
+$$;
+
+-- Lists the tables that have a stored rule, and those whose triggers don't come from a parent.
+CREATE OR REPLACE FUNCTION @home@.palisade_roots() RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
 BEGIN
-    IF target IS NULL OR cluster IS NULL OR roles IS NULL OR coalesce(cardinality(array_remove(locks, NULL)), 0) = 0 THEN
-        RAISE EXCEPTION 'palisade: palisade_fence needs a table, a cluster ID and a lock' USING ERRCODE = 'PF400';
-    ELSIF unknown IS NOT NULL THEN
-        RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
+    RETURN QUERY WITH found AS (
+        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored
+            FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE NOT is_clone
+    )
+    SELECT DISTINCT ON (relation, is_strict) relation::regclass, arguments, is_strict, is_stored
+        FROM (TABLE found EXCEPT SELECT inhrelid, arguments, is_strict, false FROM found JOIN pg_inherits ON inhparent = relation) AS own
+        ORDER BY relation, is_strict, is_stored DESC;
+END
+$$;
+
+-- Lists the members of a root that need a further trigger for a protection.
+CREATE OR REPLACE FUNCTION @home@.palisade_missing(root regclass, wanted text[], strictly boolean)
+RETURNS TABLE (member regclass, kind "char", for_rows boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    -- Without event triggers, nobody would notice that a table has become a partition.
+    all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
+BEGIN
+    RETURN QUERY WITH RECURSIVE existing AS MATERIALIZED (
+        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid))
+    ), stored AS (
+        SELECT relation AS oid FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+    ), members(id) AS (
+        SELECT root::oid UNION SELECT inhrelid FROM pg_inherits JOIN members ON inhparent = id
+            WHERE inhrelid NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
+                AND inhrelid NOT IN (SELECT oid FROM stored)
+    )
+    -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
+    SELECT id::regclass, relkind, each_row FROM members JOIN pg_class AS c ON c.oid = id, unnest('{f, t}'::boolean[]) AS each_row
+        WHERE (id, each_row) NOT IN (SELECT relation, is_for_rows FROM existing WHERE arguments = wanted) AND CASE
+            WHEN NOT each_row THEN relkind <> 'f'
+            -- PostgreSQL copies this one to all partitions. On a detached table, it would be in the way of the next ATTACH.
+            WHEN relkind = 'p' THEN id = root AND (NOT strictly OR id IN (SELECT oid FROM stored))
+            ELSE all_need_rows OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id) OR EXISTS (
+                SELECT FROM pg_constraint WHERE conrelid = id AND concat(confdeltype, confupdtype) ~ '[cnd]') END;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_definition(
+    member regclass, kind "char", for_rows boolean, function regproc, arguments text[], strictly boolean
+) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    call text := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
+BEGIN
+    IF NOT for_rows THEN
+        RETURN format('CREATE TRIGGER %s BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s',
+            CASE WHEN strictly THEN 'palisade_guard' ELSE 'palisade_statements' END, member, call);
+    ELSIF NOT strictly THEN
+        RETURN format('CREATE TRIGGER palisade_rows BEFORE INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW EXECUTE FUNCTION %s', member, call);
     END IF;
-    PERFORM set_config('palisade.protecting', 'on', true);
-    PERFORM palisade_add_triggers(target, format('palisade_guard(%L)', rule), format(
-        $when$strpos(coalesce(current_setting('palisade.passed', true), ''), %L) = 0$when$, '/' || hashtextextended(rule, 0) || '/'));
+    -- With BEFORE, PostgreSQL would lock each row first, and COPY would insert the rows one by one.
+    RETURN format($sql$CREATE TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
+            WHEN ((current_setting('palisade.passed', true) LIKE %L) IS NOT TRUE) EXECUTE FUNCTION %s$sql$,
+        CASE kind WHEN 'p' THEN 'palisade_guard_partitions' ELSE 'palisade_guard_rows' END, member,
+        '%/' || hashtextextended(arguments[1], 0) || '/%', call);
+END
+$$;
+
+-- Lists the statements that the members of a root need for a protection. After those of one step, the list must be made again.
+CREATE OR REPLACE FUNCTION @home@.palisade_repairs(root regclass, wanted text[], strictly boolean)
+RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    -- Earlier versions of `palisade` expect the same function on all members.
+    guard regproc := coalesce(
+        (SELECT min(function) FROM @home@.palisade_triggers() WHERE relation = root AND arguments = wanted),
+        CASE WHEN strictly THEN '@home@.palisade_guard()'::regprocedure ELSE '@home@.palisade_require()'::regprocedure END);
+BEGIN
+    RETURN QUERY SELECT 1, root, format('DROP TRIGGER %I ON %s', name, root) FROM @home@.palisade_triggers()
+        WHERE relation = root AND is_strict AND strictly AND arguments <> wanted AND NOT is_clone;
+    RETURN QUERY SELECT CASE kind WHEN 'p' THEN 2 ELSE 3 END, member,
+            @home@.palisade_definition(member, kind, for_rows, guard, wanted, strictly)
+        FROM @home@.palisade_missing(root, wanted, strictly);
     -- Otherwise session_replication_role = replica would turn the triggers off.
-    FOR added IN
-        SELECT relation, tgname FROM palisade_family(target) AS relation JOIN pg_trigger ON tgrelid = relation
-            WHERE tgfoid = 'palisade_guard'::regproc
+    RETURN QUERY SELECT 4 + is_clone::int, relation::regclass, format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation::regclass, name)
+        FROM @home@.palisade_triggers()
+        WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND strictly AND is_strict AND mode <> 'A';
+END
+$$;
+
+-- Runs these statements with the caller's rights. If `among` isn't NULL, it changes only those tables.
+CREATE OR REPLACE FUNCTION @home@.palisade_repair(root regclass, wanted text[], strictly boolean, among oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    done int := 0;
+    statements text[];
+    item text;
+BEGIN
+    PERFORM set_config('palisade.protecting', 'on', true);
     LOOP
-        EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', added.relation, added.tgname);
-    END LOOP;
-    -- The owner needs these rights too, because a foreign key changes rows in its name.
-    FOR added IN
-        SELECT oid, rolname FROM pg_roles
-            WHERE rolname = ANY (roles) OR oid IN (SELECT relowner FROM pg_class WHERE oid IN (SELECT palisade_family(target)))
-    LOOP
-        IF NOT has_schema_privilege(added.oid, current_schema(), 'USAGE') THEN
-            EXECUTE format('GRANT USAGE ON SCHEMA %I TO %I', current_schema(), added.rolname);
-        END IF;
-        IF NOT has_table_privilege(added.oid, 'palisade_marks', 'UPDATE') THEN
-            EXECUTE format('GRANT SELECT, INSERT, UPDATE ON palisade_marks TO %I', added.rolname);
-        END IF;
+        SELECT step, array_agg(statement) INTO done, statements FROM @home@.palisade_repairs(root, wanted, strictly)
+            WHERE step > done AND (among IS NULL OR target = ANY (among)) GROUP BY step ORDER BY step LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        FOREACH item IN ARRAY statements LOOP
+            EXECUTE item;
+        END LOOP;
     END LOOP;
     PERFORM set_config('palisade.protecting', '', true);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_drop_trigger(target oid, name name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('palisade.protecting', 'on', true);
+    EXECUTE format('DROP TRIGGER %I ON %s', name, target::regclass);
+    PERFORM set_config('palisade.protecting', '', true);
+END
+$$;
+
+-- Lists the strict protections for `palisade`, with the tables whose triggers are missing or disabled.
+CREATE OR REPLACE FUNCTION @home@.palisade_protections()
+RETURNS TABLE (name text, relation regclass, rule text, is_stored boolean, lacks_event_triggers boolean, gaps regclass[])
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT coalesce(root::text, format('%I.%I', schema_name, table_name)), root, coalesce(arguments[1], rule::text), rule IS NOT NULL,
+            is_ddl_fenced IS TRUE AND NOT (SELECT @home@.palisade_is_ddl_fenced()),
+            ARRAY(SELECT DISTINCT target FROM @home@.palisade_repairs(root, arguments, true)
+                -- With its row trigger, a partition needs the other one only for TRUNCATE.
+                WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
+                    SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
+        FROM (SELECT * FROM @home@.palisade_roots() WHERE is_strict) AS roots
+            FULL JOIN @home@.palisade_stored_rules() ON relation = root::oid
+$$;
+
+-- ## Locks busy tables
+--
+-- While a change waits for a table, the table's other users wait behind it. So it waits only for a moment, and then lets go of all.
+
+-- Tries to lock the tables with their children within a time. Returns the table that was busy, or NULL if it has all.
+CREATE OR REPLACE FUNCTION @home@.palisade_try_lock(tables regclass[], mode text, wait interval) RETURNS regclass
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = 0 AS $$
+DECLARE
+    deadline timestamptz;
+    item regclass;
+BEGIN
+    -- This mode delays no reader and no writer. Autovacuum gives way only after deadlock_timeout.
+    PERFORM set_config('lock_timeout', (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1500)::int::text, true);
+    FOREACH item IN ARRAY tables LOOP
+        EXECUTE format('LOCK TABLE %s IN SHARE UPDATE EXCLUSIVE MODE', item);
+    END LOOP;
+    deadline := clock_timestamp() + wait;
+    FOREACH item IN ARRAY tables LOOP
+        PERFORM set_config('lock_timeout', greatest(1, extract(epoch FROM deadline - clock_timestamp()) * 1000)::int::text, true);
+        EXECUTE format('LOCK TABLE %s IN %s MODE', item, mode);
+    END LOOP;
+    RETURN NULL;
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+    RETURN item;
+END
+$$;
+
+-- Waits without a lock until the transactions have ended that are now in the way of one. Fails at the deadline.
+CREATE OR REPLACE FUNCTION @home@.palisade_outwait(busy regclass, wanted text, deadline timestamptz) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    blockers text[];
+    processes text;
+    next_warning timestamptz := clock_timestamp() + '2 s';
+BEGIN
+    LOOP
+        SELECT array_agg(virtualtransaction), string_agg(DISTINCT pid::text, ', ') INTO blockers, processes FROM pg_locks
+            WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                AND relation IN (SELECT @home@.palisade_family(busy)) AND granted AND pid IS DISTINCT FROM pg_backend_pid()
+                AND (wanted = 'ACCESS EXCLUSIVE' OR mode NOT IN ('AccessShareLock', 'RowShareLock'))
+                AND mode NOT IN ('SIReadLock', 'ShareUpdateExclusiveLock') AND (blockers IS NULL OR virtualtransaction = ANY (blockers));
+        IF clock_timestamp() > deadline THEN
+            RAISE lock_not_available USING MESSAGE = format('palisade: %s stayed in use%s, so nothing was changed; try again',
+                busy, ' by the process ' || processes);
+        ELSIF clock_timestamp() > next_warning AND processes IS NOT NULL THEN
+            RAISE WARNING 'palisade: waiting for the process %, which uses %', processes, busy;
+            next_warning := next_warning + '10 s';
+        END IF;
+        PERFORM pg_sleep(0.1);
+        EXIT WHEN blockers IS NULL;
+    END LOOP;
+END
+$$;
+
+-- Locks tables with their children. It gives up after the caller's lock_timeout, or else after 30 s.
+CREATE OR REPLACE FUNCTION @home@.palisade_lock_tables(tables regclass[], mode text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    deadline timestamptz := clock_timestamp() + coalesce(nullif(current_setting('lock_timeout')::interval, '0'), '30 s');
+    -- A writer that waits behind us for deadlock_timeout could become the victim of a deadlock.
+    longest interval := least('500 ms', current_setting('deadlock_timeout')::interval / 2);
+    tries int := 0;
+    busy regclass;
+BEGIN
+    IF mode NOT IN ('SHARE ROW EXCLUSIVE', 'ACCESS EXCLUSIVE') THEN
+        RAISE EXCEPTION 'palisade: % is no mode for a change of triggers', mode USING ERRCODE = 'PF400';
+    END IF;
+    LOOP
+        -- If slow transactions always overlap, only a longer wait gets through.
+        busy := @home@.palisade_try_lock(tables, mode, least(interval '100 ms' * (1 + tries / 8), longest));
+        EXIT WHEN busy IS NULL;
+        PERFORM @home@.palisade_outwait(busy, mode, deadline);
+        -- This finds the order in which the application takes its locks.
+        tables := busy || array_remove(tables, busy);
+        tries := tries + 1;
+    END LOOP;
+END
+$$;
+
+-- ## Protects tables
+
+-- Makes tables refuse writes without a current token of one of the locks. The token comes from the connection, from palisade_share
+-- or from palisade_admit. If there are roles, only they and their members need one. This covers partitions, child tables, DDL that
+-- destroys data, and later tables with the same names. A second call replaces the first one.
+--
+--     SELECT palisade_fence_tables(ARRAY['orders', 'invoices'], '<cluster ID>', ARRAY['billing']);
+CREATE OR REPLACE FUNCTION @home@.palisade_fence_tables(tables text[], cluster text, locks text[], roles text[] DEFAULT '{}')
+RETURNS void LANGUAGE sql AS $$
+    SELECT @home@.palisade_apply_rule(ARRAY(SELECT @home@.palisade_find_table(name) FROM pg_catalog.unnest(tables) AS name),
+        cluster, locks, roles)
+$$;
+
+-- Does the same for one table.
+CREATE OR REPLACE FUNCTION @home@.palisade_fence(target regclass, cluster text, locks text[], roles text[] DEFAULT '{}') RETURNS void
+LANGUAGE sql AS $$ SELECT @home@.palisade_apply_rule(ARRAY[target], cluster, locks, roles) $$;
+
+-- Returns the table with exactly this name in the caller's search path, or else what the name means in SQL.
+CREATE OR REPLACE FUNCTION @home@.palisade_find_table(name text) RETURNS regclass LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    exact regclass := (
+        SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
+            WHERE (relname::text = name AND pg_table_is_visible(c.oid)) OR pg_catalog.concat(nspname, '.', relname) = name
+            ORDER BY relname::text = name DESC LIMIT 1);
+BEGIN
+    RETURN coalesce(exact, name::regclass);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_apply_rule(targets regclass[], cluster text, locks text[], roles text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    wanted jsonb := jsonb_build_object('cluster', cluster, 'locks', locks, 'roles', roles);
+    unknown text := (SELECT min(named) FROM unnest(roles) AS named WHERE named NOT IN (SELECT rolname::text FROM pg_roles));
+    family oid[] := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
+BEGIN
+    PERFORM @home@.palisade_check_arguments(targets, cluster, locks);
+    IF roles IS NULL OR unknown IS NOT NULL THEN
+        RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
+    END IF;
+    targets := ARRAY(SELECT target FROM unnest(targets) AS target
+        WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target AND inhparent = ANY (family)));
+    PERFORM @home@.palisade_check_target(target), @home@.palisade_check_owner(target) FROM unnest(targets) AS target;
+    PERFORM @home@.palisade_watch_ddl();
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
+        WHERE relation = ANY (family) AND relation <> ALL (targets::oid[]);
+    PERFORM @home@.palisade_store_rule(nspname, relname, wanted) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+        WHERE c.oid = ANY (targets::oid[]) AND relpersistence <> 't';
+    PERFORM @home@.palisade_set_triggers(targets, ARRAY[wanted::text], true);
 END
 $$;
 
 -- Like palisade_fence for all roles. But a session without a token may alter and drop the table, and may write to it with
--- session_replication_role = replica.
+-- session_replication_role = replica. A table of palisade_fence gets these locks, and stays as strict as it is.
 --
 --     SELECT palisade_protect('orders', '<cluster ID>', 'orders/shard-7');
-CREATE OR REPLACE FUNCTION palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
-LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-DECLARE
-    arguments text := (SELECT string_agg(quote_literal(word), ', ') FROM unnest(cluster || locks) AS word);
+CREATE OR REPLACE FUNCTION @home@.palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF target IS NULL OR cluster IS NULL OR coalesce(cardinality(array_remove(locks, NULL)), 0) = 0 THEN
-        RAISE EXCEPTION 'palisade: palisade_protect needs a table, a cluster ID and a lock' USING ERRCODE = 'PF400';
+    IF EXISTS (SELECT FROM @home@.palisade_roots() WHERE is_strict AND root IN (SELECT @home@.palisade_family(target))) THEN
+        PERFORM @home@.palisade_fence(target, cluster, locks, '{}'::text[]);
+        RETURN;
     END IF;
-    PERFORM palisade_add_triggers(target, format('palisade_require(%s)', arguments), NULL);
+    PERFORM @home@.palisade_check_arguments(ARRAY[target], cluster, locks), @home@.palisade_check_target(target);
+    PERFORM @home@.palisade_watch_ddl();
+    PERFORM @home@.palisade_set_triggers(ARRAY[target], array_remove(cluster || locks, NULL), false);
 END
 $$;
 
-IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'palisade_marks'::regclass AND tgname = 'palisade_durable') THEN
-    -- This waits for open transactions, and new ones wait behind it. So a frozen holder must not block it for long.
-    PERFORM set_config('lock_timeout', '5s', true);
-    CREATE CONSTRAINT TRIGGER palisade_durable AFTER INSERT OR UPDATE ON palisade_marks DEFERRABLE INITIALLY DEFERRED
-        FOR EACH ROW EXECUTE FUNCTION palisade_commit_durably();
-    ALTER TABLE palisade_marks ENABLE ALWAYS TRIGGER palisade_durable;
-    PERFORM set_config('lock_timeout', callers_timeout, true);
+-- Removes the protection of a table, and of its partitions and child tables. The marks stay.
+CREATE OR REPLACE FUNCTION @home@.palisade_unprotect(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM @home@.palisade_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
+        WHERE relation IN (SELECT @home@.palisade_family(target));
+    PERFORM @home@.palisade_set_triggers(ARRAY[target], NULL::text[], false);
+END
+$$;
+
+-- Gives tables the triggers for a protection, or none if it is NULL. It locks no table that needs no change.
+CREATE OR REPLACE FUNCTION @home@.palisade_set_triggers(targets regclass[], wanted text[], strictly boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    replaced regclass[] := ARRAY(SELECT root FROM unnest(targets) AS root
+        WHERE EXISTS (SELECT FROM @home@.palisade_outdated(root, wanted)));
+    changed regclass[] := ARRAY(SELECT root FROM unnest(targets) AS root
+        WHERE root = ANY (replaced) OR (wanted IS NOT NULL AND EXISTS (SELECT FROM @home@.palisade_repairs(root, wanted, strictly))));
+    item regclass;
+BEGIN
+    PERFORM @home@.palisade_lock_tables(changed, CASE WHEN replaced = '{}' THEN 'SHARE ROW EXCLUSIVE' ELSE 'ACCESS EXCLUSIVE' END);
+    FOREACH item IN ARRAY changed LOOP
+        PERFORM @home@.palisade_drop_trigger(relation, name) FROM @home@.palisade_outdated(item, wanted);
+        PERFORM @home@.palisade_repair(item, wanted, strictly, NULL::oid[]) WHERE wanted IS NOT NULL;
+    END LOOP;
+END
+$$;
+
+-- Lists the triggers in a family that a protection replaces. These include the slower ones of version 3, except in the transaction
+-- of the upgrade. That has locked the marks, so it would wait for holders that wait for it.
+CREATE OR REPLACE FUNCTION @home@.palisade_outdated(root regclass, wanted text[]) RETURNS TABLE (relation oid, name name)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
+        WHERE tgrelid = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND tgparentid = 0
+            AND tgname ~ '^palisade_(guard|guard_rows|guard_partitions|statements|rows)$'
+            AND ((arguments = wanted) IS NOT TRUE
+                OR (NOT is_strict AND mode IN ('D', 'R'))
+                -- A partition gets its row trigger from the root.
+                OR (is_for_rows AND relation <> root AND (SELECT relkind = 'p' FROM pg_class WHERE oid = root))
+                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'))
+$$;
+
+-- Restores what a strict protection lacks, and changes no rule.
+CREATE OR REPLACE FUNCTION @home@.palisade_renew(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    wanted text[] := (SELECT arguments FROM @home@.palisade_roots() WHERE root = target AND is_strict);
+    first_step int := (SELECT min(step) FROM @home@.palisade_repairs(target, wanted, true) WHERE wanted IS NOT NULL);
+BEGIN
+    IF first_step IS NOT NULL THEN
+        PERFORM @home@.palisade_check_owner(target);
+        PERFORM @home@.palisade_lock_tables(ARRAY[target], CASE first_step WHEN 1 THEN 'ACCESS EXCLUSIVE' ELSE 'SHARE ROW EXCLUSIVE' END);
+        PERFORM @home@.palisade_repair(target, wanted, true, NULL::oid[]);
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_arguments(targets regclass[], cluster text, locks text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF array_position(targets, NULL) > 0 OR cluster IS NULL OR coalesce(cardinality(array_remove(locks, NULL)), 0) = 0 THEN
+        RAISE EXCEPTION 'palisade: a protection needs a table, a cluster ID and a lock' USING ERRCODE = 'PF400';
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_target(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    problem text := (SELECT CASE
+        WHEN relkind = 'm' THEN 'is not a table, and a materialized view cannot have triggers; protect any table with the same lock '
+            'as a superuser, and PostgreSQL also refuses the REFRESH of a stale job'
+        WHEN relkind NOT IN ('r', 'p') THEN 'is not a table; for a view, protect the tables that it reads'
+        WHEN relname IN ('palisade_marks', 'palisade_rules') THEN 'belongs to the fence itself'
+        WHEN EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = target AND is_clone)
+            THEN 'is a partition of a protected table; name that table instead'
+        END FROM pg_class WHERE oid = target);
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE EXCEPTION 'palisade: % %', target, problem USING ERRCODE = 'PF400';
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_owner(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = target), 'USAGE') THEN
+        RAISE insufficient_privilege USING MESSAGE = format('palisade: this role may not change %s; use the role that owns the table', target);
+    END IF;
+END
+$$;
+
+-- ## Decides which DDL needs a token
+--
+-- A connection with a stale token may run no DDL. Otherwise a statement needs a token only if it destroys or replaces protected
+-- data. PostgreSQL doesn't say what an ALTER has done, so this compares the tables before and after it.
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_ddl() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    stack text;
+    memory text;
+    before jsonb;
+BEGIN
+    IF current_setting('palisade.protecting', true) = 'on' THEN
+        RETURN;
+    END IF;
+    -- A statement can run further ones, so each depth has its own setting.
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    memory := format('palisade.before_%s_%s', '@home@'::regnamespace::oid, cardinality(string_to_array(stack, chr(10))));
+    before := coalesce(nullif(current_setting(memory, true), ''), '{}');
+    IF TG_EVENT = 'ddl_command_start' THEN
+        PERFORM @home@.palisade_check_connection(false);
+        before := CASE WHEN TG_TAG ~ '^(ALTER|DROP) ' THEN @home@.palisade_describe(TG_TAG ^@ 'ALTER') ELSE '{}' END;
+        PERFORM set_config(memory, before::text, true);
+        PERFORM @home@.palisade_check_detach(before) WHERE TG_TAG = 'ALTER TABLE';
+    ELSIF TG_EVENT = 'sql_drop' THEN
+        PERFORM @home@.palisade_check_drops(TG_TAG, before);
+    ELSIF TG_EVENT = 'table_rewrite' THEN
+        -- This reason is a new type or USING. The others keep the values.
+        PERFORM @home@.palisade_check_change(pg_event_trigger_table_rewrite_oid()::regclass::text, TG_TAG, arguments[1])
+            FROM @home@.palisade_triggers()
+            WHERE relation = pg_event_trigger_table_rewrite_oid() AND is_strict AND pg_event_trigger_table_rewrite_reason() & 4 = 4;
+    ELSE
+        PERFORM set_config(memory, '', true), @home@.palisade_check_connection(true);
+        PERFORM @home@.palisade_check_result(TG_TAG, before);
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_change(target text, tag text, rule text) RETURNS void LANGUAGE sql STRICT AS
+$$ SELECT @home@.palisade_check_rule(format('%s with %s', target, tag), rule::jsonb) $$;
+
+-- Checks the tokens of the connection. A token without a mark belongs to another database.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_connection(is_end boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    holds text := set_config('palisade.hold', NULL, true);
+BEGIN
+    IF holds <> '' AND is_end THEN
+        PERFORM @home@.palisade_token_for('{}'::jsonb);
+    ELSIF holds <> '' THEN
+        -- At the start, this only reads, because DROP INDEX CONCURRENTLY fails in a transaction that has locked a row.
+        PERFORM @home@.palisade_reject_connection(cluster, lock, slot, token, mark)
+            FROM @home@.palisade_holds(holds) JOIN @home@.palisade_marks USING (cluster, lock, slot) WHERE token < mark;
+    END IF;
+END
+$$;
+
+-- Returns what a table may lose only with a token.
+CREATE OR REPLACE FUNCTION @home@.palisade_shape(target oid) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT jsonb_strip_nulls(jsonb_build_object('name', target::regclass::text, 'is_logged', nullif(relpersistence = 'p', false),
+            'columns', ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod, attname) FROM pg_attribute
+                WHERE attrelid = target AND attnum > 0 AND NOT attisdropped)))
+        FROM pg_class WHERE oid = target);
+END
+$$;
+
+-- Returns the strictly protected tables by their OIDs, each with its rule.
+CREATE OR REPLACE FUNCTION @home@.palisade_describe(with_shapes boolean) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT coalesce(jsonb_object_agg(relation, jsonb_build_object('rule', rule,
+            'shape', CASE WHEN with_shapes THEN @home@.palisade_shape(relation) END,
+            'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = relation AND with_shapes))), '{}')
+        FROM (SELECT DISTINCT ON (relation) relation, arguments[1] AS rule FROM @home@.palisade_triggers()
+            WHERE is_strict ORDER BY relation, is_for_rows) AS protected);
+END
+$$;
+
+-- A query could run the code of the table's owner, so this looks at the files. Deleted rows count until a VACUUM.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_filled(target oid) RETURNS boolean LANGUAGE sql AS $$
+    SELECT EXISTS (SELECT FROM pg_class WHERE oid = ANY (ARRAY(SELECT @home@.palisade_family(target::regclass)::oid)) AND relkind = 'f')
+        OR EXISTS (SELECT FROM @home@.palisade_family(target::regclass) AS member WHERE pg_relation_size(member) > 0)
+$$;
+
+-- DETACH PARTITION CONCURRENTLY commits before it ends, so only a refusal at its start changes nothing. It is alone in its query.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_detach(before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    query text := regexp_replace(current_query(), E'("[^"]*")|--[^\\n]*|/[*]([^*]|[*]+[^*/])*[*]+/', E'\\1 ', 'g');
+    named text[] := parse_ident(substring(query, E'(?i)\\mDETACH\\s+PARTITION\\M([^;'']+)\\mCONCURRENTLY[\\s;]*$'), false);
+    last int := cardinality(named);
+    partition oid;
+BEGIN
+    FOR partition IN
+        SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
+            WHERE relname = named[last]::name AND nspname = coalesce(named[last - 1]::name, nspname)
+                AND jsonb_exists(before, inhparent::text)
+    LOOP
+        PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', before->partition::text->>'rule')
+            WHERE @home@.palisade_is_filled(partition);
+    END LOOP;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    -- A table may have been rebuilt while the statement waited for it, so the name counts too.
+    PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(rule::text, before->objid::text->>'rule'))
+        FROM pg_event_trigger_dropped_objects() AS dropped
+            LEFT JOIN @home@.palisade_stored_rules() AS r ON r.schema_name = address_names[1] AND table_name = address_names[2]
+        WHERE object_type IN ('table', 'table column', 'foreign table');
+    PERFORM set_config('palisade.stripped', array_agg(c.oid)::text, true)
+        FROM pg_event_trigger_dropped_objects() JOIN pg_namespace AS n ON nspname = address_names[1]
+            JOIN pg_class AS c ON relnamespace = n.oid AND relname = address_names[2]
+        WHERE tag = 'DROP TRIGGER' AND address_names[3] ^@ 'palisade_';
+END
+$$;
+
+-- Lists the tables that a statement has created or changed, with their children.
+CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[] LANGUAGE plpgsql AS $$
+DECLARE
+    command record;
+    named oid[] := coalesce(nullif(current_setting('palisade.stripped', true), ''), '{}');
+BEGIN
+    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands() WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' LOOP
+        named := named || CASE
+            WHEN command.object_type ~ '^(foreign )?table( column)?$' THEN ARRAY[command.objid]
+            WHEN command.object_type = 'trigger' THEN ARRAY(SELECT tgrelid FROM pg_trigger WHERE oid = command.objid)
+            WHEN command.object_type = 'schema' THEN ARRAY(SELECT oid FROM pg_class WHERE relnamespace = command.objid AND relkind IN ('r', 'p'))
+            WHEN command.object_type ^@ 'composite type'
+                THEN ARRAY(SELECT c.oid FROM pg_class AS c JOIN pg_type AS t ON t.oid = reloftype WHERE typrelid = command.objid)
+        END;
+    END LOOP;
+    RETURN ARRAY(SELECT DISTINCT @home@.palisade_family(item::regclass) FROM unnest(named) AS item);
+END
+$$;
+
+-- Checks a statement at its end, and leaves the tables that need other triggers for palisade_protect_children.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_result(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    changed oid[] := @home@.palisade_changed_tables();
+    item record;
+    freed oid[] := '{}';
+BEGIN
+    IF tag ^@ 'ALTER' THEN
+        PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule')
+            FROM unnest(changed) AS id JOIN jsonb_each(before) ON key::oid = id
+            WHERE NOT @home@.palisade_shape(id) @> (value->'shape');
+        FOR item IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
+            IF @home@.palisade_is_filled(item.child) THEN
+                PERFORM @home@.palisade_check_change(item.parent::regclass::text, tag, before->item.parent::text->>'rule');
+            ELSIF item.has_left THEN
+                freed := freed || item.child;
+            END IF;
+        END LOOP;
+    END IF;
+    FOR item IN SELECT * FROM @home@.palisade_roots_of(changed) LOOP
+        -- A filled table that comes under a rule replaces data.
+        PERFORM @home@.palisade_check_change(member::text, tag, item.arguments[1])
+            FROM @home@.palisade_missing(item.root, item.arguments, true)
+            WHERE item.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
+                AND @home@.palisade_is_filled(member::oid);
+    END LOOP;
+    PERFORM set_config('palisade.changed', CASE WHEN FOUND THEN changed::text ELSE '' END, true),
+        set_config('palisade.freed', freed::text, true);
+END
+$$;
+
+-- Lists the children that have joined or left a protected table.
+CREATE OR REPLACE FUNCTION @home@.palisade_moved_children(before jsonb, changed oid[])
+RETURNS TABLE (parent oid, child oid, has_left boolean) LANGUAGE sql STABLE AS $$
+    SELECT parent, child, is_now IS NULL
+        FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
+                AS earlier(parent, child, was)
+            FULL JOIN (SELECT inhparent, inhrelid, true FROM pg_inherits WHERE jsonb_exists(before, inhparent::text))
+                AS later(parent, child, is_now) USING (parent, child)
+        -- Other transactions may have changed further tables meanwhile. This one has a lock on those that it has moved.
+        WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
+            AND child IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
+$$;
+
+-- Lists the roots among these tables and their ancestors.
+CREATE OR REPLACE FUNCTION @home@.palisade_roots_of(tables oid[]) RETURNS TABLE (root regclass, arguments text[], is_strict boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    ancestors oid[] := ARRAY(WITH RECURSIVE up(id) AS (
+        SELECT unnest(tables) UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = id) TABLE up);
+BEGIN
+    -- Most DDL is for other tables, and shouldn't pay for the whole list.
+    IF ancestors <> '{}' AND (EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = ANY (ancestors))
+        OR EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = ANY (ancestors))) THEN
+        RETURN QUERY SELECT r.root, r.arguments, r.is_strict FROM @home@.palisade_roots() AS r WHERE r.root = ANY (ancestors);
+    END IF;
+END
+$$;
+
+-- ## The event triggers, and how they keep tables protected
+
+-- Gives new and changed tables their triggers. This also undoes DISABLE TRIGGER ALL, with which some programs load data.
+-- It has the rights of the role that runs the DDL, and uses our schema only for protected tables.
+CREATE OR REPLACE FUNCTION @home@.palisade_protect_children() RETURNS event_trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    changed oid[] := nullif(current_setting('palisade.changed', true), '');
+    freed oid[] := nullif(current_setting('palisade.freed', true), '');
+BEGIN
+    IF current_setting('palisade.protecting', true) = 'on' THEN
+        RETURN;
+    ELSIF TG_EVENT = 'ddl_command_start' THEN
+        PERFORM set_config('palisade.stripped', '', true);
+        IF TG_TAG = 'CREATE TRIGGER' AND current_query() ~ 'CREATE TRIGGER "?palisade_guard' THEN
+            PERFORM @home@.palisade_make_room();
+        END IF;
+    ELSIF changed IS NOT NULL THEN
+        PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
+            FROM @home@.palisade_roots_of(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
+        -- Tools detach an empty partition before they drop it.
+        PERFORM @home@.palisade_unprotect(id::regclass) FROM unnest(freed) AS id
+            WHERE NOT EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = id)
+                AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id);
+        IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots_of(changed) WHERE is_strict) THEN
+            RAISE NOTICE 'palisade: the table stays protected; to change that, run `palisade fence unprotect`';
+        END IF;
+    END IF;
+END
+$$;
+
+-- A restored table gets its triggers at once, and the dump then creates them again. So this drops those that the query creates in
+-- the words of pg_dump. The end of the statement adds any that are missing then.
+CREATE OR REPLACE FUNCTION @home@.palisade_make_room() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    existing record;
+    stripped oid[] := '{}';
+BEGIN
+    FOR existing IN
+        SELECT DISTINCT relation, name FROM @home@.palisade_triggers(),
+                regexp_matches(replace(current_query(), '"', ''), '(?n)^CREATE TRIGGER ([a-z_]+) [A-Z ]+ ON (.*) FOR EACH ', 'g') AS words
+            WHERE name = words[1] AND replace(relation::regclass::text, '"', '') = words[2] AND NOT is_clone
+    LOOP
+        PERFORM @home@.palisade_drop_trigger(existing.relation, existing.name);
+        stripped := stripped || existing.relation;
+    END LOOP;
+    PERFORM set_config('palisade.stripped', stripped::text, true);
+END
+$$;
+
+-- Lists the event triggers that are missing or disabled. Those of one event run in the order of their names.
+CREATE OR REPLACE FUNCTION @home@.palisade_missing_events() RETURNS TABLE (name text, event text, function regprocedure)
+LANGUAGE sql STABLE AS $$
+    SELECT name, event, function FROM (VALUES
+            ('start_check', 'ddl_command_start', '@home@.palisade_check_ddl()'::regprocedure),
+            ('start_repair', 'ddl_command_start', '@home@.palisade_protect_children()'),
+            ('drop_check', 'sql_drop', '@home@.palisade_check_ddl()'),
+            ('rewrite_check', 'table_rewrite', '@home@.palisade_check_ddl()'),
+            ('end_check', 'ddl_command_end', '@home@.palisade_check_ddl()'),
+            ('end_repair', 'ddl_command_end', '@home@.palisade_protect_children()')
+        ) AS needed(suffix, event, function), concat(left('@home@', 40), '_', suffix) AS name
+        WHERE NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = name AND evtfoid = function AND evtenabled IN ('A', 'O'))
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_is_ddl_fenced() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN current_setting('event_triggers', true) IS DISTINCT FROM 'off' AND NOT EXISTS (SELECT FROM @home@.palisade_missing_events());
+END
+$$;
+
+-- Creates the event triggers that are missing, if this role may. Returns whether all exist.
+CREATE OR REPLACE FUNCTION @home@.palisade_watch_ddl() RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    missing record;
+BEGIN
+    FOR missing IN SELECT * FROM @home@.palisade_missing_events() LOOP
+        -- The owners of these objects could run any code as each role that runs DDL, so each must be a superuser or this role.
+        PERFORM FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user AND oid IN (
+            SELECT proowner FROM @home@.palisade_functions() WHERE pronamespace = '@home@'::regnamespace
+            UNION SELECT relowner FROM @home@.palisade_relations() WHERE relnamespace = '@home@'::regnamespace);
+        IF FOUND THEN
+            RAISE insufficient_privilege;
+        END IF;
+        IF EXISTS (SELECT FROM pg_event_trigger WHERE evtname = missing.name) THEN
+            EXECUTE format('DROP EVENT TRIGGER %I', missing.name);
+        END IF;
+        EXECUTE format('CREATE EVENT TRIGGER %I ON %s EXECUTE FUNCTION %s', missing.name, missing.event, missing.function);
+        EXECUTE format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', missing.name);
+    END LOOP;
+    RETURN true;
+EXCEPTION WHEN insufficient_privilege THEN
+    RAISE NOTICE 'palisade: DDL is not fenced, because the owner of the functions must create event triggers for that. %',
+        'Protect a table again after you rebuild it, or add a child table or a partition';
+    RETURN false;
+END
+$$;
+
+-- ## The names that programs use without a schema
+
+-- Lists our schema, and those that have aliases for it. Anybody can name a function like ours, so its owner must be able to claim.
+CREATE OR REPLACE FUNCTION @home@.palisade_schemas() RETURNS oid[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN ARRAY(SELECT pronamespace FROM pg_proc WHERE proname = 'palisade_version' AND strpos(prosrc, '/* in @home@ */') > 0
+        AND has_table_privilege(proowner, to_regclass('@home@.palisade_marks'), 'UPDATE') IS NOT FALSE);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_has_alias(function name) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT function ~ ('^palisade_(version|claim|admit|share|fence|fence_tables|protect|unprotect|uninstall|guard|require|stamp|raise'
+        '|end_stale|announce|check_settings|commit_durably|take_over|check_tokens|reject|has_claimed|holds|token|refuse|is_exempt'
+        '|check_rule|protect_children|check_connection|check_ddl|watch_ddl|family|add_triggers)$')
+$$;
+
+-- Adds the view of the marks and thin functions to a schema, as far as the caller may.
+CREATE OR REPLACE FUNCTION @home@.palisade_add_aliases(front regnamespace) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    original record;
+BEGIN
+    IF front IS NULL OR front = '@home@'::regnamespace OR NOT has_schema_privilege(front, 'CREATE') OR EXISTS (
+        SELECT FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front AND NOT pg_has_role(proowner, 'USAGE')) THEN
+        RETURN;
+    END IF;
+    IF to_regclass(front || '.palisade_marks') IS NULL THEN
+        EXECUTE format('CREATE VIEW %s.palisade_marks AS TABLE @home@.palisade_marks', front);
+        PERFORM @home@.palisade_revoke_defaults(to_regclass(front || '.palisade_marks'));
+    END IF;
+    FOR original IN
+        SELECT oid, format('%s.%I(%s)', front, proname, oidvectortypes(proargtypes)) AS alias FROM @home@.palisade_functions()
+            WHERE pronamespace = '@home@'::regnamespace AND @home@.palisade_has_alias(proname)
+    LOOP
+        EXECUTE @home@.palisade_alias(original.oid, front);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original.alias);
+    END LOOP;
+END
+$$;
+
+-- Returns the statement that creates an alias. A trigger function can't be called, so its alias is a copy.
+CREATE OR REPLACE FUNCTION @home@.palisade_alias(original oid, front regnamespace) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format('CREATE OR REPLACE FUNCTION %s.%I(%s) RETURNS %s ', front, proname, pg_get_function_arguments(oid),
+            pg_get_function_result(oid)) || CASE
+        WHEN proname = 'palisade_version' THEN format('LANGUAGE sql AS %L', prosrc)
+        WHEN prorettype::regtype::text LIKE '%trigger' THEN format('LANGUAGE plpgsql %s AS %L',
+            CASE WHEN proconfig IS NOT NULL THEN 'SET search_path = pg_catalog, pg_temp' END, prosrc)
+        -- PL/pgSQL keeps its plan, which makes the check of each transaction faster.
+        WHEN prorettype = 'bigint'::regtype THEN format('LANGUAGE plpgsql AS %L', format('BEGIN RETURN %s; END', call))
+        ELSE format('LANGUAGE sql AS %L', 'SELECT * FROM ' || call) END
+    FROM pg_proc, format('@home@.%I(%s)', proname, (
+        SELECT string_agg(CASE WHEN place = pronargs AND provariadic <> 0 THEN 'VARIADIC $' ELSE '$' END || place, ', ')
+            FROM generate_series(1, pronargs) AS place)) AS call
+    WHERE oid = original
+$$;
+
+-- ## Functions that only earlier versions call, for example in a transaction that is open during the upgrade
+
+CREATE OR REPLACE FUNCTION @home@.palisade_announce(high_key int, low_key int, token bigint) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS
+$$ SELECT @home@.palisade_limit_idle_time('', @home@.palisade_show_token((high_key::bigint << 31) + low_key, token)) $$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_take_over(
+    of_cluster text, of_lock text, of_slot bigint, token bigint, high_key int, low_key int
+) RETURNS void LANGUAGE sql AS $$ SELECT @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true) $$;
+
+-- Replaces the triggers of a table and its children. `call` is one of our trigger functions with its arguments.
+CREATE OR REPLACE FUNCTION @home@.palisade_add_triggers(target regclass, call text, row_condition text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT @home@.palisade_set_triggers(ARRAY[target], array_agg(replace(word[1], '''''', '''')), call ^@ 'palisade_guard')
+        FROM regexp_matches(call, $pattern$'(([^']|'')*)'$pattern$, 'g') AS word
+$$;
+
+-- ## Finishes an installation, and removes it
+
+-- Lists our functions with their aliases. Users can have their own ones with the same prefix in these schemas.
+CREATE OR REPLACE FUNCTION @home@.palisade_functions()
+RETURNS TABLE (oid oid, proname name, pronamespace oid, proowner oid, proargtypes oidvector) LANGUAGE sql STABLE AS $$
+    SELECT p.oid, p.proname, p.pronamespace, p.proowner, p.proargtypes FROM pg_proc AS own JOIN pg_proc AS p USING (proname, proargtypes)
+        WHERE own.pronamespace = '@home@'::regnamespace AND proname = ANY ('@functions@'::name[])
+            AND (p.oid = own.oid OR (p.pronamespace = ANY (@home@.palisade_schemas()) AND @home@.palisade_has_alias(proname)))
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_relations()
+RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
+    SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
+        WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
+            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8])$' AND relnamespace = '@home@'::regnamespace)
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_set_up(front regnamespace, owner regrole) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    earlier regclass := to_regclass(front || '.palisade_marks');
+BEGIN
+    IF to_regclass('@home@.palisade_marks') IS NULL AND earlier IS NULL THEN
+        PERFORM @home@.palisade_create_marks();
+    ELSIF to_regclass('@home@.palisade_marks') IS NULL THEN
+        IF NOT has_schema_privilege(front, 'CREATE') THEN
+            RAISE insufficient_privilege USING MESSAGE = format('permission denied for schema %s', front);
+        END IF;
+        PERFORM @home@.palisade_lock_tables(ARRAY[earlier], 'ACCESS EXCLUSIVE'), set_config('palisade.upgrading', 'on', true);
+        PERFORM @home@.palisade_move_marks(earlier);
+    END IF;
+    PERFORM @home@.palisade_add_aliases(front);
+    PERFORM @home@.palisade_set_rights(front, owner);
+    PERFORM @home@.palisade_guard_tables();
+    PERFORM @home@.palisade_drop_events(front) WHERE front IS NOT NULL;
+    IF EXISTS (SELECT FROM pg_trigger JOIN @home@.palisade_functions() AS f ON f.oid = tgfoid WHERE proname ~ '_(guard|require)$') THEN
+        PERFORM @home@.palisade_watch_ddl();
+        PERFORM @home@.palisade_adopt_rules(), @home@.palisade_warn_of_bypasses();
+    END IF;
+END
+$$;
+
+-- Gives all objects one owner, lets all roles use them, and takes back what default privileges have added.
+CREATE OR REPLACE FUNCTION @home@.palisade_set_rights(front regnamespace, owner regrole) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    places oid[] := ARRAY['@home@'::regnamespace, front];
+    item text;
+BEGIN
+    FOR item IN
+        SELECT format('ALTER TABLE %s OWNER TO %s', oid::regclass, owner) FROM @home@.palisade_relations()
+            WHERE relowner <> owner AND (relnamespace = places[1] OR (relnamespace = front AND pg_has_role(relowner, 'USAGE')))
+        UNION ALL SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM @home@.palisade_functions()
+            WHERE proowner <> owner AND pronamespace = ANY (places) AND pg_has_role(proowner, 'USAGE')
+        UNION ALL SELECT format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', oid::regprocedure) FROM @home@.palisade_functions()
+            WHERE pronamespace = places[1] AND NOT has_function_privilege('public', oid, 'EXECUTE')
+        UNION ALL SELECT format('GRANT SELECT ON %s TO PUBLIC', oid::regclass) FROM @home@.palisade_relations()
+            WHERE relname = 'palisade_marks' AND pg_has_role(relowner, 'USAGE') AND NOT has_table_privilege('public', oid, 'SELECT')
+        UNION ALL SELECT 'GRANT USAGE ON SCHEMA @home@ TO PUBLIC' WHERE @home@.palisade_has_own_schema()
+        UNION ALL SELECT format('REVOKE CREATE ON SCHEMA @home@ FROM %s', @home@.palisade_grantee(grantee))
+            FROM pg_namespace, aclexplode(nspacl) WHERE oid = places[1] AND grantee <> nspowner AND @home@.palisade_has_own_schema()
+    LOOP
+        EXECUTE item;
+    END LOOP;
+    PERFORM @home@.palisade_revoke_all(oid::regclass) FROM @home@.palisade_relations() WHERE relname <> 'palisade_marks';
+END
+$$;
+
+-- Returns false if the installer couldn't create a schema, and has used that of the application.
+CREATE OR REPLACE FUNCTION @home@.palisade_has_own_schema() RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT '@home@' ~ '^palisade(_[0-9]+)?$' AND NOT EXISTS (
+        SELECT FROM pg_class WHERE relnamespace = '@home@'::regnamespace AND NOT relname ^@ 'palisade_')
+$$;
+
+-- Drops the event triggers that an earlier version has in a schema. With NULL, it drops all of ours.
+CREATE OR REPLACE FUNCTION @home@.palisade_drop_events(front regnamespace) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    item name;
+BEGIN
+    FOR item IN
+        SELECT evtname FROM pg_event_trigger JOIN @home@.palisade_functions() AS f ON f.oid = evtfoid
+            WHERE front IS NULL OR (pronamespace = front AND evtname ~ '^palisade_(protect_children$|start |stop |drop )')
+    LOOP
+        EXECUTE format('DROP EVENT TRIGGER %I', item);
+    END LOOP;
+END
+$$;
+
+-- With version 1, users created the triggers themselves, and only for statements.
+CREATE OR REPLACE FUNCTION @home@.palisade_warn_of_bypasses() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    exposed text;
+BEGIN
+    SELECT string_agg(DISTINCT tgrelid::regclass::text, ', ') INTO exposed FROM pg_trigger AS t
+        WHERE tgfoid IN (SELECT oid FROM @home@.palisade_functions() WHERE proname = 'palisade_require') AND EXISTS (
+            SELECT FROM pg_inherits WHERE t.tgrelid IN (inhrelid, inhparent)
+                AND NOT EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = inhrelid AND is_for_rows));
+    IF exposed IS NOT NULL THEN
+        RAISE WARNING 'palisade: writes through a parent or a partition can bypass the triggers of %; call palisade_protect', exposed;
+    END IF;
+END
+$$;
+
+-- Removes all triggers, functions, rules and marks. It fails if a user's view or function depends on one of them.
+CREATE OR REPLACE FUNCTION @home@.palisade_uninstall() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    functions oid[] := ARRAY(SELECT oid FROM @home@.palisade_functions());
+    drops text[];
+    item text;
+BEGIN
+    IF NOT pg_has_role((SELECT proowner FROM pg_proc WHERE oid = '@home@.palisade_uninstall()'::regprocedure), 'USAGE') THEN
+        RAISE insufficient_privilege USING MESSAGE = 'palisade: only the role that has installed the fence can remove it';
+    END IF;
+    PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
+    PERFORM @home@.palisade_lock_tables(ARRAY(SELECT oid::regclass FROM pg_class WHERE relkind IN ('r', 'p', 'v')
+        AND (oid IN (SELECT tgrelid FROM pg_trigger WHERE tgfoid = ANY (functions)) OR oid IN (SELECT oid FROM @home@.palisade_relations()))
+        ORDER BY relname ^@ 'palisade_', relispartition), 'ACCESS EXCLUSIVE');
+    PERFORM @home@.palisade_drop_events(NULL::regnamespace);
+    drops := ARRAY(SELECT format('TRIGGER %I ON %s', tgname, tgrelid::regclass) FROM pg_trigger
+            WHERE tgfoid = ANY (functions) AND tgparentid = 0)
+        || ('FUNCTION ' || array_to_string(functions::regprocedure[], ', '))
+        || ARRAY(SELECT CASE relkind WHEN 'v' THEN 'VIEW ' WHEN 'r' THEN 'TABLE ' ELSE 'SEQUENCE ' END || string_agg(oid::regclass::text, ', ')
+            FROM @home@.palisade_relations() GROUP BY relkind ORDER BY relkind DESC)
+        || ARRAY(SELECT 'SCHEMA @home@' WHERE @home@.palisade_has_own_schema());
+    FOREACH item IN ARRAY drops LOOP
+        EXECUTE 'DROP ' || item;
+    END LOOP;
+END
+$$;
+
+$functions$;
+names := ARRAY(SELECT name[1] FROM regexp_matches(source, 'REPLACE FUNCTION @home@.([a-z_]+)', 'g') AS name);
+EXECUTE replace(replace(source, '@functions@', names::text), '@home@', home::text);
+EXECUTE format('SELECT %s.palisade_set_up($1, $2)', home) USING front, owner;
 END IF;
 
--- Roles that could call palisade_raise before an upgrade need its helpers. These do nothing without rights on the marks.
-GRANT EXECUTE ON FUNCTION palisade_end_stale, palisade_announce, palisade_check_settings, palisade_take_over, palisade_version,
-    palisade_check_tokens, palisade_reject, palisade_has_claimed, palisade_share, palisade_holds, palisade_token, palisade_refuse,
-    palisade_is_exempt, palisade_check_rule, palisade_check_connection, palisade_family, palisade_unprotect, palisade_add_triggers,
-    palisade_watch_ddl TO PUBLIC;
-
-IF EXISTS (SELECT FROM pg_trigger WHERE tgfoid IN ('palisade_require'::regproc, 'palisade_guard'::regproc)) THEN
-    PERFORM palisade_watch_ddl();
-END IF;
-
-SELECT string_agg(DISTINCT tgrelid::regclass::text, ', ') INTO exposed FROM pg_trigger AS t
-    WHERE tgfoid = 'palisade_require'::regproc AND EXISTS (
-        SELECT FROM pg_inherits WHERE t.tgrelid IN (inhrelid, inhparent)
-            AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = inhrelid AND tgname = 'palisade_rows'));
-IF exposed IS NOT NULL THEN
-    RAISE WARNING 'palisade: writes through a parent or a partition can bypass the triggers of %; call palisade_protect', exposed;
-END IF;
-
-PERFORM set_config('search_path', callers_path, true), set_config('palisade.must_be_new', '', true);
+PERFORM set_config('search_path', callers_path, true), set_config('check_function_bodies', callers_body_check, true),
+    set_config('palisade.protecting', '', true), set_config('palisade.must_be_new', '', true);
 END
 $install$;

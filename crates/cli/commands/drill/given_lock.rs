@@ -103,6 +103,9 @@ impl GivenLock<'_> {
             return drill.publish(report.inconclusive(reason), began, None).await;
         }
         let (verdict, ends) = drill.continue_first(first).await?;
+        if let Some(database) = &self.database {
+            database.finish_drill().await;
+        }
         holder.release().await;
         report.verdict = verdict;
         if !matches!(report.verdict, Verdict::Inconclusive(_)) {

@@ -1,13 +1,18 @@
 //! `palisade fence`: protects tables in PostgreSQL, and prints the SQL or Lua of each store.
 
 mod protect;
+mod remove;
+mod risks;
 mod status;
+mod target;
 
 use std::io::Write;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use self::protect::{ProtectArgs, UnprotectArgs};
+use self::protect::ProtectArgs;
+use self::remove::{UninstallArgs, UnprotectArgs};
+use self::status::StatusArgs;
 use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
@@ -29,7 +34,9 @@ enum FenceCommand {
     Unprotect(UnprotectArgs),
     /// Show the protected tables, the marks and unsafe settings of PostgreSQL
     #[command(after_help = "Exit codes: 0 no problem was found, 1 there are problems.")]
-    Status,
+    Status(StatusArgs),
+    /// Remove all protection, functions and marks from PostgreSQL
+    Uninstall(UninstallArgs),
     /// Print the SQL or Lua that sets up a store
     Print {
         #[arg(value_enum)]
@@ -54,9 +61,10 @@ palisade finds the database in DATABASE_URL, or as psql does: PGHOST, PGUSER, ~/
 
 pub(crate) async fn run(globals: &Globals, arguments: &FenceArgs) -> Result<Exit, Failure> {
     match &arguments.command {
-        FenceCommand::Protect(arguments) => protect::protect(globals, arguments).await,
-        FenceCommand::Unprotect(arguments) => protect::unprotect(globals, arguments).await,
-        FenceCommand::Status => status::run(globals).await,
+        FenceCommand::Protect(arguments) => protect::run(globals, arguments).await,
+        FenceCommand::Unprotect(arguments) => remove::unprotect(globals, arguments).await,
+        FenceCommand::Status(arguments) => status::run(globals, arguments).await,
+        FenceCommand::Uninstall(arguments) => remove::uninstall(globals, arguments).await,
         FenceCommand::Print { store } => print(*store),
     }
 }

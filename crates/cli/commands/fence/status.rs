@@ -1,31 +1,31 @@
 //! `palisade fence status`: shows what a database protects, and what could let a stale holder write.
 
+use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use tokio_postgres::Client;
 
-use super::shown;
+use super::target::Target;
+use super::{risks, shown};
 use crate::args::Globals;
 use crate::commands::Failure;
 use crate::exit::Exit;
 use crate::output::{Output, Tone, table};
-use crate::postgres::{DatabaseError, Functions, Protection, Settings, connect, protections};
+use crate::postgres::{DatabaseError, Functions, Origin, Protection, Rule, protections};
 
 /// A database with one lock for each customer has millions of marks.
 const MARKS_MAX: i64 = 100;
 
-/// Returns one row for each unsafe setting. A role without the right sees the standbys, but not their state.
-const UNSAFE_SETTINGS: &str = "
-    SELECT 'fsync is off, so a crash could lose a mark' WHERE current_setting('fsync') = 'off'
-    UNION ALL SELECT 'the table palisade_marks is UNLOGGED, so a crash would empty it'
-        FROM pg_class WHERE relname = 'palisade_marks' AND relpersistence = 'u'
-    UNION ALL SELECT 'this server is a standby; run the command on the primary' WHERE pg_is_in_recovery()
-    UNION ALL SELECT DISTINCT CASE WHEN sync_state IS NULL
-            THEN 'could not read whether the standbys are synchronous; use a member of pg_read_all_stats'
-            ELSE format('the standby %s is not synchronous, so a failover to it could lose a mark', application_name) END
-        FROM pg_stat_replication
-        WHERE (sync_state IN ('sync', 'quorum') OR state = 'backup') IS NOT TRUE
-            AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active)";
+/// Lists the roles that have a grant to change the marks.
+const CLAIMERS: &str = "SELECT ARRAY(SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+    FROM pg_class, aclexplode(relacl) WHERE relname = 'palisade_marks' AND privilege_type = 'UPDATE' ORDER BY 1)";
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Don't count this risk as a problem: fsync-off, or the name of a standby that you never fail over to; can be repeated
+    #[arg(long = "accept", value_name = "NAME")]
+    accepted: Vec<String>,
+}
 
 #[derive(Default, Serialize)]
 struct Status {
@@ -37,7 +37,11 @@ struct Status {
     /// The highest ones, which are the newest.
     marks: Vec<Mark>,
     mark_count: i64,
+    /// The roles with a grant to change the marks.
+    claimers: Vec<String>,
     problems: Vec<String>,
+    /// Limits and accepted risks, which don't change the exit code.
+    notes: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -48,8 +52,8 @@ struct Mark {
     mark: i64,
 }
 
-pub(super) async fn run(globals: &Globals) -> Result<Exit, Failure> {
-    let status = read(&connect(&Settings::from_environment()?).await?).await?;
+pub(super) async fn run(globals: &Globals, arguments: &StatusArgs) -> Result<Exit, Failure> {
+    let status = read(&Target::connect().await?, arguments.accepted.clone()).await?;
     Output::new(globals).report(
         "palisade.fence-status/1",
         |output| status.to_text(output),
@@ -58,40 +62,92 @@ pub(super) async fn run(globals: &Globals) -> Result<Exit, Failure> {
     Ok(if status.problems.is_empty() { Exit::OK } else { Exit::NO })
 }
 
-async fn read(db: &Client) -> Result<Status, DatabaseError> {
+async fn read(target: &Target, mut accepted: Vec<String>) -> Result<Status, DatabaseError> {
+    let db = &target.db;
+    target.begin().await?;
     let mut status = Status {
         database: db.query_typed_one("SELECT current_database()::text", &[]).await?.try_get(0)?,
         tables: protections(db).await?,
+        claimers: db.query_typed_one(CLAIMERS, &[]).await?.try_get(0)?,
         ..Status::default()
     };
-    match Functions::find(db).await? {
-        Some(functions) => status.add_functions(db, &functions).await,
+    target.commit().await?;
+    match target.functions().await? {
+        Some(functions) => {
+            status.add_functions(db, &functions).await;
+            if functions.has_rules() && status.allows_fsync_off(db, &functions.home).await {
+                accepted.push(risks::FSYNC_OFF.to_owned());
+            }
+        }
         None => {
             status.problems.push("the search path has no functions; run `palisade fence protect`".to_owned())
         }
     }
-    for Protection { table, gaps, .. } in status.tables.iter().filter(|table| !table.gaps.is_empty()) {
-        let gaps = gaps.join(", ");
-        status
-            .problems
-            .push(format!("the triggers of {gaps} are missing or disabled; protect {table} again"));
-    }
-    match db.query_typed(UNSAFE_SETTINGS, &[]).await {
-        Ok(rows) => status.problems.extend(rows.iter().map(|row| row.get(0))),
-        Err(error) => {
-            status.problems.push(DatabaseError::from(error).during("read the settings").to_string())
-        }
-    }
+    status.add_table_problems();
+    status.add_server_problems(db, &accepted).await;
     Ok(status)
 }
 
 impl Status {
+    /// Returns whether `protect` has accepted that risk.
+    async fn allows_fsync_off(&mut self, db: &Client, home: &str) -> bool {
+        let row = db.query_typed_one(&format!("SELECT {home}.palisade_allows_fsync_off()"), &[]).await;
+        row.and_then(|row| row.try_get(0)).unwrap_or_else(|error| {
+            self.problems.push(DatabaseError::from(error).during("read the rules").to_string());
+            false
+        })
+    }
+
+    fn add_table_problems(&mut self) {
+        let is_stored = |rule: &Rule| {
+            self.tables.iter().any(|other| other.origin == Origin::StoredRule && other.rule == *rule)
+        };
+        for protection in &self.tables {
+            let Protection { table, gaps, rule, origin, .. } = protection;
+            let lack = match gaps.join(", ") {
+                _ if protection.is_missing => {
+                    self.problems.push(protection.absence());
+                    continue;
+                }
+                gaps if !gaps.is_empty() => format!("the triggers of {gaps} are missing or disabled"),
+                _ if protection.lacks_event_triggers => {
+                    "the event triggers are missing or disabled".to_owned()
+                }
+                _ if *origin == Origin::Triggers && !is_stored(rule) => {
+                    format!("no rule is stored for {table}")
+                }
+                _ => continue,
+            };
+            self.problems.push(format!("{lack}; protect {table} again"));
+        }
+    }
+
+    async fn add_server_problems(&mut self, db: &Client, accepted: &[String]) {
+        let rows = db.query_typed(include_str!("problems.sql"), &[]).await.unwrap_or_else(|error| {
+            self.problems.push(DatabaseError::from(error).during("read the settings").to_string());
+            Vec::new()
+        });
+        for row in rows {
+            match row.get::<_, Option<String>>(0) {
+                Some(name) if accepted.contains(&name) => self.notes.push(row.get(1)),
+                Some(name) => {
+                    self.problems.push(row.get(1));
+                    self.notes.push(format!("to live with that risk, add --accept {name}"));
+                }
+                None => self.problems.push(row.get(1)),
+            }
+        }
+    }
+
     async fn add_functions(&mut self, db: &Client, functions: &Functions) {
         self.version = Some(functions.version);
         self.ddl_fenced = functions.is_ddl_fenced;
         if functions.is_outdated {
-            self.problems
-                .push("the functions are older than this program; run `palisade fence protect`".to_owned());
+            // Version 3 still works, so a monitor must not fail when only this program is new.
+            let list = if functions.version == 3 { &mut self.notes } else { &mut self.problems };
+            list.push("the functions are older than this program; run `palisade fence protect`".to_owned());
+        } else if !self.tables.is_empty() {
+            self.notes.extend(risks::limits(functions));
         }
         let sql = format!(
             "SELECT cluster, lock, slot, mark, count(*) OVER () FROM {}.palisade_marks ORDER BY mark DESC, slot LIMIT {MARKS_MAX}",
@@ -126,8 +182,14 @@ impl Status {
         if !self.marks.is_empty() {
             parts.push(self.marks_text());
         }
+        if !self.claimers.is_empty() {
+            parts.push(format!("roles with a grant to claim: {}", shown(&self.claimers.join(", "))));
+        }
         let label = output.paint(Tone::Bad, "PROBLEM");
-        parts.push(self.problems.iter().map(|problem| format!("{label}  {}\n", shown(problem))).collect());
+        let problems = self.problems.iter().map(|problem| format!("{label}  {}\n", shown(problem)));
+        parts.push(
+            problems.chain(self.notes.iter().map(|note| format!("NOTE     {}\n", shown(note)))).collect(),
+        );
         parts.join("\n\n")
     }
 

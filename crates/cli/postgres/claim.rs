@@ -1,0 +1,117 @@
+//! Claims in one database, and writes a hold as the triggers read it.
+
+use std::collections::BTreeSet;
+
+use palisade_client::LockGuard;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::DatabaseError;
+use super::blockers::NAME_START;
+use super::inspection::{Scope, check_login, protected_by, repair};
+use super::settings::variable;
+
+pub(super) const HOLD_VARIABLE: &str = "PALISADE_POSTGRES_HOLD";
+pub(super) const POOLER: &str =
+    "a pooler such as PgBouncer doesn't pass on PGOPTIONS, so connect the job directly to PostgreSQL";
+/// The settings of the job must not break our own connection. The server gives up before we do, so that its error is shown.
+pub(super) const OWN_SETTINGS: &str =
+    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED READ WRITE;
+    SET statement_timeout = 0; SET lock_timeout = '45s'; SET jit = off;
+    SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
+
+pub(crate) struct HeldSlot {
+    pub(crate) lock: String,
+    pub(crate) slot: u32,
+    pub(crate) token: u64,
+}
+
+impl HeldSlot {
+    pub(crate) fn of(guard: &LockGuard) -> Self {
+        Self { lock: guard.lock().to_string(), slot: guard.slot().0, token: guard.token().get() }
+    }
+
+    /// Returns the form that `palisade_holds` parses.
+    fn encode(&self, cluster: &str) -> String {
+        let lock: String = self.lock.bytes().map(|byte| format!("{byte:02x}")).collect();
+        format!("{cluster}:{}:{}:{lock}", self.slot, self.token)
+    }
+}
+
+/// Returns the value of `palisade.hold`. It keeps the other locks of an outer `palisade lock --fence postgres`.
+pub(super) fn hold_setting(cluster: &str, held: &[HeldSlot]) -> Result<String, DatabaseError> {
+    let mut holds: Vec<String> = held.iter().map(|slot| slot.encode(cluster)).collect();
+    let lock_of = |hold: &str| hold.rsplit(':').next().map(str::to_owned);
+    let own: BTreeSet<_> = holds.iter().map(|hold| lock_of(hold)).collect();
+    let outer = variable(HOLD_VARIABLE)?.unwrap_or_default();
+    let is_hold =
+        |hold: &&str| hold.split(':').count() == 4 && hold.chars().all(|c| c.is_ascii_hexdigit() || c == ':');
+    holds.extend(
+        outer.split(',').filter(is_hold).filter(|hold| !own.contains(&lock_of(hold))).map(String::from),
+    );
+    Ok(holds.join(","))
+}
+
+pub(super) struct Claimed {
+    /// The `application_name` for the command.
+    pub(super) name: String,
+    /// The schema of the marks, with its quotes.
+    pub(super) home: String,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) async fn claim_in(
+    db: &Client,
+    scope: &Scope,
+    held: &[HeldSlot],
+    hold: &str,
+) -> Result<Claimed, DatabaseError> {
+    let sql = "SELECT current_setting('palisade.hold', true), quote_ident(current_user)";
+    let session = db.query_typed_one(sql, &[]).await?;
+    if session.try_get::<_, Option<&str>>(0)? != Some(hold) {
+        return Err(DatabaseError::usage(format!("the token didn't reach the database; {POOLER}")));
+    }
+    db.batch_execute(OWN_SETTINGS).await?;
+    let protected = protected_by(db, scope).await?;
+    let mut name = String::new();
+    for home in protected.iter().map(|protection| &protection.home).collect::<BTreeSet<_>>() {
+        let role: &str = session.try_get(1)?;
+        let grant =
+            format!("an admin must run: GRANT SELECT, INSERT, UPDATE ON {home}.palisade_marks TO {role}");
+        name = raise_marks(db, home, &scope.cluster, held).await.map_err(|error| {
+            error
+                .advising("42501", grant)
+                .advising("42P01", "the marks are lost, so restore them first")
+                .during("claim in PostgreSQL")
+        })?;
+    }
+    let mut warnings = repair(db, &protected).await?;
+    warnings.extend(check_login(db, &protected).await?);
+    Ok(Claimed { name, home: protected[0].home.clone(), warnings })
+}
+
+/// Returns the `application_name` for the first slot.
+async fn raise_marks(
+    db: &Client,
+    home: &str,
+    cluster: &str,
+    held: &[HeldSlot],
+) -> Result<String, DatabaseError> {
+    let sql = format!(
+        "SELECT {NAME_START} || {home}.palisade_claim(m.cluster, m.lock, m.slot, $4)
+            FROM (SELECT $1 AS cluster, $2 AS lock, $3 AS slot) AS m"
+    );
+    let mut first = None;
+    // Each mark has its own transaction, so that two holders can't deadlock.
+    for HeldSlot { lock, slot, token } in held {
+        let (slot, token) = (i64::from(*slot), token.cast_signed());
+        let row = db
+            .query_typed_one(
+                &sql,
+                &[(&cluster, Type::TEXT), (lock, Type::TEXT), (&slot, Type::INT8), (&token, Type::INT8)],
+            )
+            .await?;
+        first.get_or_insert(row.try_get(0)?);
+    }
+    Ok(first.unwrap_or_default())
+}

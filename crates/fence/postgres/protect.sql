@@ -1,0 +1,162 @@
+-- ## Protects tables
+
+-- Makes tables refuse writes without a current token of one of the locks. The token comes from the connection, from palisade_share
+-- or from palisade_admit. If there are roles, only they and their members need one. This covers partitions, child tables, DDL that
+-- destroys data, and later tables with the same names. A second call replaces the first one.
+--
+--     SELECT palisade_fence_tables(ARRAY['orders', 'invoices'], '<cluster ID>', ARRAY['billing']);
+CREATE OR REPLACE FUNCTION @home@.palisade_fence_tables(tables text[], cluster text, locks text[], roles text[] DEFAULT '{}')
+RETURNS void LANGUAGE sql AS $$
+    SELECT @home@.palisade_apply_rule(ARRAY(SELECT @home@.palisade_find_table(name) FROM pg_catalog.unnest(tables) AS name),
+        cluster, locks, roles)
+$$;
+
+-- Does the same for one table.
+CREATE OR REPLACE FUNCTION @home@.palisade_fence(target regclass, cluster text, locks text[], roles text[] DEFAULT '{}') RETURNS void
+LANGUAGE sql AS $$ SELECT @home@.palisade_apply_rule(ARRAY[target], cluster, locks, roles) $$;
+
+-- Returns the table with exactly this name in the caller's search path, or else what the name means in SQL.
+CREATE OR REPLACE FUNCTION @home@.palisade_find_table(name text) RETURNS regclass LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    exact regclass := (
+        SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
+            WHERE (relname::text = name AND pg_table_is_visible(c.oid)) OR pg_catalog.concat(nspname, '.', relname) = name
+            ORDER BY relname::text = name DESC LIMIT 1);
+BEGIN
+    RETURN coalesce(exact, name::regclass);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_apply_rule(targets regclass[], cluster text, locks text[], roles text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    wanted jsonb := jsonb_build_object('cluster', cluster, 'locks', locks, 'roles', roles);
+    unknown text := (SELECT min(named) FROM unnest(roles) AS named WHERE named NOT IN (SELECT rolname::text FROM pg_roles));
+    family oid[] := ARRAY(SELECT @home@.palisade_family(target) FROM unnest(targets) AS target);
+BEGIN
+    PERFORM @home@.palisade_check_arguments(targets, cluster, locks);
+    IF roles IS NULL OR unknown IS NOT NULL THEN
+        RAISE EXCEPTION 'palisade: the role % does not exist', quote_ident(unknown) USING ERRCODE = 'PF400';
+    END IF;
+    targets := ARRAY(SELECT target FROM unnest(targets) AS target
+        WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target AND inhparent = ANY (family)));
+    PERFORM @home@.palisade_check_target(target), @home@.palisade_check_owner(target) FROM unnest(targets) AS target;
+    PERFORM @home@.palisade_watch_ddl();
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
+        WHERE relation = ANY (family) AND relation <> ALL (targets::oid[]);
+    PERFORM @home@.palisade_store_rule(nspname, relname, wanted) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+        WHERE c.oid = ANY (targets::oid[]) AND relpersistence <> 't';
+    PERFORM @home@.palisade_set_triggers(targets, ARRAY[wanted::text], true);
+END
+$$;
+
+-- Like palisade_fence for all roles. But a session without a token may alter and drop the table, and may write to it with
+-- session_replication_role = replica. A table of palisade_fence gets these locks, and stays as strict as it is.
+--
+--     SELECT palisade_protect('orders', '<cluster ID>', 'orders/shard-7');
+CREATE OR REPLACE FUNCTION @home@.palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM @home@.palisade_roots() WHERE is_strict AND root IN (SELECT @home@.palisade_family(target))) THEN
+        PERFORM @home@.palisade_fence(target, cluster, locks, '{}'::text[]);
+        RETURN;
+    END IF;
+    PERFORM @home@.palisade_check_arguments(ARRAY[target], cluster, locks), @home@.palisade_check_target(target);
+    PERFORM @home@.palisade_watch_ddl();
+    PERFORM @home@.palisade_set_triggers(ARRAY[target], array_remove(cluster || locks, NULL), false);
+END
+$$;
+
+-- Removes the protection of a table, and of its partitions and child tables. The marks stay.
+CREATE OR REPLACE FUNCTION @home@.palisade_unprotect(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM @home@.palisade_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
+        WHERE relation IN (SELECT @home@.palisade_family(target));
+    PERFORM @home@.palisade_set_triggers(ARRAY[target], NULL::text[], false);
+END
+$$;
+
+-- Gives tables the triggers for a protection, or none if it is NULL. It locks no table that needs no change.
+CREATE OR REPLACE FUNCTION @home@.palisade_set_triggers(targets regclass[], wanted text[], strictly boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    replaced regclass[] := ARRAY(SELECT root FROM unnest(targets) AS root
+        WHERE EXISTS (SELECT FROM @home@.palisade_outdated(root, wanted)));
+    changed regclass[] := ARRAY(SELECT root FROM unnest(targets) AS root
+        WHERE root = ANY (replaced) OR (wanted IS NOT NULL AND EXISTS (SELECT FROM @home@.palisade_repairs(root, wanted, strictly))));
+    item regclass;
+BEGIN
+    PERFORM @home@.palisade_lock_tables(changed, CASE WHEN replaced = '{}' THEN 'SHARE ROW EXCLUSIVE' ELSE 'ACCESS EXCLUSIVE' END);
+    FOREACH item IN ARRAY changed LOOP
+        PERFORM @home@.palisade_drop_trigger(relation, name) FROM @home@.palisade_outdated(item, wanted);
+        PERFORM @home@.palisade_repair(item, wanted, strictly, NULL::oid[]) WHERE wanted IS NOT NULL;
+    END LOOP;
+END
+$$;
+
+-- Lists the triggers in a family that a protection replaces. These include the slower ones of version 3, except in the transaction
+-- of the upgrade. That has locked the marks, so it would wait for holders that wait for it.
+CREATE OR REPLACE FUNCTION @home@.palisade_outdated(root regclass, wanted text[]) RETURNS TABLE (relation oid, name name)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
+        WHERE tgrelid = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND tgparentid = 0
+            AND tgname ~ '^palisade_(guard|guard_rows|guard_partitions|statements|rows)$'
+            AND ((arguments = wanted) IS NOT TRUE
+                OR (NOT is_strict AND mode IN ('D', 'R'))
+                -- A partition gets its row trigger from the root.
+                OR (is_for_rows AND relation <> root AND (SELECT relkind = 'p' FROM pg_class WHERE oid = root))
+                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'))
+$$;
+
+-- Restores what a strict protection lacks, and changes no rule.
+CREATE OR REPLACE FUNCTION @home@.palisade_renew(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    wanted text[] := (SELECT arguments FROM @home@.palisade_roots() WHERE root = target AND is_strict);
+    first_step int := (SELECT min(step) FROM @home@.palisade_repairs(target, wanted, true) WHERE wanted IS NOT NULL);
+BEGIN
+    IF first_step IS NOT NULL THEN
+        PERFORM @home@.palisade_check_owner(target);
+        PERFORM @home@.palisade_lock_tables(ARRAY[target], CASE first_step WHEN 1 THEN 'ACCESS EXCLUSIVE' ELSE 'SHARE ROW EXCLUSIVE' END);
+        PERFORM @home@.palisade_repair(target, wanted, true, NULL::oid[]);
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_arguments(targets regclass[], cluster text, locks text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF array_position(targets, NULL) > 0 OR cluster IS NULL OR coalesce(cardinality(array_remove(locks, NULL)), 0) = 0 THEN
+        RAISE EXCEPTION 'palisade: a protection needs a table, a cluster ID and a lock' USING ERRCODE = 'PF400';
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_target(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    problem text := (SELECT CASE
+        WHEN relkind = 'm' THEN 'is not a table, and a materialized view cannot have triggers; protect any table with the same lock '
+            'as a superuser, and PostgreSQL also refuses the REFRESH of a stale job'
+        WHEN relkind NOT IN ('r', 'p') THEN 'is not a table; for a view, protect the tables that it reads'
+        WHEN relname IN ('palisade_marks', 'palisade_rules') THEN 'belongs to the fence itself'
+        WHEN EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = target AND is_clone)
+            THEN 'is a partition of a protected table; name that table instead'
+        END FROM pg_class WHERE oid = target);
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE EXCEPTION 'palisade: % %', target, problem USING ERRCODE = 'PF400';
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_check_owner(target regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = target), 'USAGE') THEN
+        RAISE insufficient_privilege USING MESSAGE = format('palisade: this role may not change %s; use the role that owns the table', target);
+    END IF;
+END
+$$;

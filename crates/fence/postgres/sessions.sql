@@ -1,0 +1,138 @@
+-- ## How the next holder gets past a frozen one
+--
+-- Each mark has a key of 62 bits for advisory locks. Other sessions can't see a token before its commit, but they can see these
+-- locks. So two shared ones, one for each half of the key, carry the halves of the token.
+
+CREATE OR REPLACE FUNCTION @home@.palisade_key(cluster text, lock text, slot bigint) RETURNS bigint
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    hash bigint := hashtextextended(concat_ws('/', cluster, slot, lock), 0);
+BEGIN
+    RETURN (((hash >> 32) & 2147483647) << 31) + (hash & 2147483647);
+END
+$$;
+
+-- Shows the token to other sessions. The server's table of locks is small, so this returns false beyond 16 marks in a transaction.
+CREATE OR REPLACE FUNCTION @home@.palisade_show_token(key bigint, token bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    high_key int := key >> 31;
+    others int[] := array_remove(nullif(current_setting('palisade.announced', true), '')::int[], high_key);
+BEGIN
+    IF cardinality(others) >= 16 THEN
+        RETURN false;
+    END IF;
+    RETURN pg_try_advisory_xact_lock_shared(high_key, (token >> 31)::int)
+        AND pg_try_advisory_xact_lock_shared((key & 2147483647)::int, (token & 2147483647)::int)
+        AND set_config('palisade.announced', (others || high_key)::text, true) IS NOT NULL;
+END
+$$;
+
+-- Returns whether a role may end this session. These are the rules of pg_terminate_backend.
+CREATE OR REPLACE FUNCTION @home@.palisade_may_end_session(who name) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT @home@.palisade_is_superuser(who) OR (NOT @home@.palisade_is_superuser(session_user)
+        AND (pg_has_role(who, session_user, 'USAGE') OR pg_has_role(who, 'pg_signal_backend', 'USAGE')))
+$$;
+
+-- Lets the server end this transaction when it is idle, unless each later holder could do that itself.
+CREATE OR REPLACE FUNCTION @home@.palisade_limit_idle_time(lock text, is_shown boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    question text := concat(session_user, '/', lock, '/');
+    answer text := coalesce(current_setting('palisade.has_rivals', true), '');
+BEGIN
+    IF current_setting('idle_in_transaction_session_timeout') <> '0'
+        OR (is_shown AND @home@.palisade_may_end_session(current_user)) THEN
+        RETURN;
+    END IF;
+    -- The session remembers the last answer, because its queries are slow.
+    IF is_shown AND left(answer, -1) <> question THEN
+        answer := set_config('palisade.has_rivals', concat(question, @home@.palisade_has_rivals(lock)), false);
+    END IF;
+    IF NOT is_shown OR right(answer, 1) = 't' THEN
+        PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
+    END IF;
+END
+$$;
+
+-- Returns whether a later holder might have a login that can't end this session. If the rules name roles, only these count.
+CREATE OR REPLACE FUNCTION @home@.palisade_has_rivals(lock text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    named oid[] := ARRAY(SELECT r.oid FROM @home@.palisade_rules JOIN pg_roles AS r ON rolname = ANY (roles)
+        WHERE @home@.palisade_covers(to_jsonb(locks), lock));
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_roles WHERE rolcanlogin AND NOT @home@.palisade_may_end_session(rolname) AND CASE
+        WHEN named = '{}' THEN rolname <> current_user AND @home@.palisade_marks_of(rolname) IS NOT NULL
+        ELSE EXISTS (SELECT FROM unnest(named) AS role WHERE pg_has_role(rolname, role, 'USAGE')) END);
+END
+$$;
+
+-- Ends the sessions whose open transaction has a lower token for this mark. Returns those that are left for the caller to try with
+-- its own rights. It ends none for a role that may not claim. `marks` is ignored.
+CREATE OR REPLACE FUNCTION @home@.palisade_end_stale(marks regclass, high_key int, low_key int, token bigint) RETURNS SETOF int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    stale int;
+BEGIN
+    FOR stale IN
+        SELECT pid FROM pg_locks
+            WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND pid <> pg_backend_pid()
+            GROUP BY pid
+            HAVING bool_or(relation IN (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks'))
+                AND (max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = high_key::oid) << 31)
+                    + max(objid::bigint) FILTER (WHERE objsubid = 2 AND classid = low_key::oid) < token
+    LOOP
+        BEGIN
+            PERFORM @home@.palisade_require_claimer(@home@.palisade_caller());
+            PERFORM pg_terminate_backend(stale);
+        EXCEPTION WHEN insufficient_privilege THEN
+            RETURN NEXT stale;
+        END;
+    END LOOP;
+END
+$$;
+
+-- Writes the token as the mark, or only takes the exclusive lock of the mark. While it waits, it ends the sessions of earlier holders.
+CREATE OR REPLACE FUNCTION @home@.palisade_insist(cluster text, lock text, slot bigint, token bigint, writes_mark boolean)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    key bigint := @home@.palisade_key(cluster, lock, slot);
+    callers_timeout text := current_setting('lock_timeout');
+    patience interval := nullif(callers_timeout::interval, '0');
+    began timestamptz := clock_timestamp();
+    -- An earlier holder that is merely slow gets this time for its commit.
+    wait interval := least('1 s', patience, nullif(current_setting('statement_timeout')::interval, '0') / 2);
+    rounds int := 0;
+    stale int;
+BEGIN
+    LOOP
+        EXIT WHEN writes_mark AND @home@.palisade_mark(cluster, lock, slot) >= token;
+        BEGIN
+            PERFORM set_config('lock_timeout', greatest(1, extract(epoch FROM wait) * 1000)::int::text, true);
+            IF writes_mark THEN
+                PERFORM @home@.palisade_write_mark(cluster, lock, slot, token, false);
+            ELSE
+                PERFORM pg_advisory_xact_lock(key);
+            END IF;
+            PERFORM set_config('lock_timeout', callers_timeout, true);
+            RETURN;
+        EXCEPTION WHEN lock_not_available THEN
+            FOR stale IN SELECT @home@.palisade_end_stale(NULL::regclass, (key >> 31)::int, (key & 2147483647)::int, token) LOOP
+                BEGIN
+                    PERFORM pg_terminate_backend(stale);
+                EXCEPTION WHEN insufficient_privilege THEN
+                    RAISE WARNING 'palisade: waiting for process %, which has a stale token; this role may not end it', stale;
+                END;
+            END LOOP;
+            IF clock_timestamp() - began >= patience THEN
+                RAISE;
+            END IF;
+        END;
+        -- The first waits are short, because other connections of the earlier holder can get in between two of them. But PostgreSQL
+        -- looks for a deadlock only in a wait that is longer than deadlock_timeout.
+        rounds := rounds + 1;
+        wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
+        wait := least(wait, began + patience - clock_timestamp());
+    END LOOP;
+END
+$$;

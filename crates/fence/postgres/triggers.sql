@@ -1,0 +1,172 @@
+-- ## Compares the triggers of tables with their rules
+--
+-- A root is a table with a protection of its own, and its members are itself and the children that share it. The protection of
+-- palisade_fence is strict. That of palisade_protect has no stored rule, doesn't cover DDL, and can be disabled.
+
+-- Lists a table with its partitions and child tables. Children come first.
+CREATE OR REPLACE FUNCTION @home@.palisade_family(target regclass) RETURNS SETOF regclass
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    RETURN QUERY WITH RECURSIVE family(relation, depth) AS (
+        SELECT target::oid, 0 UNION SELECT inhrelid, depth + 1 FROM pg_inherits JOIN family ON inhparent = relation
+    )
+    SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC;
+END
+$$;
+
+-- Splits pg_trigger.tgargs, where a zero byte ends each argument.
+CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    arguments text[] := '{}';
+    ends int;
+BEGIN
+    LOOP
+        ends := position(decode('00', 'hex') IN packed);
+        EXIT WHEN ends = 0;
+        arguments := arguments || convert_from(substr(packed, 1, ends - 1), getdatabaseencoding());
+        packed := substr(packed, ends + 1);
+    END LOOP;
+    RETURN arguments;
+END
+$$;
+
+-- Lists the triggers that these functions or their earlier versions have made. PostgreSQL inlines it.
+CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
+    relation oid, name name, function oid, arguments text[], is_strict boolean, is_for_rows boolean, is_clone boolean, mode "char"
+) LANGUAGE sql STABLE AS $$
+    SELECT tgrelid, tgname, tgfoid, @home@.palisade_split(tgargs),
+            tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')), tgtype & 1 = 1, tgparentid <> 0, tgenabled
+        FROM pg_trigger
+        WHERE tgname IN ('palisade_guard', 'palisade_guard_rows', 'palisade_guard_partitions', 'palisade_statements', 'palisade_rows')
+            AND tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc
+                WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
+$$;
+
+-- Lists the tables that have a stored rule, and those whose triggers don't come from a parent.
+CREATE OR REPLACE FUNCTION @home@.palisade_roots() RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY WITH found AS (
+        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored
+            FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE NOT is_clone
+    )
+    SELECT DISTINCT ON (relation, is_strict) relation::regclass, arguments, is_strict, is_stored
+        FROM (TABLE found EXCEPT SELECT inhrelid, arguments, is_strict, false FROM found JOIN pg_inherits ON inhparent = relation) AS own
+        ORDER BY relation, is_strict, is_stored DESC;
+END
+$$;
+
+-- Lists the members of a root that need a further trigger for a protection.
+CREATE OR REPLACE FUNCTION @home@.palisade_missing(root regclass, wanted text[], strictly boolean)
+RETURNS TABLE (member regclass, kind "char", for_rows boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    -- Without event triggers, nobody would notice that a table has become a partition.
+    all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
+BEGIN
+    RETURN QUERY WITH RECURSIVE existing AS MATERIALIZED (
+        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid))
+    ), stored AS (
+        SELECT relation AS oid FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+    ), members(id) AS (
+        SELECT root::oid UNION SELECT inhrelid FROM pg_inherits JOIN members ON inhparent = id
+            WHERE inhrelid NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
+                AND inhrelid NOT IN (SELECT oid FROM stored)
+    )
+    -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
+    SELECT id::regclass, relkind, each_row FROM members JOIN pg_class AS c ON c.oid = id, unnest('{f, t}'::boolean[]) AS each_row
+        WHERE (id, each_row) NOT IN (SELECT relation, is_for_rows FROM existing WHERE arguments = wanted) AND CASE
+            WHEN NOT each_row THEN relkind <> 'f'
+            -- PostgreSQL copies this one to all partitions. On a detached table, it would be in the way of the next ATTACH.
+            WHEN relkind = 'p' THEN id = root AND (NOT strictly OR id IN (SELECT oid FROM stored))
+            ELSE all_need_rows OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id) OR EXISTS (
+                SELECT FROM pg_constraint WHERE conrelid = id AND concat(confdeltype, confupdtype) ~ '[cnd]') END;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_definition(
+    member regclass, kind "char", for_rows boolean, function regproc, arguments text[], strictly boolean
+) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    call text := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
+BEGIN
+    IF NOT for_rows THEN
+        RETURN format('CREATE TRIGGER %s BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s',
+            CASE WHEN strictly THEN 'palisade_guard' ELSE 'palisade_statements' END, member, call);
+    ELSIF NOT strictly THEN
+        RETURN format('CREATE TRIGGER palisade_rows BEFORE INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW EXECUTE FUNCTION %s', member, call);
+    END IF;
+    -- With BEFORE, PostgreSQL would lock each row first, and COPY would insert the rows one by one.
+    RETURN format($sql$CREATE TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
+            WHEN ((current_setting('palisade.passed', true) LIKE %L) IS NOT TRUE) EXECUTE FUNCTION %s$sql$,
+        CASE kind WHEN 'p' THEN 'palisade_guard_partitions' ELSE 'palisade_guard_rows' END, member,
+        '%/' || hashtextextended(arguments[1], 0) || '/%', call);
+END
+$$;
+
+-- Lists the statements that the members of a root need for a protection. After those of one step, the list must be made again.
+CREATE OR REPLACE FUNCTION @home@.palisade_repairs(root regclass, wanted text[], strictly boolean)
+RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    -- Earlier versions of `palisade` expect the same function on all members.
+    guard regproc := coalesce(
+        (SELECT min(function) FROM @home@.palisade_triggers() WHERE relation = root AND arguments = wanted),
+        CASE WHEN strictly THEN '@home@.palisade_guard()'::regprocedure ELSE '@home@.palisade_require()'::regprocedure END);
+BEGIN
+    RETURN QUERY SELECT 1, root, format('DROP TRIGGER %I ON %s', name, root) FROM @home@.palisade_triggers()
+        WHERE relation = root AND is_strict AND strictly AND arguments <> wanted AND NOT is_clone;
+    RETURN QUERY SELECT CASE kind WHEN 'p' THEN 2 ELSE 3 END, member,
+            @home@.palisade_definition(member, kind, for_rows, guard, wanted, strictly)
+        FROM @home@.palisade_missing(root, wanted, strictly);
+    -- Otherwise session_replication_role = replica would turn the triggers off.
+    RETURN QUERY SELECT 4 + is_clone::int, relation::regclass, format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation::regclass, name)
+        FROM @home@.palisade_triggers()
+        WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND strictly AND is_strict AND mode <> 'A';
+END
+$$;
+
+-- Runs these statements with the caller's rights. If `among` isn't NULL, it changes only those tables.
+CREATE OR REPLACE FUNCTION @home@.palisade_repair(root regclass, wanted text[], strictly boolean, among oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    done int := 0;
+    statements text[];
+    item text;
+BEGIN
+    PERFORM set_config('palisade.protecting', 'on', true);
+    LOOP
+        SELECT step, array_agg(statement) INTO done, statements FROM @home@.palisade_repairs(root, wanted, strictly)
+            WHERE step > done AND (among IS NULL OR target = ANY (among)) GROUP BY step ORDER BY step LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        FOREACH item IN ARRAY statements LOOP
+            EXECUTE item;
+        END LOOP;
+    END LOOP;
+    PERFORM set_config('palisade.protecting', '', true);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_drop_trigger(target oid, name name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('palisade.protecting', 'on', true);
+    EXECUTE format('DROP TRIGGER %I ON %s', name, target::regclass);
+    PERFORM set_config('palisade.protecting', '', true);
+END
+$$;
+
+-- Lists the strict protections for `palisade`, with the tables whose triggers are missing or disabled.
+CREATE OR REPLACE FUNCTION @home@.palisade_protections()
+RETURNS TABLE (name text, relation regclass, rule text, is_stored boolean, lacks_event_triggers boolean, gaps regclass[])
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT coalesce(root::text, format('%I.%I', schema_name, table_name)), root, coalesce(arguments[1], rule::text), rule IS NOT NULL,
+            is_ddl_fenced IS TRUE AND NOT (SELECT @home@.palisade_is_ddl_fenced()),
+            ARRAY(SELECT DISTINCT target FROM @home@.palisade_repairs(root, arguments, true)
+                -- With its row trigger, a partition needs the other one only for TRUNCATE.
+                WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
+                    SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
+        FROM (SELECT * FROM @home@.palisade_roots() WHERE is_strict) AS roots
+            FULL JOIN @home@.palisade_stored_rules() ON relation = root::oid
+$$;

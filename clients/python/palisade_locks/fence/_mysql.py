@@ -4,6 +4,7 @@ import contextlib
 import functools
 import hashlib
 import re
+import secrets
 import warnings
 from importlib.resources import files
 from typing import Any
@@ -29,6 +30,7 @@ from ._sequencer import Sequencer
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
 MISSING_PROCEDURE = 1305
+TRIGGER_EXISTS = 1359
 # The bit of the server's status.
 IN_TRANSACTION = 1
 
@@ -75,15 +77,11 @@ class MysqlFence(DatabaseFence):
         cluster, locks = self._protected_by()
         if len(locks) > 1:
             raise ValueError(f"the triggers of MySQL accept one lock, but this fence has {len(locks)}")
-        link = MysqlLink(_with_cursors(db))
-        require = f"CALL palisade_require('{cluster}', _utf8mb4 X'{locks[0].encode().hex()}')"
-        for table in tables:
-            quoted = table.replace("`", "``")
-            for event in ("INSERT", "UPDATE", "DELETE"):
-                # A name has at most 64 characters.
-                trigger = f"palisade_{event.lower()}_{hashlib.sha256(table.encode()).hexdigest()[:16]}"
-                link.run(f"DROP TRIGGER IF EXISTS {trigger}")
-                link.run(f"CREATE TRIGGER {trigger} BEFORE {event} ON `{quoted}` FOR EACH ROW {require}")
+        with contextlib.closing(_with_cursors(db).cursor()) as cursor:
+            for table in tables:
+                for event in ("insert", "update", "delete"):
+                    _set_trigger(cursor, table, event, cluster, locks[0])
+            cursor.execute("COMMIT")
 
     def _link(self, db: Any) -> Link:
         return MysqlLink(db)
@@ -168,6 +166,41 @@ class MysqlLink(Link):
         _call_with(self._cursor, "palisade_share", fence._cluster_of(held), held)
         self._is_open = True
         return True
+
+
+def _set_trigger(cursor: Any, table: str, event: str, cluster: str, lock: str) -> None:
+    """Creates the new trigger before it drops earlier ones. Otherwise a stale write could pass in between."""
+    literal = f"X'{lock.encode().hex()}'"
+    earlier = _triggers_of(cursor, table, event)
+    # MySQL shows a body without the character set of its literal.
+    kept = next((name for name, body in earlier.items() if f"('{cluster}'," in body and literal in body), None)
+    if not kept:
+        _create_trigger(cursor, table, event, f"CALL palisade_require('{cluster}', _utf8mb4 {literal})")
+    for name in earlier.keys() - {kept}:
+        cursor.execute(f"DROP TRIGGER IF EXISTS {name}")
+
+
+def _triggers_of(cursor: Any, table: str, event: str) -> dict[str, str]:
+    """Returns the names and bodies of the triggers that `protect` has created. It sorts them, so all workers keep the same one."""
+    cursor.execute(
+        "SELECT CAST(trigger_name AS char), CAST(action_statement AS char) FROM information_schema.triggers"
+        " WHERE event_object_schema = database() AND event_object_table = %s ORDER BY 1",
+        (table,),
+    )
+    rows = (row.values() if isinstance(row, dict) else row for row in cursor.fetchall())
+    return {name: body for name, body in rows if re.fullmatch(f"palisade_{event}_[0-9a-f]{{16}}", name)}
+
+
+def _create_trigger(cursor: Any, table: str, event: str, body: str) -> None:
+    definition = f"BEFORE {event} ON `{table.replace('`', '``')}` FOR EACH ROW {body}"
+    try:
+        # Earlier releases look for this name. A name has at most 64 characters.
+        cursor.execute(f"CREATE TRIGGER palisade_{event}_{hashlib.sha256(table.encode()).hexdigest()[:16]} {definition}")
+    except Exception as error:
+        if error.args[:1] != (TRIGGER_EXISTS,):
+            raise
+        # The name belongs to the trigger for another lock, or to a table that has been renamed.
+        cursor.execute(f"CREATE TRIGGER palisade_{event}_{secrets.token_hex(8)} {definition}")
 
 
 def _call_with(cursor: Any, procedure: str, cluster: str, held: Held | Sequencer) -> None:

@@ -73,10 +73,10 @@ def pgbouncer(folder, server_port, setting=""):
 
 
 @contextlib.contextmanager
-def mysql(port=None):
+def mysql(port=None, server_id=1):
     """Yields the path of the socket. The server is MariaDB, unless PALISADE_MYSQLD names the `mysqld` of MySQL.
 
-    With a port, it also listens on 127.0.0.1.
+    With a port, it also listens on 127.0.0.1. A replica needs another ID than its primary.
     """
     with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
         socket = f"{folder}/socket"
@@ -88,10 +88,10 @@ def mysql(port=None):
         else:
             program = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
             create = ["mariadb-install-db", *common, "--auth-root-authentication-method=normal", "--skip-test-db"]
-            own = ["--log-bin=binlog", "--server-id=1", "--sync-binlog=1"]
+            own = ["--log-bin=binlog", "--sync-binlog=1"]
         created = subprocess.run(create, capture_output=True, text=True)
         assert created.returncode == 0, created.stdout + created.stderr
         network = [f"--port={port}", "--bind-address=127.0.0.1"] if port else ["--skip-networking"]
-        command = [program, *common, *own, *network, f"--socket={socket}", f"--pid-file={folder}/pid"]
+        command = [program, *common, *own, *network, f"--server-id={server_id}", f"--socket={socket}", f"--pid-file={folder}/pid"]
         with _running(command, ["test", "-S", socket], signal.SIGKILL, f"{folder}/log"):
             yield socket

@@ -6,6 +6,7 @@ import subprocess
 
 import mysql.connector
 import pymysql
+import pytest
 from common import CLUSTER, LOCK, holder, released
 
 from palisade_locks.fence import MysqlFence
@@ -32,6 +33,20 @@ def run(db, *statements, values=None):
 def claim(db, token, slot=0):
     fence.claim(db, holder(token, slot=slot))
     db.commit()
+
+
+def write(db, token):
+    """Claims, and then writes in a checked transaction."""
+    claim(db, token)
+    db.begin()
+    fence.share(db, holder(token))
+    run(db, f"UPDATE orders SET body = '{token}'", "COMMIT")
+
+
+def assert_protected(db):
+    with pytest.raises(ERRORS, match="no current token"):
+        run(db, "INSERT INTO orders (id) VALUES (99)")
+    db.rollback()
 
 
 def protect(db, table="orders", lock=LOCK, events=("INSERT", "UPDATE", "DELETE")):

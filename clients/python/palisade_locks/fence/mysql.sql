@@ -18,6 +18,9 @@
 --
 -- Run this file when you start to fence a database. Run it again, as the same user, after an upgrade of Palisade: it then replaces
 -- the procedures that have changed, and keeps the marks. MySQL has to drop a procedure to replace it, so a write at that moment fails.
+--
+-- To rebuild a table without a gap, fill a new table, give it the triggers, and swap the two with RENAME TABLE. A table with
+-- triggers can't move to another database. Never empty palisade_marks, because a stale token could then claim again.
 DELIMITER //
 
 -- Fails if the table of the marks has disappeared. An empty one would accept each token.
@@ -59,6 +62,11 @@ CREATE TABLE IF NOT EXISTS palisade_seats (
     PRIMARY KEY (cluster, lock_name, slot, seat)
 ) ENGINE = InnoDB//
 
+-- Has each table on which a claim has seen the triggers. They vanish when the table is rebuilt, but its name stays here.
+CREATE TABLE IF NOT EXISTS palisade_protected (
+    table_name varchar(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL PRIMARY KEY
+) ENGINE = InnoDB//
+
 -- Fails unless the table is known to use InnoDB. With another engine, a rollback could undo a raised mark and keep the write.
 CREATE PROCEDURE IF NOT EXISTS palisade_check_engine(of_table varchar(64) CHARACTER SET utf8mb4)
 BEGIN
@@ -73,11 +81,10 @@ BEGIN
 END//
 
 -- Checks the engines of the protected tables, and sets @palisade_protected to their number. If a write could change one of them
--- without a trigger, @palisade_gap says how.
-CREATE PROCEDURE IF NOT EXISTS palisade_check_tables()
+-- without a trigger, @palisade_gap says how. `all_protected` gets their names in hex, each between two slashes.
+CREATE PROCEDURE IF NOT EXISTS palisade_check_triggers(OUT all_protected longblob)
 BEGIN
     DECLARE protected, parent varchar(64) CHARACTER SET utf8mb4;
-    DECLARE all_protected longblob DEFAULT '/';
     DECLARE parents longblob DEFAULT '';
     DECLARE own_parents longblob;
     DECLARE event_count int;
@@ -87,7 +94,7 @@ BEGIN
             WHERE event_object_schema = database() AND locate('palisade_require', lower(action_statement)) > 0
             GROUP BY hex(event_object_table);
     DECLARE CONTINUE HANDLER FOR NOT FOUND SET is_done = TRUE;
-    SET @palisade_protected = 0, @palisade_gap = NULL;
+    SET @palisade_protected = 0, @palisade_gap = NULL, all_protected = '/';
     OPEN protected_tables;
     each_table: LOOP
         FETCH protected_tables INTO protected, event_count;
@@ -113,6 +120,57 @@ BEGIN
         END IF;
         SET parents = substring(parents, length(substring_index(parents, '/', 1)) + 2);
     END WHILE;
+END//
+
+/*!80000 DROP PROCEDURE IF EXISTS palisade_check_tables */ //
+
+-- Works like palisade_check_triggers, and also sets @palisade_gap if a table has lost its triggers. @palisade_unrecorded gets the
+-- names that palisade_protected lacks. The files of earlier releases leave this procedure and palisade_take_over in place.
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_check_tables()
+BEGIN
+    DECLARE recorded varchar(64) CHARACTER SET utf8mb4;
+    DECLARE unrecorded longblob;
+    DECLARE is_lost, is_done boolean DEFAULT FALSE;
+    DECLARE recorded_tables CURSOR FOR SELECT table_name FROM palisade_protected;
+    DECLARE CONTINUE HANDLER FOR NOT FOUND SET is_done = TRUE;
+    CALL palisade_check_triggers(unrecorded);
+    OPEN recorded_tables;
+    each_table: LOOP
+        FETCH recorded_tables INTO recorded;
+        IF is_done THEN
+            LEAVE each_table;
+        END IF;
+        IF locate(concat('/', hex(recorded), '/'), unrecorded) > 0 THEN
+            SET unrecorded = replace(unrecorded, concat('/', hex(recorded), '/'), '/');
+            ITERATE each_table;
+        END IF;
+        SELECT count(*) INTO is_lost FROM information_schema.tables
+            WHERE table_schema = database() AND table_name = recorded AND hex(table_name) = hex(recorded) AND table_type <> 'VIEW';
+        IF is_lost THEN
+            SET @palisade_gap = concat(recorded, ' lost its triggers; add them, or delete it from palisade_protected');
+        END IF;
+    END LOOP;
+    SET @palisade_unrecorded = substring(unrecorded, 2);
+END//
+
+-- Adds the names in @palisade_unrecorded to palisade_protected. It commits them, so that a frozen holder can't keep them locked.
+-- The caller must have no open transaction, and must restore innodb_lock_wait_timeout after an error.
+CREATE PROCEDURE IF NOT EXISTS palisade_record_tables()
+BEGIN
+    DECLARE patience bigint DEFAULT @@innodb_lock_wait_timeout;
+    DECLARE unrecorded longblob DEFAULT @palisade_unrecorded;
+    SET @palisade_unrecorded = NULL, SESSION innodb_lock_wait_timeout = 1;
+    BEGIN
+        -- A SERIALIZABLE transaction locks the names that it has checked. A later claim then records the new ones.
+        DECLARE EXIT HANDLER FOR 1205, 1213 ROLLBACK AND NO CHAIN NO RELEASE;
+        WHILE unrecorded <> '' DO
+            INSERT INTO palisade_protected VALUES (unhex(substring_index(unrecorded, '/', 1)))
+                ON DUPLICATE KEY UPDATE table_name = table_name;
+            COMMIT AND NO CHAIN NO RELEASE;
+            SET unrecorded = substring(unrecorded, locate('/', concat(unrecorded, '/')) + 1);
+        END WHILE;
+    END;
+    SET SESSION innodb_lock_wait_timeout = patience;
 END//
 
 -- Sets @palisade_multi_primary to whether several servers accept writes. The variables exist only on servers with these features.
@@ -248,9 +306,11 @@ BEGIN
     SELECT mark INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
 END//
 
+/*!80000 DROP PROCEDURE IF EXISTS palisade_take_over */ //
+
 -- Works like palisade_store for a claim, and ends the sessions of earlier holders that block it. It rolls back between its steps,
 -- so the caller must have no open transaction.
-CREATE PROCEDURE IF NOT EXISTS palisade_take_over(
+CREATE /*M! OR REPLACE */ PROCEDURE palisade_take_over(
     of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint, OUT known bigint
 )
 take_over: BEGIN
@@ -262,8 +322,11 @@ take_over: BEGIN
         SET SESSION innodb_lock_wait_timeout = patience;
         RESIGNAL;
     END;
-    -- A repeated or stale claim takes only a shared lock. Otherwise it would wait for the transactions of the current holder.
     ROLLBACK AND NO CHAIN NO RELEASE;
+    IF @palisade_unrecorded <> '' THEN
+        CALL palisade_record_tables();
+    END IF;
+    -- A repeated or stale claim takes only a shared lock. Otherwise it would wait for the transactions of the current holder.
     SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
     START TRANSACTION;
     SELECT max(mark) INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot;
@@ -498,7 +561,8 @@ BEGIN
     END IF;
     -- The check found no trigger, but one is running. Either it is new, or its table could not be checked.
     IF has_shared AND @palisade_protected = 0 THEN
-        CALL palisade_check_tables();
+        -- With palisade_check_tables here, each write would also open palisade_protected.
+        CALL palisade_check_triggers(@palisade_unused);
         IF @palisade_protected = 0 THEN
             SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT =
                 'palisade: could not read the triggers; keep the table in the database of the marks, and grant their creator TRIGGER';

@@ -6,10 +6,11 @@ It starts a server of its own. That is MariaDB, unless PALISADE_MYSQLD names the
 
 import argparse
 import contextlib
+import functools
 import statistics
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -22,10 +23,20 @@ CONNECTIONS = 16
 CHECKS = ("no fence", "palisade_share", "palisade_admit")
 # These errors mean a stale token, or a session that the claim has ended.
 FENCED_OFF = (30412, 1317, 1927, 2006, 2013)
+SHORT_CONNECTIONS = 8
+# With this length of a run, five rounds of all loads take less than 60 s.
+SHORT_SECONDS = 1.5
+UPDATE = "UPDATE {table} SET count = count + 1 WHERE id = {row}"
+INSERT = "INSERT INTO {table}_log (count) VALUES ({row})"
+SHORT_LOADS = {
+    "short transaction": [UPDATE, "SELECT count FROM {table} WHERE id = {row}", UPDATE, UPDATE, INSERT],
+    "one UPDATE": [UPDATE],
+    "100 INSERTs": [INSERT] * 100,
+}
 
 
-def connect(socket: str, database: str | None = "bench") -> Any:
-    return pymysql.connect(unix_socket=socket, user="root", database=database, autocommit=True)
+def connect(socket: str, database: str | None = "bench", **options: Any) -> Any:
+    return pymysql.connect(unix_socket=socket, user="root", database=database, autocommit=True, **options)
 
 
 def run(db: Any, *statements: str) -> None:
@@ -40,8 +51,11 @@ def set_up(db: Any) -> None:
     rows = ", ".join(f"({row}, 0)" for row in range(CONNECTIONS))
     for table in ("plain", "fenced"):
         run(db, f"CREATE TABLE {table} (id int PRIMARY KEY, count int)", f"INSERT INTO {table} VALUES {rows}")
-    for event in ("INSERT", "UPDATE", "DELETE"):
-        run(db, f"CREATE TRIGGER on_{event} BEFORE {event} ON fenced FOR EACH ROW CALL palisade_require('{CLUSTER}', 'bench')")
+        run(db, f"CREATE TABLE {table}_log (id bigint AUTO_INCREMENT PRIMARY KEY, count int)")
+    require = f"CALL palisade_require('{CLUSTER}', 'bench')"
+    for table in ("fenced", "fenced_log"):
+        for event in ("INSERT", "UPDATE", "DELETE"):
+            run(db, f"CREATE TRIGGER {table}_{event} BEFORE {event} ON {table} FOR EACH ROW {require}")
 
 
 def claim(db: Any, token: int) -> float:
@@ -87,6 +101,40 @@ def compare_rates(socket: str, rounds: int, seconds: int) -> None:
         print(f"{check:15} {median:6.0f} transactions/s, ratio {statistics.median(ratios):.2f} ({spread})")
 
 
+def transaction(load: str, table: str) -> list[str]:
+    statements = SHORT_LOADS[load]
+    if table == "fenced":
+        statements = [f"CALL palisade_share('{CLUSTER}', 'bench', 0, 1)", *statements]
+    # Without the fence, a lone statement needs no transaction.
+    return ["START TRANSACTION", *statements, "COMMIT"] if len(statements) > 1 else statements
+
+
+def repeat(socket: str, load: str, table: str, row: int) -> float:
+    """Returns the transactions per second of one connection. Each is one request, or the driver's time would hide the cost."""
+    text = "; ".join(transaction(load, table)).format(table=table, row=row)
+    with connect(socket, client_flag=pymysql.constants.CLIENT.MULTI_STATEMENTS, ssl_disabled=True) as db:
+        run(db, text)
+        count, began = 0, time.monotonic()
+        while time.monotonic() < began + SHORT_SECONDS:
+            run(db, text)
+            count += 1
+        return count / (time.monotonic() - began)
+
+
+def short_rate(socket: str, load: str, table: str) -> float:
+    with ProcessPoolExecutor(SHORT_CONNECTIONS) as processes:
+        return sum(processes.map(functools.partial(repeat, socket, load, table), range(SHORT_CONNECTIONS)))
+
+
+def compare_short_loads(socket: str, rounds: int) -> None:
+    for load in SHORT_LOADS:
+        rates = [(short_rate(socket, load, "plain"), short_rate(socket, load, "fenced")) for _ in range(rounds)]
+        ratios = [fenced / plain for plain, fenced in rates]
+        median = statistics.median(plain for plain, _ in rates)
+        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+        print(f"{load:17} {median:6.0f} unfenced transactions/s, ratio {statistics.median(ratios):.2f} ({spread})")
+
+
 def claim_against_frozen(socket: str, db: Any, token: int) -> float:
     with contextlib.ExitStack() as stack:
         for row in range(CONNECTIONS):
@@ -118,7 +166,8 @@ def compare_claims(socket: str, db: Any, rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=5, help="length of each run")
+    parser.add_argument("--seconds", type=int, default=5, help="length of each run without --short")
+    parser.add_argument("--short", action="store_true", help="measure transactions without sleeps, where the cost shows most")
     arguments = parser.parse_args()
     sys.path.insert(0, str(REPOSITORY / "tests/support"))
     import databases  # type: ignore[import-not-found]
@@ -126,6 +175,9 @@ def main() -> None:
     with databases.mysql() as socket, connect(socket, None) as db:
         set_up(db)
         claim(db, 1)
+        if arguments.short:
+            compare_short_loads(socket, arguments.rounds)
+            return
         compare_rates(socket, arguments.rounds, arguments.seconds)
         compare_claims(socket, db, arguments.rounds)
 

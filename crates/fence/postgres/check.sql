@@ -3,7 +3,7 @@
 -- A hold is written as CLUSTER:SLOT:TOKEN:LOCK. The lock is in hex, so that no name needs quotes in PGOPTIONS. The setting
 -- palisade.hold lists those of the connection, and palisade.shared those that the transaction has checked itself.
 --
--- PL/pgSQL prepares each expression again in each transaction, so the usual path has as few as possible. Functions without a search
+-- PL/pgSQL prepares each expression again in each transaction, so a check has as few as possible. Functions without a search
 -- path of their own use that of the function which calls them.
 
 -- Returns the mark. If it equals the token, it stays so until the end of this transaction.

@@ -30,13 +30,13 @@ BEGIN
 END
 $$;
 
--- Lists the triggers that these functions or their earlier versions have made. PostgreSQL inlines it.
+-- Lists the triggers that these functions or their earlier versions have made. Of a strict one's arguments, it has only the rule.
 CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
     relation oid, name name, function oid, arguments text[], is_strict boolean, is_for_rows boolean, is_clone boolean, mode "char"
 ) LANGUAGE sql STABLE AS $$
-    SELECT tgrelid, tgname, tgfoid, @home@.palisade_split(tgargs),
-            tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')), tgtype & 1 = 1, tgparentid <> 0, tgenabled
-        FROM pg_trigger
+    SELECT tgrelid, tgname, tgfoid, (@home@.palisade_split(tgargs))[1 : CASE WHEN is_guard THEN 1 ELSE tgnargs END], is_guard,
+            tgtype & 1 = 1, tgparentid <> 0, tgenabled
+        FROM (SELECT *, tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')) AS is_guard FROM pg_trigger) AS t
         WHERE tgname IN ('palisade_guard', 'palisade_guard_rows', 'palisade_guard_partitions', 'palisade_statements', 'palisade_rows')
             AND tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc
                 WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
@@ -90,8 +90,18 @@ CREATE OR REPLACE FUNCTION @home@.palisade_definition(
     member regclass, kind "char", for_rows boolean, function regproc, arguments text[], strictly boolean
 ) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    call text := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
+    key text := @home@.palisade_rule_key(arguments[1]);
+    call text;
 BEGIN
+    IF strictly THEN
+        BEGIN
+            arguments := arguments || key || @home@.palisade_texts(arguments[1]::jsonb->'roles');
+        EXCEPTION WHEN data_exception THEN
+            -- One faulty trigger that somebody has made by hand must not break the list of all protections.
+            NULL;
+        END;
+    END IF;
+    call := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
     IF NOT for_rows THEN
         RETURN format('CREATE TRIGGER %s BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s',
             CASE WHEN strictly THEN 'palisade_guard' ELSE 'palisade_statements' END, member, call);
@@ -102,7 +112,7 @@ BEGIN
     RETURN format($sql$CREATE TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
             WHEN ((current_setting('palisade.passed', true) LIKE %L) IS NOT TRUE) EXECUTE FUNCTION %s$sql$,
         CASE kind WHEN 'p' THEN 'palisade_guard_partitions' ELSE 'palisade_guard_rows' END, member,
-        '%/' || hashtextextended(arguments[1], 0) || '/%', call);
+        '%' || key || '%', call);
 END
 $$;
 

@@ -622,7 +622,7 @@ $$;
 -- A hold is written as CLUSTER:SLOT:TOKEN:LOCK. The lock is in hex, so that no name needs quotes in PGOPTIONS. The setting
 -- palisade.hold lists those of the connection, and palisade.shared those that the transaction has checked itself.
 --
--- PL/pgSQL prepares each expression again in each transaction, so the usual path has as few as possible. Functions without a search
+-- PL/pgSQL prepares each expression again in each transaction, so a check has as few as possible. Functions without a search
 -- path of their own use that of the function which calls them.
 
 -- Returns the mark. If it equals the token, it stays so until the end of this transaction.
@@ -769,43 +769,90 @@ $$;
 
 -- ## The trigger functions of protected tables
 
--- The trigger function of palisade_fence. Its argument is the rule: the cluster ID, the locks and the roles as JSON.
+-- The trigger function of palisade_fence. Its first argument is the rule: the cluster ID, the locks and the roles as JSON. The others
+-- are the key of the rule and its roles, with which the two usual cases need no further call. Triggers of version 3 lack them.
+--
 -- A setting of its own would cost more than the rest of a call. So it has the writer's rights and search path, and qualifies its names.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    -- The condition of the row triggers also looks for this key in palisade.passed.
-    key pg_catalog.text := pg_catalog.concat('/', pg_catalog.hashtextextended(TG_ARGV[0], 0), '/', pg_catalog.current_setting('role'), '/');
-    passed pg_catalog.text := pg_catalog.current_setting('palisade.passed', true);
-    rule pg_catalog.jsonb;
-    job pg_catalog.oid;
-    is_exempt boolean;
+    key pg_catalog.text := TG_ARGV[1] || pg_catalog.current_setting('role') || '/';
+    passed pg_catalog.text := coalesce(pg_catalog.current_setting('palisade.passed', true), '');
+    numbers bigint[];
+    known bigint;
+    job pg_catalog.text;
 BEGIN
     IF pg_catalog.strpos(passed, key) > 0 THEN
-        RETURN coalesce(NEW, OLD);
+        RETURN NEW;
     END IF;
-    rule := TG_ARGV[0];
-    -- This is palisade_is_exempt without a query, and without a right on our schema.
-    IF pg_catalog.set_config('palisade.hold', NULL, true) = '' THEN
-        FOR place IN 1..pg_catalog.jsonb_array_length(rule->'roles') LOOP
-            job := pg_catalog.to_regrole(pg_catalog.quote_ident(rule->'roles'->>(place - 1)));
-            is_exempt := pg_catalog.pg_get_userbyid(job) <> session_user
-                AND pg_catalog.pg_has_role(session_user, job, 'USAGE') = pg_catalog.pg_has_role(session_user, 0, 'USAGE');
-            IF pg_catalog.current_setting('role') <> 'none' THEN
-                is_exempt := is_exempt AND NOT pg_catalog.pg_has_role(pg_catalog.current_setting('role'), job, 'USAGE');
-            END IF;
-            EXIT WHEN is_exempt IS NOT TRUE;
-        END LOOP;
-    END IF;
-    IF is_exempt IS NOT TRUE THEN
-        IF @home@.palisade_token_for(rule) IS NULL THEN
-            IF TG_LEVEL = 'STATEMENT' AND @home@.palisade_may_be_cascade(TG_RELID, TG_OP) THEN
-                RETURN NULL;
-            END IF;
-            PERFORM @home@.palisade_check_rule(TG_TABLE_NAME::pg_catalog.text, rule);
+    <<shortcut>>
+    BEGIN
+        IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key) > 0 THEN
+            -- This is palisade_hold_mark, with what palisade_prepare_shortcut has parsed.
+            numbers := pg_catalog.current_setting('palisade.numbers')::bigint[];
+            EXIT shortcut WHEN NOT (pg_catalog.current_setting('transaction_isolation') = 'read committed'
+                AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[4]::int, numbers[5]::int)
+                AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[6]::int, numbers[7]::int)
+                AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3]));
+            SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = pg_catalog.current_setting('palisade.cluster')
+                AND lock = pg_catalog.current_setting('palisade.lock') AND slot = numbers[1];
+            EXIT shortcut WHEN known IS DISTINCT FROM numbers[2];
+        ELSE
+            -- This is palisade_is_exempt, without a query and without a right on our schema.
+            EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.set_config('palisade.hold', NULL, true) <> '';
+            FOREACH job IN ARRAY TG_ARGV[2:] LOOP
+                EXIT shortcut WHEN job = session_user OR pg_catalog.pg_has_role(session_user, 0, 'USAGE')
+                    IS DISTINCT FROM pg_catalog.pg_has_role(session_user, pg_catalog.to_regrole(pg_catalog.quote_ident(job)), 'USAGE');
+                CONTINUE WHEN key LIKE '%/none/';
+                EXIT shortcut WHEN pg_catalog.pg_has_role(pg_catalog.current_setting('role'), job, 'USAGE');
+            END LOOP;
         END IF;
-    END IF;
-    passed := pg_catalog.set_config('palisade.passed', pg_catalog.concat(passed, key), true);
+        passed := pg_catalog.set_config('palisade.passed', passed || key, true);
+        RETURN NEW;
+    END;
+    passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
     RETURN coalesce(NEW, OLD);
+END
+$$;
+
+-- Returns what stands for a rule in palisade.passed. The condition of the row triggers also looks for it there.
+CREATE OR REPLACE FUNCTION @home@.palisade_rule_key(rule text) RETURNS text LANGUAGE sql STABLE AS
+$$ SELECT concat('/', hashtextextended(rule, 0), '/') $$;
+
+-- The full check of palisade_guard. Returns the rules that the transaction has passed.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_write(target oid, name name, level text, operation text, rule text) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    key text := @home@.palisade_rule_key(rule) || current_setting('role') || '/';
+    passed text := coalesce(current_setting('palisade.passed', true), '');
+BEGIN
+    IF strpos(passed, key) > 0 THEN
+        RETURN passed;
+    ELSIF @home@.palisade_token_for(rule::jsonb) IS NULL THEN
+        IF level = 'STATEMENT' AND @home@.palisade_may_be_cascade(target, operation) THEN
+            RETURN passed;
+        END IF;
+        PERFORM @home@.palisade_check_rule(name::text, rule::jsonb);
+    ELSIF current_setting('palisade.hold') <> '' AND (strpos(current_setting('palisade.tried', true), key) > 0) IS NOT TRUE THEN
+        PERFORM @home@.palisade_prepare_shortcut(rule::jsonb, key);
+    END IF;
+    RETURN set_config('palisade.passed', passed || key, true);
+END
+$$;
+
+-- The token of a connection never changes, so the session can keep it in parsed form, with the keys of the rules that accept it.
+-- That needs a single hold, whose transactions need no idle timeout.
+CREATE OR REPLACE FUNCTION @home@.palisade_prepare_shortcut(rule jsonb, rule_key text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('palisade.tried', concat(current_setting('palisade.tried', true), rule_key), false);
+    PERFORM set_config('palisade.cluster', cluster, false), set_config('palisade.lock', lock, false),
+            set_config('palisade.numbers',
+                ARRAY[slot, token, key, key >> 31, token >> 31, key & 2147483647, token & 2147483647]::text, false),
+            set_config('palisade.short', concat(current_setting('palisade.short', true), rule_key), false)
+        FROM set_config('palisade.hold', NULL, true) AS holds, @home@.palisade_holds(holds), @home@.palisade_key(cluster, lock, slot) AS key
+        WHERE strpos(holds, ',') = 0 AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock)
+            AND has_table_privilege('public', '@home@.palisade_marks', 'SELECT')
+            AND (@home@.palisade_may_end_session(current_user) OR NOT @home@.palisade_has_rivals(lock));
 END
 $$;
 
@@ -1103,13 +1150,13 @@ BEGIN
 END
 $$;
 
--- Lists the triggers that these functions or their earlier versions have made. PostgreSQL inlines it.
+-- Lists the triggers that these functions or their earlier versions have made. Of a strict one's arguments, it has only the rule.
 CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
     relation oid, name name, function oid, arguments text[], is_strict boolean, is_for_rows boolean, is_clone boolean, mode "char"
 ) LANGUAGE sql STABLE AS $$
-    SELECT tgrelid, tgname, tgfoid, @home@.palisade_split(tgargs),
-            tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')), tgtype & 1 = 1, tgparentid <> 0, tgenabled
-        FROM pg_trigger
+    SELECT tgrelid, tgname, tgfoid, (@home@.palisade_split(tgargs))[1 : CASE WHEN is_guard THEN 1 ELSE tgnargs END], is_guard,
+            tgtype & 1 = 1, tgparentid <> 0, tgenabled
+        FROM (SELECT *, tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc WHERE proname = 'palisade_guard')) AS is_guard FROM pg_trigger) AS t
         WHERE tgname IN ('palisade_guard', 'palisade_guard_rows', 'palisade_guard_partitions', 'palisade_statements', 'palisade_rows')
             AND tgfoid = ANY (ARRAY(SELECT oid FROM pg_proc
                 WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
@@ -1163,8 +1210,18 @@ CREATE OR REPLACE FUNCTION @home@.palisade_definition(
     member regclass, kind "char", for_rows boolean, function regproc, arguments text[], strictly boolean
 ) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    call text := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
+    key text := @home@.palisade_rule_key(arguments[1]);
+    call text;
 BEGIN
+    IF strictly THEN
+        BEGIN
+            arguments := arguments || key || @home@.palisade_texts(arguments[1]::jsonb->'roles');
+        EXCEPTION WHEN data_exception THEN
+            -- One faulty trigger that somebody has made by hand must not break the list of all protections.
+            NULL;
+        END;
+    END IF;
+    call := format('%s(%s)', function, (SELECT string_agg(quote_literal(word), ', ') FROM unnest(arguments) AS word));
     IF NOT for_rows THEN
         RETURN format('CREATE TRIGGER %s BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT EXECUTE FUNCTION %s',
             CASE WHEN strictly THEN 'palisade_guard' ELSE 'palisade_statements' END, member, call);
@@ -1175,7 +1232,7 @@ BEGIN
     RETURN format($sql$CREATE TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
             WHEN ((current_setting('palisade.passed', true) LIKE %L) IS NOT TRUE) EXECUTE FUNCTION %s$sql$,
         CASE kind WHEN 'p' THEN 'palisade_guard_partitions' ELSE 'palisade_guard_rows' END, member,
-        '%/' || hashtextextended(arguments[1], 0) || '/%', call);
+        '%' || key || '%', call);
 END
 $$;
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures what the fence costs in PostgreSQL. Needs psycopg and pgbench.
+"""Measures claims in PostgreSQL, and the checks of transactions that wait. Needs psycopg and pgbench.
 
 It finds the server through the PG* variables, and creates and drops the database palisade_bench there.
 """
@@ -126,6 +126,7 @@ def multixacts(db: Connection) -> tuple[int, int]:
 
 
 def measure_growth(db: Connection, seconds: int) -> None:
+    db.execute(f"ALTER DATABASE {DATABASE} SET default_transaction_isolation = 'repeatable read'")
     before = multixacts(db)
     transactions = rate("--fence postgres", seconds) * seconds
     identifiers, members = (after - earlier for after, earlier in zip(multixacts(db), before, strict=True))

@@ -36,11 +36,15 @@ def postgres_on_port(port):
     return _postgres(port, "127.0.0.1")
 
 
-@contextlib.contextmanager
-def _postgres(port, address):
+def postgres_programs():
     newest = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=shutil.which("initdb"))
     assert newest, "these tests need PostgreSQL"
-    programs = Path(os.environ.get("PALISADE_POSTGRES") or Path(newest).parent)
+    return Path(os.environ.get("PALISADE_POSTGRES") or Path(newest).parent)
+
+
+@contextlib.contextmanager
+def _postgres(port, address):
+    programs = postgres_programs()
     # The path of a socket must be short, and the user postgres must reach it.
     with tempfile.TemporaryDirectory(dir=memory_folder() or "/tmp") as folder:
         options = {"cwd": folder}
@@ -49,7 +53,7 @@ def _postgres(port, address):
             options["user"] = "postgres"
         create = [programs / "initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync", "--no-locale", "data"]
         subprocess.run(create, check=True, stdout=subprocess.DEVNULL, **options)
-        command = [programs / "postgres", "-D", "data", "-k", folder, "-p", str(port), "-h", address]
+        command = [programs / "postgres", "-D", "data", "-k", folder, "-p", str(port), "-h", address, "--wal_level=logical"]
         is_ready = [programs / "pg_isready", "-U", "postgres", "-h", folder, "-p", str(port)]
         with _running(command, is_ready, signal.SIGINT, f"{folder}/log", **options):
             yield folder

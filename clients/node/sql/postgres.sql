@@ -32,6 +32,8 @@ DECLARE
     must_be_new boolean := coalesce(current_setting('palisade.must_be_new', true) = 'on', false);
     -- The schema of the tables and functions, which is usually `palisade`. Its name replaces each @home@ below.
     home regnamespace;
+    -- These characters in its name would have a meaning in the text of the functions.
+    unfit CONSTANT text := E'[$''%*\\\\]';
     -- The schema in which programs find the functions by their plain names, which is usually `public`.
     front regnamespace;
     -- What is there already: its version and its owner.
@@ -63,7 +65,9 @@ END IF;
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
-    home := to_regnamespace(substring(label, '/[*] in (.*) [*]/'));
+    -- The label is outdated if its schema has been renamed.
+    home := CASE WHEN to_regclass(front || '.palisade_rules') IS NULL OR installed < 4
+        THEN to_regnamespace(substring(label, '/[*] in (.*) [*]/')) ELSE front END;
 ELSE
     -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
     SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
@@ -73,6 +77,15 @@ ELSE
             AND (pg_has_role(proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
         ORDER BY pronamespace LIMIT 1;
     front := callers_schema;
+    -- `create` asks for new marks, as a test with a schema of its own does. It gets them, unless the first ones guard its tables.
+    IF must_be_new AND home IS NOT NULL AND NOT EXISTS (
+        SELECT FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid WHERE tgname ^@ 'palisade_' AND relnamespace = front
+    ) THEN
+        installed := NULL;
+        -- In a private schema, they are dropped together with it.
+        home := (SELECT oid FROM pg_namespace WHERE oid = front AND pg_get_userbyid(nspowner) = current_user
+            AND nspacl IS NULL AND nspname !~ unfit);
+    END IF;
 END IF;
 
 SELECT proowner INTO owner FROM pg_proc WHERE proname = 'palisade_raise' AND pronamespace = coalesce(home, front);
@@ -100,9 +113,9 @@ IF home IS NULL AND coalesce(installed, 0) <= version THEN
         EXECUTE format('CREATE SCHEMA %I AUTHORIZATION %s', free, owner);
     END IF;
     home := coalesce(to_regnamespace(free), front);
-    IF home IS NULL OR home::text ~ E'[$''%*\\\\]' THEN
-        RAISE insufficient_privilege USING MESSAGE = 'palisade: this role needs the right CREATE on the database';
-    END IF;
+END IF;
+IF (home IS NULL AND coalesce(installed, 0) <= version) OR home::text ~ unfit THEN
+    RAISE insufficient_privilege USING MESSAGE = 'palisade: this role needs the right CREATE on the database';
 END IF;
 
 IF installed > version THEN
@@ -271,7 +284,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_user <> session_user OR TG_TABLE_NAME = 'palisade_rules' THEN
-        PERFORM @home@.palisade_require_claimer(current_user);
+        PERFORM @home@.palisade_require_claimer(current_user) FROM pg_class WHERE oid = TG_RELID AND NOT pg_has_role(relowner, 'USAGE');
     END IF;
     RETURN NULL;
 END

@@ -32,6 +32,8 @@ DECLARE
     must_be_new boolean := coalesce(current_setting('palisade.must_be_new', true) = 'on', false);
     -- The schema of the tables and functions, which is usually `palisade`. Its name replaces each @home@ below.
     home regnamespace;
+    -- These characters in its name would have a meaning in the text of the functions.
+    unfit CONSTANT text := E'[$''%*\\\\]';
     -- The schema in which programs find the functions by their plain names, which is usually `public`.
     front regnamespace;
     -- What is there already: its version and its owner.

@@ -13,7 +13,9 @@ END IF;
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
-    home := to_regnamespace(substring(label, '/[*] in (.*) [*]/'));
+    -- The label is outdated if its schema has been renamed.
+    home := CASE WHEN to_regclass(front || '.palisade_rules') IS NULL OR installed < 4
+        THEN to_regnamespace(substring(label, '/[*] in (.*) [*]/')) ELSE front END;
 ELSE
     -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
     SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
@@ -23,6 +25,15 @@ ELSE
             AND (pg_has_role(proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
         ORDER BY pronamespace LIMIT 1;
     front := callers_schema;
+    -- `create` asks for new marks, as a test with a schema of its own does. It gets them, unless the first ones guard its tables.
+    IF must_be_new AND home IS NOT NULL AND NOT EXISTS (
+        SELECT FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid WHERE tgname ^@ 'palisade_' AND relnamespace = front
+    ) THEN
+        installed := NULL;
+        -- In a private schema, they are dropped together with it.
+        home := (SELECT oid FROM pg_namespace WHERE oid = front AND pg_get_userbyid(nspowner) = current_user
+            AND nspacl IS NULL AND nspname !~ unfit);
+    END IF;
 END IF;
 
 SELECT proowner INTO owner FROM pg_proc WHERE proname = 'palisade_raise' AND pronamespace = coalesce(home, front);
@@ -50,7 +61,7 @@ IF home IS NULL AND coalesce(installed, 0) <= version THEN
         EXECUTE format('CREATE SCHEMA %I AUTHORIZATION %s', free, owner);
     END IF;
     home := coalesce(to_regnamespace(free), front);
-    IF home IS NULL OR home::text ~ E'[$''%*\\\\]' THEN
-        RAISE insufficient_privilege USING MESSAGE = 'palisade: this role needs the right CREATE on the database';
-    END IF;
+END IF;
+IF (home IS NULL AND coalesce(installed, 0) <= version) OR home::text ~ unfit THEN
+    RAISE insufficient_privilege USING MESSAGE = 'palisade: this role needs the right CREATE on the database';
 END IF;

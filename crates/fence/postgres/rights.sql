@@ -51,7 +51,7 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_user <> session_user OR TG_TABLE_NAME = 'palisade_rules' THEN
-        PERFORM @home@.palisade_require_claimer(current_user);
+        PERFORM @home@.palisade_require_claimer(current_user) FROM pg_class WHERE oid = TG_RELID AND NOT pg_has_role(relowner, 'USAGE');
     END IF;
     RETURN NULL;
 END

@@ -12,6 +12,7 @@ local replication all trust
 hostssl all certified 127.0.0.1/32 cert
 hostssl all encrypted 127.0.0.1/32 scram-sha-256
 hostnossl all encrypted 127.0.0.1/32 reject
+host all owner 127.0.0.1/32 trust
 host all all 127.0.0.1/32 scram-sha-256
 """
 

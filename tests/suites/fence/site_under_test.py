@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import psycopg
+import pytest
 from cluster import PROGRAM
+from databases import postgres_programs
 
 numbers = itertools.count()
 
@@ -46,7 +48,7 @@ class Site(contextlib.ExitStack):
         self.home.mkdir()
         inherited = {name: value for name, value in cluster.environment.items() if not name.startswith(("PG", "DATABASE_URL"))}
         database = {"PGHOST": server.folder, "PGPORT": str(server.port), "PGUSER": "postgres", "PGDATABASE": self.name}
-        self.environment = inherited | database | {"HOME": str(self.home)}
+        self.environment = inherited | database | {"HOME": str(self.home), "PATH": f"{postgres_programs()}:{inherited['PATH']}"}
         server.sql(f"CREATE DATABASE {self.name}")
         self.sql("GRANT ALL ON SCHEMA public TO PUBLIC")
         self.sql("CREATE TABLE orders AS SELECT 0 AS run; GRANT ALL ON orders TO PUBLIC", "owner")
@@ -57,10 +59,10 @@ class Site(contextlib.ExitStack):
     def connect(self, **more):
         return self.enter_context(contextlib.closing(self.server.connect(self.name, **more)))
 
-    def start(self, *words, **variables):
+    def start(self, *words, program=PROGRAM, **variables):
         """Starts `palisade`. It is killed at the end of the test."""
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "stdin": subprocess.PIPE}
-        command = [PROGRAM, *words]
+        command = [program, *words]
         process = self.enter_context(subprocess.Popen(command, env=self.environment | variables, text=True, **pipes))
         self.callback(process.kill)
         return process
@@ -75,6 +77,11 @@ class Site(contextlib.ExitStack):
         assert done.returncode == 0, done.stdout + done.stderr
         return done
 
+    def tool(self, *command, input="", **variables):
+        """Runs another program, which must succeed, and returns its output."""
+        environment = self.environment | variables
+        return subprocess.run(command, input=input, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
+
     def protect(self, *more, **variables):
         return self.must("fence", "protect", "orders", "--lock", self.lock, *more, **variables)
 
@@ -87,6 +94,10 @@ class Site(contextlib.ExitStack):
     def assert_writes(self, **variables):
         done = self.fenced(*psql("UPDATE orders SET run = run + 1"), **variables)
         assert (done.returncode, done.stdout, done.stderr) == (0, "UPDATE 1\n", "")
+
+    def assert_refused(self, statement, user="postgres"):
+        with pytest.raises(psycopg.Error, match="has no token"):
+            self.sql(statement, user)
 
     def assert_not_started(self, cause, **variables):
         done = self.fenced("echo", "started", **variables)

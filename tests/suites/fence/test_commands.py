@@ -12,11 +12,6 @@ ADAPTERS = "crates/fence/src/adapters"
 WRITE = "UPDATE orders SET run = run + 1"
 
 
-def assert_refused(site, statement=WRITE, user="postgres"):
-    with pytest.raises(psycopg.Error, match="has no token"):
-        site.sql(statement, user)
-
-
 @pytest.mark.parametrize("file", ["postgres.sql", "mysql.sql", "sqlite.sql", "redis.lua"])
 def test_print_writes_the_file_of_a_store(site, file):
     printed = site.must("fence", "print", file.split(".")[0], PGHOST="/nowhere").stdout
@@ -27,9 +22,9 @@ def test_protect_status_and_unprotect(site):
     assert "run `palisade fence protect`" in site.run("fence", "status").stdout
     assert site.protect().stdout == f"orders is protected by the lock {site.lock}\n"
     site.assert_writes(PGUSER="owner")
-    assert_refused(site)
+    site.assert_refused(WRITE)
     status = site.status()
-    assert (status["version"], status["ddl_fenced"], status["problems"]) == (3, True, [])
+    assert (status["version"], status["ddl_fenced"], status["problems"]) == (4, True, [])
     assert [(table["table"], table["locks"]) for table in status["tables"]] == [("orders", [site.lock])]
     assert [mark["lock"] for mark in status["marks"]] == [site.lock]
     assert f"before, by the lock {site.lock} of" in site.protect("--lock", "other", PGUSER="owner").stderr
@@ -46,8 +41,8 @@ def test_names_stay_text(site):
     site.must("fence", "protect", table, "PUBLIC.ORDERS", "--lock", site.lock, "--role", role)
     insert = f"INSERT INTO {quoted_table} VALUES (1)"
     assert site.fenced(*psql(insert), PGUSER=role).stdout == "INSERT 0 1\n"
-    assert_refused(site, insert, role)
-    assert_refused(site, WRITE, role)
+    site.assert_refused(insert, role)
+    site.assert_refused(WRITE, role)
     site.sql(insert, "app")
     assert {(table["locks"][0], table["roles"][0]) for table in site.status()["tables"]} == {(site.lock, role)}
     site.must("fence", "unprotect", quoted_table)
@@ -55,11 +50,12 @@ def test_names_stay_text(site):
 
 
 def test_failed_protect_names_the_cause_and_changes_nothing(site):
-    site.sql("CREATE VIEW shown AS SELECT * FROM orders; CREATE TABLE theirs ()")
+    site.sql("CREATE VIEW shown AS SELECT * FROM orders; CREATE TABLE theirs (); CREATE MATERIALIZED VIEW sums AS SELECT 1")
     for more, user, code, cause in [
         (["missing"], "postgres", 5, 'has no table "missing"'),
         (["not a name"], "postgres", 5, 'has no table "not a name"'),
         (["shown"], "postgres", 2, "shown is not a table"),
+        (["sums"], "postgres", 2, "also refuses the REFRESH of a stale job"),
         (["--role", "nobody"], "postgres", 2, "the role nobody does not exist"),
         (["theirs"], "owner", 4, "use the role that owns the table"),
     ]:
@@ -70,9 +66,9 @@ def test_failed_protect_names_the_cause_and_changes_nothing(site):
 
 def test_missing_right_or_marks_keep_the_command_from_starting(site):
     site.protect()
-    site.assert_not_started("GRANT SELECT, INSERT, UPDATE ON public.palisade_marks TO app", PGUSER="app")
-    assert "could not read the marks" in site.status(PGUSER="app")["problems"][0]
-    site.sql("DROP TABLE palisade_marks")
+    site.assert_not_started("GRANT SELECT, INSERT, UPDATE ON palisade.palisade_marks TO app", PGUSER="app")
+    assert site.status(PGUSER="app")["problems"] == []
+    site.sql("DROP TABLE palisade.palisade_marks CASCADE")
     site.assert_not_started("the marks are lost")
     assert "palisade_marks was lost" in site.run("fence", "protect", "orders", "--lock", site.lock).stderr
 
@@ -89,7 +85,7 @@ def test_child_without_an_event_trigger_is_protected_at_the_next_start(site):
     assert site.status()["problems"] == ["the triggers of child are missing or disabled; protect orders again"]
     site.assert_not_started("the triggers of child are missing", PGUSER="app")
     site.assert_writes(PGUSER="owner")
-    assert_refused(site, "INSERT INTO child VALUES (1)")
+    site.assert_refused("INSERT INTO child VALUES (1)")
 
 
 def test_status_reports_an_asynchronous_standby(site):
@@ -98,6 +94,7 @@ def test_status_reports_an_asynchronous_standby(site):
         assert site.status()["problems"] == ["the standby spare is not synchronous, so a failover to it could lose a mark"]
         assert "could not read whether the standbys" in site.status(PGUSER="owner")["problems"][0]
         assert site.run("fence", "status").returncode == 1
+        assert site.run("fence", "status", "--accept", "spare").returncode == 0
 
 
 def test_once_elect_and_nested_locks_write(site):

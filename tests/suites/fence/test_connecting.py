@@ -49,6 +49,8 @@ def test_errors_name_the_cause_and_hide_the_password(remote):
         ('database "nothing" does not exist', {"PGDATABASE": "nothing", "PGPASSWORD": PASSWORD}),
         ("has its own `options`", {"DATABASE_URL": f"{start}/{remote.name}?options=-cx%3D1"}),
         ("DATABASE_URL is invalid", {"DATABASE_URL": "postgres://remote:hidden/x@127.0.0.1/shop"}),
+        ('its parameter "sslidentity"', {"DATABASE_URL": f"{start}/{remote.name}?sslidentity=hidden"}),
+        ("could not read the sslrootcert", {"DATABASE_URL": f"{start}/{remote.name}?ssl=verify-full", "PGSSLMODE": "disable"}),
         ("the setting sslcrl", {"PGSSLCRL": "revoked.crl"}),
         ("sslmode must be", {"PGSSLMODE": "verify_full"}),
     ]:
@@ -68,7 +70,7 @@ def test_pooler_that_loses_the_token_is_named(site, setting):
         site.assert_not_started("a pooler such as PgBouncer", **pooled)
         if setting:
             job = site.fenced("psql", "-X", "-h", "127.0.0.1", "-p", pooled["PGPORT"], "-c", "DELETE FROM orders")
-            assert "or a pooler drops them" in job.stderr
+            assert "sudo or a pooler" in job.stderr
 
 
 @pytest.fixture(scope="module")

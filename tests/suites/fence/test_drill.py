@@ -15,8 +15,8 @@ from site_under_test import psql
 PROGRAMS = Path(__file__).parent / "programs"
 DRIVERS = Path(os.environ["PALISADE_DRIVERS"])
 # The first run waits here, so the drill freezes it before its write.
-RUNS = """CREATE SEQUENCE runs;
-    CREATE FUNCTION wait_for_second_run() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+RUNS = """DROP SEQUENCE IF EXISTS runs; CREATE SEQUENCE runs; GRANT ALL ON runs TO PUBLIC;
+    CREATE OR REPLACE FUNCTION wait_for_second_run() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
         WHILE (SELECT last_value FROM runs) < 2 LOOP PERFORM pg_sleep(0.1); END LOOP;
     END $$"""
 
@@ -38,10 +38,10 @@ COMMANDS = {
 }
 
 
-def drill(site, command):
+def drill(site, command, *more):
     site.sql(RUNS)
     options = ["--fence", "postgres", "--when", "ready", "--rejected-output", "palisade: stale token", "-o", "json"]
-    done = site.run("drill", site.lock, *options, "--", *command)
+    done = site.run("drill", site.lock, *options, *more, "--", *command)
     print(done.stderr)
     return done.returncode, json.loads(done.stdout)["verdict"], site.sql("SELECT run FROM orders")
 
@@ -53,6 +53,23 @@ def test_drill_passes_only_after_protect(new_site, name):
     with ThreadPoolExecutor() as threads:
         results = list(threads.map(drill, [protected, unprotected], [command, command]))
     assert results == [(0, "refused", [2]), (1, "accepted", [1])]
+
+
+def assert_passes_twice(site, command, *options):
+    site.protect()
+    site.environment["PGUSER"] = "owner"
+    assert [drill(site, command, *options) for _ in range(2)] == [(0, "refused", [2])] * 2
+    assert site.status()["problems"] == []
+    site.assert_refused("DELETE FROM orders")
+
+
+def test_drill_passes_twice_with_jdbc(site):
+    site.tool("javac", "-d", site.home, PROGRAMS / "Job.java")
+    (site.home / "with space").mkdir()
+    site.environment |= {"TMPDIR": str(site.home / "with space"), "PGOPTIONS": r"-c search_path=é,\ public"}
+    url = f"jdbc:postgresql://127.0.0.1:{site.server.port}/{site.name}?user=owner"
+    assert_passes_twice(site, ["java", "-cp", f"{site.home}:/usr/share/java/postgresql.jar", "Job", url], "--fence-jdbc")
+    assert list((site.home / "with space").iterdir()) == []
 
 
 def drill_own_lock(site, options, traits):

@@ -13,7 +13,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import wait_until
+import releases
+from cluster import PROGRAM, wait_until
 
 SECONDS = float(os.environ.get("PALISADE_CHAOS_SECONDS") or 10)
 SEED = int(os.environ.get("PALISADE_CHAOS_SEED") or random.randrange(10**6))
@@ -21,6 +22,8 @@ TABLES = """CREATE TABLE writes (token bigint); CREATE INDEX ON writes (token);
     CREATE TABLE holders (token bigint, seen bigint, start int, job int); CREATE TABLE failures (state text)"""
 LATE_WRITES = "SELECT coalesce(max((SELECT count(*) FROM writes WHERE token < holders.token) - seen), 0) FROM holders"
 FAULTS = ["freeze both", "freeze wrapper", "kill wrapper", "kill job", "freeze both"]
+# With PALISADE_CHAOS_RELEASE, about half of the holders use a real build of that release.
+PROGRAMS = [PROGRAM, *map(releases.build, os.environ.get("PALISADE_CHAOS_RELEASE", "").split())]
 starts = itertools.count()
 
 
@@ -35,7 +38,7 @@ def start_holder(site, options):
     lease = ["--ttl", "2s", "--lock-delay", "0s", "--kill-after", "0s"]
     for _ in range(10):
         start = next(starts)
-        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job, str(start))
+        wrapper = site.start("lock", site.lock, *lease, *options, "--", *job, str(start), program=random.choice(PROGRAMS))
         started = f"SELECT job FROM holders WHERE start = {start} AND token IN (SELECT token FROM writes)"
         wait_until(lambda wrapper=wrapper, started=started: wrapper.poll() is not None or site.sql(started), "the job writes")
         # On a busy machine, a holder can lose its short lease without a fault, or the nodes their leader.
@@ -72,9 +75,10 @@ def play(site, options):
 
 def test_late_writes_arrive_only_without_the_fence(new_site):
     fenced, control = new_site(), new_site()
-    fenced.sql(TABLES)
-    control.sql(TABLES)
+    fenced.sql(TABLES, "owner")
+    control.sql(TABLES, "owner")
     fenced.must("fence", "protect", "writes", "--lock", fenced.lock)
+    fenced.environment["PGUSER"] = "owner"
     with ThreadPoolExecutor() as threads:
         results = list(threads.map(play, [fenced, control], [["--fence", "postgres"], []]))
     [writes] = fenced.sql("SELECT count(*) FROM writes")

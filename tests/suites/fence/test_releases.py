@@ -4,7 +4,7 @@ import psycopg
 import pytest
 from releases import RELEASES, source
 from site_under_test import psql
-from test_commands import ADAPTERS, WRITE, assert_refused
+from test_commands import ADAPTERS, WRITE
 
 SQL = {release: file.read_text() for release in RELEASES if (file := source(release) / ADAPTERS / "postgres.sql").exists()}
 # These releases have `palisade fence protect`, which calls this function.
@@ -28,7 +28,7 @@ def test_database_of_a_release_keeps_marks_and_protection(site, release):
     assert site.fenced(*psql("INSERT INTO old VALUES (2)")).returncode == 0
     with pytest.raises(psycopg.Error, match="stale token"):
         site.sql(admitted)
-    assert_refused(site, "INSERT INTO old VALUES (3)")
+    site.assert_refused("INSERT INTO old VALUES (3)")
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
@@ -50,6 +50,6 @@ def test_rules_of_a_release_still_apply(site, release, is_upgraded):
     site.sql(WRITE, "owner")
     assert site.sql("SELECT run FROM orders") == [3]
     for statement in (WRITE, "INSERT INTO early VALUES (1)", "TRUNCATE late", "DROP TABLE parts"):
-        assert_refused(site, statement)
+        site.assert_refused(statement)
         with pytest.raises(psycopg.Error, match="stale token"):
             earlier.execute(statement)

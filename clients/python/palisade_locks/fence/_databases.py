@@ -115,7 +115,7 @@ def _no_share() -> FenceError:
 
 def _unsafe(message: str) -> FenceError:
     """`message` names the setting, and says that a crash could lose the mark."""
-    return FenceError("CANNOT_DECIDE", message.removeprefix("palisade: "), "Change this setting.")
+    return FenceError("CANNOT_DECIDE", message.removeprefix("palisade: "), "Change this setting or table.")
 
 
 def _malformed(message: str) -> FenceError:

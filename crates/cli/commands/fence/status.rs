@@ -104,21 +104,17 @@ impl Status {
         };
         for protection in &self.tables {
             let Protection { table, gaps, rule, origin, .. } = protection;
-            let lack = match gaps.join(", ") {
-                _ if protection.is_missing => {
-                    self.problems.push(protection.absence());
-                    continue;
-                }
-                gaps if !gaps.is_empty() => format!("the triggers of {gaps} are missing or disabled"),
-                _ if protection.lacks_event_triggers => {
-                    "the event triggers are missing or disabled".to_owned()
-                }
-                _ if *origin == Origin::Triggers && !is_stored(rule) => {
-                    format!("no rule is stored for {table}")
-                }
-                _ => continue,
-            };
-            self.problems.push(format!("{lack}; protect {table} again"));
+            let again = |lack: &str| format!("{lack}; protect {table} again");
+            if protection.is_missing {
+                self.problems.push(protection.absence());
+            } else if protection.lacks_event_triggers {
+                self.problems.push(again("the event triggers are missing or disabled"));
+            } else if !gaps.is_empty() {
+                self.problems
+                    .push(again(&format!("the triggers of {} are missing or disabled", gaps.join(", "))));
+            } else if *origin == Origin::Triggers && !is_stored(rule) {
+                self.problems.push(again(&format!("no rule is stored for {table}")));
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what a protection costs the writers of PostgreSQL whose transactions are short. Needs psql, pgbench and idle cores.
 
-pgbench runs against equal databases in turn: without a fence, as the holder, and as a writer that `--role` exempts. The script finds
+pgbench runs against equal databases in turn: without a fence, as the holder, and as a writer that `--role` exempts. It finds
 the server through the PG* variables, and needs a superuser. It creates and drops databases and a role named palisade_cost*.
 """
 
@@ -23,7 +23,8 @@ HOLD = f"-c palisade.hold={CLUSTER}:0:1:{b'bench'.hex()}"
 WRITERS = {"plain": None, "holder": "{}", "exempt": f"{{{NAME}}}"}
 TABLES = "{pgbench_accounts, pgbench_branches, pgbench_tellers, pgbench_history, parts}"
 PARTS = """CREATE TABLE parts (aid int) PARTITION BY HASH (aid);
-    SELECT format('CREATE TABLE part_%s PARTITION OF parts FOR VALUES WITH (MODULUS 16, REMAINDER %1$s)', generate_series(0, 15)) \\gexec
+    SELECT format('CREATE TABLE part_%s PARTITION OF parts FOR VALUES WITH (MODULUS 16, REMAINDER %1$s)',
+        generate_series(0, 15)) \\gexec
 """
 
 

@@ -65,9 +65,12 @@ END IF;
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
-    -- The label is outdated if its schema has been renamed.
-    home := CASE WHEN to_regclass(front || '.palisade_rules') IS NULL OR installed < 4
-        THEN to_regnamespace(substring(label, '/[*] in (.*) [*]/')) ELSE front END;
+    -- The label can be outdated after a schema was renamed, or after the restore of an older backup.
+    home := coalesce(
+        CASE WHEN to_regclass(front || '.palisade_late_token_1') IS NOT NULL THEN front END,
+        to_regnamespace(substring(label, '/[*] in (.*) [*]/')),
+        (SELECT min(relnamespace)::regnamespace FROM pg_rewrite AS r JOIN pg_depend ON objid = r.oid JOIN pg_class AS c ON c.oid = refobjid
+            WHERE ev_class = to_regclass(front || '.palisade_marks') AND relname = 'palisade_marks' AND relkind = 'r'));
 ELSE
     -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
     SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
@@ -203,6 +206,20 @@ BEGIN
 END
 $$;
 
+-- Lets a dump of the data bring rows that are there already. The higher mark and the present rule stay.
+CREATE OR REPLACE FUNCTION @home@.palisade_merge_copy() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF coalesce(current_query(), '') !~ 'COPY [^ ]*palisade_[^;]* FROM stdin' THEN
+        RETURN NEW;
+    ELSIF TG_TABLE_NAME = 'palisade_rules' THEN
+        PERFORM FROM @home@.palisade_rules WHERE schema_name = NEW.schema_name AND table_name = NEW.table_name;
+    ELSE
+        UPDATE @home@.palisade_marks SET mark = greatest(mark, NEW.mark) WHERE cluster = NEW.cluster AND lock = NEW.lock AND slot = NEW.slot;
+    END IF;
+    RETURN CASE WHEN NOT FOUND THEN NEW END;
+END
+$$;
+
 -- Adds the triggers that guard each change of the marks, also one by hand or by the functions of an earlier version.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard_tables() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -214,11 +231,12 @@ BEGIN
             (marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
                 FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
             (marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
-                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()'),
-            (marks, 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-                EXECUTE FUNCTION @home@.palisade_check_writer()'),
-            ('@home@.palisade_rules', 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-                EXECUTE FUNCTION @home@.palisade_check_writer()')
+                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()')
+            UNION ALL SELECT * FROM unnest(ARRAY[marks, '@home@.palisade_rules']), (VALUES
+                ('palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
+                    EXECUTE FUNCTION @home@.palisade_check_writer()'),
+                ('palisade_copies', 'TRIGGER %I BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION @home@.palisade_merge_copy()')
+            ) AS for_both
         ) AS wanted(relation, name, definition) LEFT JOIN pg_trigger ON tgrelid = relation AND tgname = name
         WHERE tgenabled IS DISTINCT FROM 'A'
     LOOP
@@ -283,8 +301,10 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_user <> session_user OR TG_TABLE_NAME = 'palisade_rules' THEN
-        PERFORM @home@.palisade_require_claimer(current_user) FROM pg_class WHERE oid = TG_RELID AND NOT pg_has_role(relowner, 'USAGE');
+    IF TG_TABLE_NAME = 'palisade_rules' THEN
+        PERFORM @home@.palisade_check_owner(TG_RELID::regclass);
+    ELSIF current_user <> session_user THEN
+        PERFORM @home@.palisade_require_claimer(current_user);
     END IF;
     RETURN NULL;
 END
@@ -636,7 +656,8 @@ $$;
 -- palisade.hold lists those of the connection, and palisade.shared those that the transaction has checked itself.
 --
 -- PL/pgSQL prepares each expression again in each transaction, so a check has as few as possible. Functions without a search
--- path of their own use that of the function which calls them.
+-- path of their own use that of the function which calls them. But the first call of a session fixes the types of their variables,
+-- so these must be qualified.
 
 -- Returns the mark. If it equals the token, it stays so until the end of this transaction.
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
@@ -688,8 +709,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_remember(cluster text, lock text, slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-    hold text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'), '@home@');
-    shared text := nullif(current_setting('palisade.shared', true), '');
+    hold pg_catalog.text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'), '@home@');
+    shared pg_catalog.text := nullif(current_setting('palisade.shared', true), '');
 BEGIN
     IF (strpos(shared, hold) > 0) IS NOT TRUE THEN
         shared := set_config('palisade.shared', concat_ws(',', shared, hold), true);
@@ -708,8 +729,8 @@ $$;
 -- Returns whether a JSON array has the lock, or a pattern for it.
 CREATE OR REPLACE FUNCTION @home@.palisade_covers(locks jsonb, lock text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-    prefix text := '';
-    part text;
+    prefix pg_catalog.text := '';
+    part pg_catalog.text;
 BEGIN
     FOREACH part IN ARRAY string_to_array(lock, '/') LOOP
         IF jsonb_exists(locks, prefix || '*') THEN
@@ -755,9 +776,9 @@ $$;
 -- Returns the highest token for a rule that this transaction has given to palisade_share or palisade_admit, or NULL.
 CREATE OR REPLACE FUNCTION @home@.palisade_own_token(rule jsonb) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-    hold text;
-    parts text[];
-    name text;
+    hold pg_catalog.text;
+    parts pg_catalog.text[];
+    name pg_catalog.text;
     accepted bigint;
 BEGIN
     FOREACH hold IN ARRAY string_to_array(coalesce(current_setting('palisade.shared', true), ''), ',') LOOP
@@ -785,41 +806,45 @@ $$;
 -- The trigger function of palisade_fence. Its first argument is the rule: the cluster ID, the locks and the roles as JSON. The others
 -- are the key of the rule and its roles, with which the two usual cases need no further call. Triggers of version 3 lack them.
 --
--- A setting of its own would cost more than the rest of a call. So it has the writer's rights and search path, and qualifies its names.
+-- A setting of its own would cost more than the rest of a call. So it has the writer's search path. A foreign key fires it with the
+-- rights of the table's owner, so it must qualify each name and operator.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    key pg_catalog.text := TG_ARGV[1] || pg_catalog.current_setting('role') || '/';
+    key pg_catalog.text := pg_catalog.textcat(TG_ARGV[1], pg_catalog.textcat(pg_catalog.current_setting('role'), '/'));
     passed pg_catalog.text := coalesce(pg_catalog.current_setting('palisade.passed', true), '');
     numbers bigint[];
     known bigint;
     job pg_catalog.text;
 BEGIN
-    IF pg_catalog.strpos(passed, key) > 0 THEN
+    IF pg_catalog.strpos(passed, key)::boolean THEN
         RETURN NEW;
     END IF;
     <<shortcut>>
     BEGIN
-        IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key) > 0 THEN
+        IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key)::boolean THEN
             -- This is palisade_hold_mark, with what palisade_prepare_shortcut has parsed.
             numbers := pg_catalog.current_setting('palisade.numbers')::bigint[];
-            EXIT shortcut WHEN NOT (pg_catalog.current_setting('transaction_isolation') = 'read committed'
+            EXIT shortcut WHEN NOT (pg_catalog.texteq(pg_catalog.current_setting('transaction_isolation'), 'read committed')
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[4]::int, numbers[5]::int)
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[6]::int, numbers[7]::int)
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3]));
-            SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = pg_catalog.current_setting('palisade.cluster')
-                AND lock = pg_catalog.current_setting('palisade.lock') AND slot = numbers[1];
-            EXIT shortcut WHEN known IS DISTINCT FROM numbers[2];
+            SELECT mark INTO known FROM @home@.palisade_marks
+                WHERE cluster OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.cluster')
+                    AND lock OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.lock')
+                    AND slot OPERATOR(pg_catalog.=) numbers[1];
+            EXIT shortcut WHEN pg_catalog.int8eq(known, numbers[2]) IS NOT TRUE;
         ELSE
             -- This is palisade_is_exempt, without a query and without a right on our schema.
-            EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.set_config('palisade.hold', NULL, true) <> '';
+            EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.textne(pg_catalog.set_config('palisade.hold', NULL, true), '');
             FOREACH job IN ARRAY TG_ARGV[2:] LOOP
-                EXIT shortcut WHEN job = session_user OR pg_catalog.pg_has_role(session_user, 0, 'USAGE')
-                    IS DISTINCT FROM pg_catalog.pg_has_role(session_user, pg_catalog.to_regrole(pg_catalog.quote_ident(job)), 'USAGE');
-                CONTINUE WHEN key LIKE '%/none/';
+                EXIT shortcut WHEN job OPERATOR(pg_catalog.=) session_user OR pg_catalog.booleq(
+                    pg_catalog.pg_has_role(session_user, pg_catalog.to_regrole(pg_catalog.quote_ident(job)), 'USAGE'),
+                    pg_catalog.pg_has_role(session_user, 0, 'USAGE')) IS NOT TRUE;
+                CONTINUE WHEN pg_catalog.textlike(key, '%/none/');
                 EXIT shortcut WHEN pg_catalog.pg_has_role(pg_catalog.current_setting('role'), job, 'USAGE');
             END LOOP;
         END IF;
-        passed := pg_catalog.set_config('palisade.passed', passed || key, true);
+        passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), true);
         RETURN NEW;
     END;
     passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
@@ -1052,8 +1077,8 @@ $$ SELECT ARRAY(SELECT jsonb_array_elements_text(list)) $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_argument(rule @home@.palisade_rules) RETURNS jsonb LANGUAGE sql STABLE AS
 $$ SELECT jsonb_build_object('cluster', rule.cluster, 'locks', rule.locks, 'roles', rule.roles) $$;
 
--- Lists the rules with their tables. `relation` is NULL if no table has the name now.
-CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules()
+-- Lists the rules with their tables, or only those for some table names. `relation` is NULL if no table has the name now.
+CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules(names name[] DEFAULT NULL)
 RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb, is_ddl_fenced boolean)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -1063,12 +1088,18 @@ BEGIN
                 (SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
                     WHERE nspname = r.schema_name AND relname = r.table_name AND relkind IN ('r', 'p')),
                 @home@.palisade_argument(r), r.is_ddl_fenced
-            FROM @home@.palisade_rules AS r;
+            FROM @home@.palisade_rules AS r WHERE names IS NULL OR r.table_name IN (SELECT unnest(names));
     END IF;
 END
 $$;
 
--- Stores the rule for a name, or removes it if it is NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_rules_of(tables oid[]) RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb)
+LANGUAGE sql STABLE AS $$
+    SELECT schema_name, table_name, relation, rule
+        FROM @home@.palisade_stored_rules(ARRAY(SELECT relname FROM pg_class WHERE oid = ANY (tables))) WHERE relation = ANY (tables)
+$$;
+
+-- Stores the rule for a name, or removes it if it is NULL. Its roles may then claim, unless it was only adopted.
 CREATE OR REPLACE FUNCTION @home@.palisade_store_rule(of_schema name, of_table name, rule jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1086,7 +1117,8 @@ BEGIN
         INSERT INTO @home@.palisade_rules VALUES (of_schema, of_table, rule->>'cluster', @home@.palisade_texts(rule->'locks'),
             @home@.palisade_texts(rule->'roles'), @home@.palisade_is_ddl_fenced(), is_off_allowed);
         PERFORM @home@.palisade_grant_claims(c.oid::regclass, @home@.palisade_texts(rule->'roles'))
-            FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE nspname = of_schema AND relname = of_table;
+            FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+            WHERE nspname = of_schema AND relname = of_table AND rule->'is_adopted' IS NULL;
     END IF;
 END
 $$;
@@ -1114,16 +1146,16 @@ DECLARE
     stray record;
 BEGIN
     FOR stray IN
-        SELECT nspname, relname, arguments FROM @home@.palisade_roots()
+        SELECT nspname, relname, arguments FROM @home@.palisade_roots(NULL::oid[])
             JOIN pg_class AS c ON c.oid = root JOIN pg_namespace AS n ON n.oid = relnamespace
-            WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules())
-                -- Anybody can give an own table such a trigger, and a rule would let its roles claim.
+            WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules(NULL::name[]))
+                -- Anybody can give an own table such a trigger.
                 AND @home@.palisade_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
     LOOP
         -- The first row would stop a subscriber that lacks the table.
         EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
         BEGIN
-            PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb);
+            PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
         EXCEPTION WHEN insufficient_privilege OR data_exception OR not_null_violation THEN
             RAISE NOTICE 'palisade: could not store the rule of %: %', stray.relname, SQLERRM;
         END;
@@ -1135,22 +1167,29 @@ $$;
 --
 -- A root is a table with a protection of its own, and its members are itself and the children that share it. The protection of
 -- palisade_fence is strict. That of palisade_protect has no stored rule, doesn't cover DDL, and can be disabled.
+--
+-- The planner overrates these small queries of the catalog. Without their settings, it would scan, compile and plan in each call.
+
+-- Unlike a join, this stays fast if the statistics of the catalog are old.
+CREATE OR REPLACE FUNCTION @home@.palisade_children(parent oid) RETURNS SETOF oid LANGUAGE sql STABLE AS
+$$ SELECT inhrelid FROM pg_inherits WHERE inhparent = parent OFFSET 0 $$;
 
 -- Lists a table with its partitions and child tables. Children come first.
 CREATE OR REPLACE FUNCTION @home@.palisade_family(target regclass) RETURNS SETOF regclass
-LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
     RETURN QUERY WITH RECURSIVE family(relation, depth) AS (
-        SELECT target::oid, 0 UNION SELECT inhrelid, depth + 1 FROM pg_inherits JOIN family ON inhparent = relation
+        SELECT target::oid, 0 UNION SELECT child, depth + 1 FROM family, @home@.palisade_children(relation) AS child
     )
     SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC;
 END
 $$;
 
 -- Splits pg_trigger.tgargs, where a zero byte ends each argument.
-CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE
-    arguments text[] := '{}';
+    arguments pg_catalog.text[] := '{}';
     ends int;
 BEGIN
     LOOP
@@ -1175,18 +1214,25 @@ CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
                 WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
 $$;
 
--- Lists the tables that have a stored rule, and those whose triggers don't come from a parent.
-CREATE OR REPLACE FUNCTION @home@.palisade_roots() RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+-- Lists the roots among tables and their ancestors, or all roots for NULL. They have a stored rule, or triggers that no parent has.
+CREATE OR REPLACE FUNCTION @home@.palisade_roots(tables oid[])
+RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 BEGIN
+    IF tables IS NULL THEN
+        tables := ARRAY(SELECT relation FROM @home@.palisade_triggers()
+            UNION SELECT relation FROM @home@.palisade_stored_rules(NULL::name[]));
+    END IF;
+    tables := ARRAY(WITH RECURSIVE up(id) AS (
+        SELECT unnest(tables) UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = id) TABLE up);
     RETURN QUERY WITH found AS (
-        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored
-            FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
-        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE NOT is_clone
+        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored FROM @home@.palisade_rules_of(tables)
+        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE relation = ANY (tables) AND NOT is_clone
     )
     SELECT DISTINCT ON (relation, is_strict) relation::regclass, arguments, is_strict, is_stored
-        FROM (TABLE found EXCEPT SELECT inhrelid, arguments, is_strict, false FROM found JOIN pg_inherits ON inhparent = relation) AS own
+        FROM (TABLE found EXCEPT SELECT child, arguments, is_strict, false FROM found, @home@.palisade_children(relation) AS child) AS own
         ORDER BY relation, is_strict, is_stored DESC;
 END
 $$;
@@ -1194,19 +1240,21 @@ $$;
 -- Lists the members of a root that need a further trigger for a protection.
 CREATE OR REPLACE FUNCTION @home@.palisade_missing(root regclass, wanted text[], strictly boolean)
 RETURNS TABLE (member regclass, kind "char", for_rows boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     -- Without event triggers, nobody would notice that a table has become a partition.
     all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
+    family oid[] := ARRAY(SELECT @home@.palisade_family(root));
 BEGIN
     RETURN QUERY WITH RECURSIVE existing AS MATERIALIZED (
-        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid))
+        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (family)
     ), stored AS (
-        SELECT relation AS oid FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+        SELECT relation AS oid FROM @home@.palisade_rules_of(family)
     ), members(id) AS (
-        SELECT root::oid UNION SELECT inhrelid FROM pg_inherits JOIN members ON inhparent = id
-            WHERE inhrelid NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
-                AND inhrelid NOT IN (SELECT oid FROM stored)
+        SELECT root::oid UNION SELECT child FROM members, @home@.palisade_children(id) AS child
+            WHERE child NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
+                AND child NOT IN (SELECT oid FROM stored)
     )
     -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
     SELECT id::regclass, relkind, each_row FROM members JOIN pg_class AS c ON c.oid = id, unnest('{f, t}'::boolean[]) AS each_row
@@ -1251,7 +1299,8 @@ $$;
 
 -- Lists the statements that the members of a root need for a protection. After those of one step, the list must be made again.
 CREATE OR REPLACE FUNCTION @home@.palisade_repairs(root regclass, wanted text[], strictly boolean)
-RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     -- Earlier versions of `palisade` expect the same function on all members.
     guard regproc := coalesce(
@@ -1310,8 +1359,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                 -- With its row trigger, a partition needs the other one only for TRUNCATE.
                 WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
                     SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
-        FROM (SELECT * FROM @home@.palisade_roots() WHERE is_strict) AS roots
-            FULL JOIN @home@.palisade_stored_rules() ON relation = root::oid
+        FROM (SELECT * FROM @home@.palisade_roots(NULL::oid[]) WHERE is_strict) AS roots
+            FULL JOIN @home@.palisade_stored_rules(NULL::name[]) ON relation = root::oid
 $$;
 
 -- ## Locks busy tables
@@ -1413,9 +1462,10 @@ LANGUAGE sql AS $$ SELECT @home@.palisade_apply_rule(ARRAY[target], cluster, loc
 -- Returns the table with exactly this name in the caller's search path, or else what the name means in SQL.
 CREATE OR REPLACE FUNCTION @home@.palisade_find_table(name text) RETURNS regclass LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    exact regclass := (
+    exact pg_catalog.regclass := (
         SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
-            WHERE (relname::text = name AND pg_table_is_visible(c.oid)) OR pg_catalog.concat(nspname, '.', relname) = name
+            WHERE (relname = name AND pg_table_is_visible(c.oid))
+                OR (relname = substr(name, strpos(name, '.') + 1) AND nspname = split_part(name, '.', 1) AND strpos(name, '.') > 0)
             ORDER BY relname::text = name DESC LIMIT 1);
 BEGIN
     RETURN coalesce(exact, name::regclass);
@@ -1437,8 +1487,8 @@ BEGIN
         WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target AND inhparent = ANY (family)));
     PERFORM @home@.palisade_check_target(target), @home@.palisade_check_owner(target) FROM unnest(targets) AS target;
     PERFORM @home@.palisade_watch_ddl();
-    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
-        WHERE relation = ANY (family) AND relation <> ALL (targets::oid[]);
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_rules_of(family)
+        WHERE relation <> ALL (targets::oid[]);
     PERFORM @home@.palisade_store_rule(nspname, relname, wanted) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
         WHERE c.oid = ANY (targets::oid[]) AND relpersistence <> 't';
     PERFORM @home@.palisade_set_triggers(targets, ARRAY[wanted::text], true);
@@ -1452,7 +1502,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF EXISTS (SELECT FROM @home@.palisade_roots() WHERE is_strict AND root IN (SELECT @home@.palisade_family(target))) THEN
+    IF EXISTS (SELECT FROM @home@.palisade_triggers() WHERE is_strict AND relation IN (SELECT @home@.palisade_family(target)))
+        OR EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[target::oid])) THEN
         PERFORM @home@.palisade_fence(target, cluster, locks, '{}'::text[]);
         RETURN;
     END IF;
@@ -1467,8 +1518,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_unprotect(target regclass) RETURNS vo
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM @home@.palisade_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
-    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
-        WHERE relation IN (SELECT @home@.palisade_family(target));
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb)
+        FROM @home@.palisade_rules_of(ARRAY(SELECT @home@.palisade_family(target)::oid));
     PERFORM @home@.palisade_set_triggers(ARRAY[target], NULL::text[], false);
 END
 $$;
@@ -1494,22 +1545,25 @@ $$;
 -- Lists the triggers in a family that a protection replaces. These include the slower ones of version 3, except in the transaction
 -- of the upgrade. That has locked the marks, so it would wait for holders that wait for it.
 CREATE OR REPLACE FUNCTION @home@.palisade_outdated(root regclass, wanted text[]) RETURNS TABLE (relation oid, name name)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
         WHERE tgrelid = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND tgparentid = 0
             AND tgname ~ '^palisade_(guard|guard_rows|guard_partitions|statements|rows)$'
             AND ((arguments = wanted) IS NOT TRUE
                 OR (NOT is_strict AND mode IN ('D', 'R'))
                 -- A partition gets its row trigger from the root.
                 OR (is_for_rows AND relation <> root AND (SELECT relkind = 'p' FROM pg_class WHERE oid = root))
-                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'))
+                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'));
+END
 $$;
 
 -- Restores what a strict protection lacks, and changes no rule.
 CREATE OR REPLACE FUNCTION @home@.palisade_renew(target regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    wanted text[] := (SELECT arguments FROM @home@.palisade_roots() WHERE root = target AND is_strict);
+    wanted text[] := (SELECT arguments FROM @home@.palisade_roots(ARRAY[target::oid]) WHERE root = target AND is_strict);
     first_step int := (SELECT min(step) FROM @home@.palisade_repairs(target, wanted, true) WHERE wanted IS NOT NULL);
 BEGIN
     IF first_step IS NOT NULL THEN
@@ -1561,36 +1615,43 @@ $$;
 -- A connection with a stale token may run no DDL. Otherwise a statement needs a token only if it destroys or replaces protected
 -- data. PostgreSQL doesn't say what an ALTER has done, so this compares the tables before and after it.
 
+-- It is STABLE, so its queries and its STABLE functions see the catalog as it was before the statement. The others see the result.
 CREATE OR REPLACE FUNCTION @home@.palisade_check_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    stack text;
-    memory text;
+    changed oid[];
     before jsonb;
 BEGIN
     IF current_setting('palisade.protecting', true) = 'on' THEN
         RETURN;
-    END IF;
-    -- A statement can run further ones, so each depth has its own setting.
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    memory := format('palisade.before_%s_%s', '@home@'::regnamespace::oid, cardinality(string_to_array(stack, chr(10))));
-    before := coalesce(nullif(current_setting(memory, true), ''), '{}');
-    IF TG_EVENT = 'ddl_command_start' THEN
+    ELSIF TG_EVENT = 'ddl_command_start' THEN
         PERFORM @home@.palisade_check_connection(false);
-        before := CASE WHEN TG_TAG ~ '^(ALTER|DROP) ' THEN @home@.palisade_describe(TG_TAG ^@ 'ALTER') ELSE '{}' END;
-        PERFORM set_config(memory, before::text, true);
-        PERFORM @home@.palisade_check_detach(before) WHERE TG_TAG = 'ALTER TABLE';
+        PERFORM @home@.palisade_check_detach() WHERE TG_TAG = 'ALTER TABLE' AND right(current_query(), 4000) ILIKE '%concurrently%';
     ELSIF TG_EVENT = 'sql_drop' THEN
-        PERFORM @home@.palisade_check_drops(TG_TAG, before);
+        -- `pg_restore --clean` takes the fence apart. The event triggers would fail on the missing parts, so they go first.
+        PERFORM @home@.palisade_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
+            WHERE object_identity = 'palisade_changes on @home@.palisade_marks' AND object_type = 'trigger';
+        PERFORM @home@.palisade_check_drops(TG_TAG);
     ELSIF TG_EVENT = 'table_rewrite' THEN
         -- This reason is a new type or USING. The others keep the values.
-        PERFORM @home@.palisade_check_change(pg_event_trigger_table_rewrite_oid()::regclass::text, TG_TAG, arguments[1])
-            FROM @home@.palisade_triggers()
-            WHERE relation = pg_event_trigger_table_rewrite_oid() AND is_strict AND pg_event_trigger_table_rewrite_reason() & 4 = 4;
+        PERFORM @home@.palisade_check_change(id::regclass::text, TG_TAG, @home@.palisade_rule_of(id))
+            FROM pg_event_trigger_table_rewrite_oid() AS id WHERE pg_event_trigger_table_rewrite_reason() & 4 = 4;
     ELSE
-        PERFORM set_config(memory, '', true), @home@.palisade_check_connection(true);
-        PERFORM @home@.palisade_check_result(TG_TAG, before);
+        PERFORM @home@.palisade_check_connection(true), set_config('palisade.changed', '', true), set_config('palisade.freed', '', true);
+        changed := @home@.palisade_changed_tables();
+        IF changed <> '{}' AND TG_TAG ^@ 'ALTER' THEN
+            before := @home@.palisade_describe(changed, @home@.palisade_present_parents(changed));
+            PERFORM @home@.palisade_check_alter(TG_TAG, changed, before) WHERE before IS NOT NULL;
+        END IF;
+        PERFORM @home@.palisade_check_newcomers(TG_TAG, changed) WHERE changed <> '{}';
     END IF;
+END
+$$;
+
+-- Returns the rule of a table's strict triggers, or NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_rule_of(target oid) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT arguments[1] FROM @home@.palisade_triggers() WHERE relation = target AND is_strict ORDER BY is_for_rows LIMIT 1);
 END
 $$;
 
@@ -1616,21 +1677,36 @@ $$;
 -- Returns what a table may lose only with a token.
 CREATE OR REPLACE FUNCTION @home@.palisade_shape(target oid) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN (SELECT jsonb_strip_nulls(jsonb_build_object('name', target::regclass::text, 'is_logged', nullif(relpersistence = 'p', false),
+    RETURN (SELECT jsonb_strip_nulls(jsonb_build_object('name', format('%I.%I', nspname, relname),
+            'is_logged', nullif(relpersistence = 'p', false),
             'columns', ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod, attname) FROM pg_attribute
                 WHERE attrelid = target AND attnum > 0 AND NOT attisdropped)))
-        FROM pg_class WHERE oid = target);
+        FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = target);
 END
 $$;
 
--- Returns the strictly protected tables by their OIDs, each with its rule.
-CREATE OR REPLACE FUNCTION @home@.palisade_describe(with_shapes boolean) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_present_parents(tables oid[]) RETURNS oid[] LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN (SELECT coalesce(jsonb_object_agg(relation, jsonb_build_object('rule', rule,
-            'shape', CASE WHEN with_shapes THEN @home@.palisade_shape(relation) END,
-            'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = relation AND with_shapes))), '{}')
-        FROM (SELECT DISTINCT ON (relation) relation, arguments[1] AS rule FROM @home@.palisade_triggers()
-            WHERE is_strict ORDER BY relation, is_for_rows) AS protected);
+    RETURN ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (tables));
+END
+$$;
+
+-- Describes the strictly protected ones among changed tables and their parents, by their OIDs. Returns NULL if there is none.
+CREATE OR REPLACE FUNCTION @home@.palisade_describe(changed oid[], new_parents oid[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    parents oid[] := new_parents || ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (changed));
+BEGIN
+    RETURN (WITH protected AS (
+            SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @home@.palisade_triggers()
+                WHERE relation = ANY (changed || parents) AND is_strict ORDER BY relation, is_for_rows
+        ), covered AS (
+            -- These have changed only together with their parent, and there can be thousands.
+            SELECT inhrelid, rule FROM protected JOIN pg_inherits ON inhparent = id WHERE id IN (SELECT unnest(changed))
+        )
+        SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @home@.palisade_shape(id),
+                'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)))
+            FROM (TABLE protected EXCEPT TABLE covered) AS described);
 END
 $$;
 
@@ -1641,7 +1717,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_is_filled(target oid) RETURNS boolean
 $$;
 
 -- DETACH PARTITION CONCURRENTLY commits before it ends, so only a refusal at its start changes nothing. It is alone in its query.
-CREATE OR REPLACE FUNCTION @home@.palisade_check_detach(before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_check_detach() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     query text := regexp_replace(current_query(), E'("[^"]*")|--[^\\n]*|/[*]([^*]|[*]+[^*/])*[*]+/', E'\\1 ', 'g');
     named text[] := parse_ident(substring(query, E'(?i)\\mDETACH\\s+PARTITION\\M([^;'']+)\\mCONCURRENTLY[\\s;]*$'), false);
@@ -1651,21 +1728,20 @@ BEGIN
     FOR partition IN
         SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
             WHERE relname = named[last]::name AND nspname = coalesce(named[last - 1]::name, nspname)
-                AND jsonb_exists(before, inhparent::text)
+                AND @home@.palisade_rule_of(inhparent) IS NOT NULL
     LOOP
-        PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', before->partition::text->>'rule')
+        PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', @home@.palisade_rule_of(partition))
             WHERE @home@.palisade_is_filled(partition);
     END LOOP;
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text) RETURNS void LANGUAGE plpgsql STABLE AS $$
 BEGIN
     -- A table may have been rebuilt while the statement waited for it, so the name counts too.
-    PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(rule::text, before->objid::text->>'rule'))
-        FROM pg_event_trigger_dropped_objects() AS dropped
-            LEFT JOIN @home@.palisade_stored_rules() AS r ON r.schema_name = address_names[1] AND table_name = address_names[2]
-        WHERE object_type IN ('table', 'table column', 'foreign table');
+    PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(@home@.palisade_rule_of(objid),
+            (SELECT rule::text FROM @home@.palisade_stored_rules(address_names[2:2]::name[]) AS r WHERE r.schema_name = address_names[1])))
+        FROM pg_event_trigger_dropped_objects() WHERE object_type IN ('table', 'table column', 'foreign table') AND NOT is_temporary;
     PERFORM set_config('palisade.stripped', array_agg(c.oid)::text, true)
         FROM pg_event_trigger_dropped_objects() JOIN pg_namespace AS n ON nspname = address_names[1]
             JOIN pg_class AS c ON relnamespace = n.oid AND relname = address_names[2]
@@ -1674,12 +1750,15 @@ END
 $$;
 
 -- Lists the tables that a statement has created or changed, with their children.
-CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[] LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     command record;
     named oid[] := coalesce(nullif(current_setting('palisade.stripped', true), ''), '{}');
 BEGIN
-    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands() WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' LOOP
+    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands()
+        WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' AND schema_name IS DISTINCT FROM 'pg_temp'
+    LOOP
         named := named || CASE
             WHEN command.object_type ~ '^(foreign )?table( column)?$' THEN ARRAY[command.objid]
             WHEN command.object_type = 'trigger' THEN ARRAY(SELECT tgrelid FROM pg_trigger WHERE oid = command.objid)
@@ -1692,34 +1771,37 @@ BEGIN
 END
 $$;
 
--- Checks a statement at its end, and leaves the tables that need other triggers for palisade_protect_children.
-CREATE OR REPLACE FUNCTION @home@.palisade_check_result(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+-- Compares tables with their earlier description. It leaves the detached empty ones for palisade_protect_children.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_alter(tag text, changed oid[], before jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    changed oid[] := @home@.palisade_changed_tables();
-    item record;
-    freed oid[] := '{}';
+    moved record;
 BEGIN
-    IF tag ^@ 'ALTER' THEN
-        PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule')
-            FROM unnest(changed) AS id JOIN jsonb_each(before) ON key::oid = id
-            WHERE NOT @home@.palisade_shape(id) @> (value->'shape');
-        FOR item IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
-            IF @home@.palisade_is_filled(item.child) THEN
-                PERFORM @home@.palisade_check_change(item.parent::regclass::text, tag, before->item.parent::text->>'rule');
-            ELSIF item.has_left THEN
-                freed := freed || item.child;
-            END IF;
-        END LOOP;
-    END IF;
-    FOR item IN SELECT * FROM @home@.palisade_roots_of(changed) LOOP
-        -- A filled table that comes under a rule replaces data.
-        PERFORM @home@.palisade_check_change(member::text, tag, item.arguments[1])
-            FROM @home@.palisade_missing(item.root, item.arguments, true)
-            WHERE item.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
-                AND @home@.palisade_is_filled(member::oid);
+    PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule') FROM jsonb_each(before)
+        WHERE key::oid = ANY (changed) AND NOT @home@.palisade_shape(key::oid) @> (value->'shape');
+    FOR moved IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
+        IF @home@.palisade_is_filled(moved.child) THEN
+            PERFORM @home@.palisade_check_change(moved.parent::regclass::text, tag, before->moved.parent::text->>'rule');
+        ELSIF moved.has_left THEN
+            PERFORM set_config('palisade.freed', ARRAY[moved.child]::text, true);
+        END IF;
     END LOOP;
-    PERFORM set_config('palisade.changed', CASE WHEN FOUND THEN changed::text ELSE '' END, true),
-        set_config('palisade.freed', freed::text, true);
+END
+$$;
+
+-- A filled table that comes under a rule replaces data. This leaves the protected tables for palisade_protect_children.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_newcomers(tag text, changed oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    protection record;
+BEGIN
+    FOR protection IN SELECT * FROM @home@.palisade_roots(changed) LOOP
+        PERFORM @home@.palisade_check_change(member::text, tag, protection.arguments[1])
+            FROM @home@.palisade_missing(protection.root, protection.arguments, true)
+            WHERE protection.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
+                AND @home@.palisade_is_filled(member::oid);
+        PERFORM set_config('palisade.changed', changed::text, true);
+    END LOOP;
 END
 $$;
 
@@ -1729,26 +1811,11 @@ RETURNS TABLE (parent oid, child oid, has_left boolean) LANGUAGE sql STABLE AS $
     SELECT parent, child, is_now IS NULL
         FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
                 AS earlier(parent, child, was)
-            FULL JOIN (SELECT inhparent, inhrelid, true FROM pg_inherits WHERE jsonb_exists(before, inhparent::text))
+            FULL JOIN (SELECT inhparent, inhrelid, true FROM jsonb_object_keys(before) AS key JOIN pg_inherits ON inhparent = key::oid)
                 AS later(parent, child, is_now) USING (parent, child)
         -- Other transactions may have changed further tables meanwhile. This one has a lock on those that it has moved.
         WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
             AND child IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
-$$;
-
--- Lists the roots among these tables and their ancestors.
-CREATE OR REPLACE FUNCTION @home@.palisade_roots_of(tables oid[]) RETURNS TABLE (root regclass, arguments text[], is_strict boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-DECLARE
-    ancestors oid[] := ARRAY(WITH RECURSIVE up(id) AS (
-        SELECT unnest(tables) UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = id) TABLE up);
-BEGIN
-    -- Most DDL is for other tables, and shouldn't pay for the whole list.
-    IF ancestors <> '{}' AND (EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = ANY (ancestors))
-        OR EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = ANY (ancestors))) THEN
-        RETURN QUERY SELECT r.root, r.arguments, r.is_strict FROM @home@.palisade_roots() AS r WHERE r.root = ANY (ancestors);
-    END IF;
-END
 $$;
 
 -- ## The event triggers, and how they keep tables protected
@@ -1770,12 +1837,12 @@ BEGIN
         END IF;
     ELSIF changed IS NOT NULL THEN
         PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
-            FROM @home@.palisade_roots_of(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
+            FROM @home@.palisade_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
         -- Tools detach an empty partition before they drop it.
         PERFORM @home@.palisade_unprotect(id::regclass) FROM unnest(freed) AS id
-            WHERE NOT EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = id)
+            WHERE NOT EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[id]))
                 AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id);
-        IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots_of(changed) WHERE is_strict) THEN
+        IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots(changed) WHERE is_strict) THEN
             RAISE NOTICE 'palisade: the table stays protected; to change that, run `palisade fence unprotect`';
         END IF;
     END IF;
@@ -1816,7 +1883,7 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_ddl_fenced() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN current_setting('event_triggers', true) IS DISTINCT FROM 'off' AND NOT EXISTS (SELECT FROM @home@.palisade_missing_events());
 END
@@ -1885,6 +1952,9 @@ BEGIN
     LOOP
         EXECUTE @home@.palisade_alias(original.oid, front);
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original.alias);
+        -- Otherwise GRANT EXECUTE ON ALL FUNCTIONS would warn or fail for the owner of the schema.
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s WITH GRANT OPTION', original.alias,
+            (SELECT nspowner::regrole FROM pg_namespace WHERE oid = front));
     END LOOP;
 END
 $$;

@@ -56,5 +56,5 @@ def database_url(postgres):
     """Returns the address of a database without tables."""
     url = f"postgresql:///postgres?host={postgres}&user=postgres"
     with psycopg.connect(url) as db:
-        db.execute("SET lock_timeout = '60s'; DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        db.execute("SET lock_timeout = '60s'; DROP SCHEMA IF EXISTS palisade, public CASCADE; CREATE SCHEMA public")
     return url

@@ -91,7 +91,7 @@ def test_store_that_can_lose_marks_is_refused(store, client, name):
     with pytest.raises(FenceError, match="a crash could lose"):
         store.fence.admit(store.other, held)
     store.other.rollback()
-    execute(store.db, "DROP TABLE palisade_marks")
+    execute(store.db, "DROP TABLE palisade_marks" if store.is_sqlite else "DROP TABLE palisade.palisade_marks CASCADE")
     with pytest.raises(FenceError, match="no high-water marks"):
         store.fence.admit(store.db, held)
 

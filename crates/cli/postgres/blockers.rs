@@ -27,7 +27,7 @@ pub(super) async fn end_blockers(db: &Client, home: &str, scope: &Scope) -> Resu
     );
     loop {
         let stale =
-            db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks, Type::TEXT_ARRAY)]).await?;
+            db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks(), Type::TEXT_ARRAY)]).await?;
         if stale.is_empty() {
             return Ok(());
         }

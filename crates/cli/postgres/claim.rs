@@ -6,10 +6,10 @@ use palisade_client::LockGuard;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::DatabaseError;
 use super::blockers::NAME_START;
 use super::inspection::{Scope, check_login, protected_by, repair};
 use super::settings::variable;
+use super::{DatabaseError, Protection};
 
 pub(super) const HOLD_VARIABLE: &str = "PALISADE_POSTGRES_HOLD";
 pub(super) const POOLER: &str =
@@ -20,6 +20,7 @@ pub(super) const OWN_SETTINGS: &str =
     SET statement_timeout = 0; SET lock_timeout = '45s'; SET jit = off;
     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
+#[derive(Clone)]
 pub(crate) struct HeldSlot {
     pub(crate) lock: String,
     pub(crate) slot: u32,
@@ -60,12 +61,7 @@ pub(super) struct Claimed {
     pub(super) warnings: Vec<String>,
 }
 
-pub(super) async fn claim_in(
-    db: &Client,
-    scope: &Scope,
-    held: &[HeldSlot],
-    hold: &str,
-) -> Result<Claimed, DatabaseError> {
+pub(super) async fn claim_in(db: &Client, scope: &Scope, hold: &str) -> Result<Claimed, DatabaseError> {
     let sql = "SELECT current_setting('palisade.hold', true), quote_ident(current_user)";
     let session = db.query_typed_one(sql, &[]).await?;
     if session.try_get::<_, Option<&str>>(0)? != Some(hold) {
@@ -78,7 +74,7 @@ pub(super) async fn claim_in(
         let role: &str = session.try_get(1)?;
         let grant =
             format!("an admin must run: GRANT SELECT, INSERT, UPDATE ON {home}.palisade_marks TO {role}");
-        name = raise_marks(db, home, &scope.cluster, held).await.map_err(|error| {
+        name = raise_marks(db, home, &scope.cluster, &scope.held).await.map_err(|error| {
             error
                 .advising("42501", grant)
                 .advising("42P01", "the marks are lost, so restore them first")
@@ -88,6 +84,22 @@ pub(super) async fn claim_in(
     let mut warnings = repair(db, &protected).await?;
     warnings.extend(check_login(db, &protected).await?);
     Ok(Claimed { name, home: protected[0].home.clone(), warnings })
+}
+
+/// A job that has restored a backup has brought old marks back, with which earlier holders could write.
+pub(super) async fn claim_again(
+    db: &Client,
+    scope: &Scope,
+    protected: &[Protection],
+) -> Result<(), DatabaseError> {
+    for home in protected.iter().map(|protection| &protection.home).collect::<BTreeSet<_>>() {
+        match raise_marks(db, home, &scope.cluster, &scope.held).await {
+            // A later holder has claimed, or is claiming.
+            Err(error) if error.is_temporary() => {}
+            other => drop(other?),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the `application_name` for the first slot.

@@ -61,7 +61,10 @@ impl DatabaseError {
             _ if ["08", "40", "53", "57"].iter().any(|class| state.starts_with(class)) => Exit::UNAVAILABLE,
             _ => Exit::NO,
         };
-        Self { exit, state, text: error.message().trim_start_matches("palisade: ").to_owned() }
+        let message = error.message().trim_start_matches("palisade: ");
+        let dependents = error.detail().filter(|_| state == "2BP01");
+        let text = dependents.map_or_else(|| message.to_owned(), |detail| format!("{message} ({detail})"));
+        Self { exit, state, text }
     }
 }
 

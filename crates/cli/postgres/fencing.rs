@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
 use super::blockers::end_blockers;
-use super::claim::{HOLD_VARIABLE, OWN_SETTINGS, POOLER, claim_in, hold_setting};
+use super::claim::{HOLD_VARIABLE, OWN_SETTINGS, POOLER, claim_again, claim_in, hold_setting};
 use super::inspection::{Scope, protected_by, repair};
 use super::settings::variable;
 use super::{DatabaseError, HeldSlot, Settings, connect, jdbc, late_writes};
@@ -112,14 +112,13 @@ impl Fencing {
     ) -> Result<Vec<(&'static str, OsString)>, DatabaseError> {
         let hold = hold_setting(cluster, held)?;
         let options = options_with(&hold)?;
-        let scope =
-            Scope { cluster: cluster.to_owned(), locks: held.iter().map(|slot| slot.lock.clone()).collect() };
+        let scope = Scope { cluster: cluster.to_owned(), held: held.to_vec() };
         let _turn = self.claiming.acquire().await;
         let mut name = variable("PGAPPNAME")?;
         for database in &self.databases {
             let connected = connect(&database.settings.with("options", &options)).await;
             let (db, place) = connected.map_err(|error| error.advising("08P01", POOLER))?;
-            let claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, held, &hold)).await;
+            let claimed = timeout(CLAIM_TIMEOUT, claim_in(&db, &scope, &hold)).await;
             let claimed = claimed.unwrap_or_else(|_| Err(unconfirmed()));
             let claimed = claimed.map_err(|error| error.during(format_args!("fence {place}")))?;
             self.warn(claimed.warnings);
@@ -197,7 +196,9 @@ impl Fencing {
     async fn inspect(&self, db: &Client, scope: &Scope) {
         let repaired = async {
             db.batch_execute("SET lock_timeout = '4s'").await?;
-            repair(db, &protected_by(db, scope).await?).await
+            let protected = protected_by(db, scope).await?;
+            claim_again(db, scope, &protected).await?;
+            repair(db, &protected).await
         };
         self.warn(repaired.await.unwrap_or_else(|error| vec![format!("after the command, {error}")]));
     }

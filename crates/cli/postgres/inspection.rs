@@ -6,24 +6,30 @@ use serde_json::json;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::{DatabaseError, Origin, Protection, protections};
+use super::{DatabaseError, HeldSlot, Origin, Protection, protections};
 use crate::exit::Exit;
 
 /// The locks of a job. There is at least one.
 #[derive(Clone)]
 pub(super) struct Scope {
     pub(super) cluster: String,
-    pub(super) locks: Vec<String>,
+    pub(super) held: Vec<HeldSlot>,
+}
+
+impl Scope {
+    pub(super) fn locks(&self) -> Vec<&str> {
+        self.held.iter().map(|slot| slot.lock.as_str()).collect()
+    }
 }
 
 /// Returns the tables that one of the locks protects. Fails if there is none.
 pub(super) async fn protected_by(db: &Client, scope: &Scope) -> Result<Vec<Protection>, DatabaseError> {
-    let Scope { cluster, locks } = scope;
+    let (cluster, locks) = (&scope.cluster, scope.locks());
     let mut protected = protections(db).await?;
     protected.retain(|protection| locks.iter().any(|lock| protection.rule.covers(lock)));
     let foreign = protected.first().cloned();
     protected.retain(|protection| protection.rule.cluster == *cluster);
-    let lock = &locks[0];
+    let lock = locks[0];
     let protect = |table: &str| format!("palisade fence protect {table} --lock {lock}");
     if let Some(old) = protected.iter().find(|protection| protection.origin == Origin::Version2) {
         let text =

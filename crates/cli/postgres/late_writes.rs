@@ -40,7 +40,8 @@ pub(super) async fn take(db: &Client, scope: &Scope) -> anyhow::Result<Rejection
     let mut rejections = Rejections::default();
     for home in homes(db).await? {
         let sql = format!("SELECT * FROM {home}.palisade_take_rejections($1, $2)");
-        match db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks, Type::TEXT_ARRAY)]).await {
+        match db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks(), Type::TEXT_ARRAY)]).await
+        {
             Ok(rows) => rows.iter().try_for_each(|row| add(&mut rejections, row))?,
             // This role may not claim in the installation of another application.
             Err(error) => tracing::info!("{}", DatabaseError::from(error).during("read the late writes")),

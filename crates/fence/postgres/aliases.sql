@@ -34,6 +34,9 @@ BEGIN
     LOOP
         EXECUTE @home@.palisade_alias(original.oid, front);
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original.alias);
+        -- Otherwise GRANT EXECUTE ON ALL FUNCTIONS would warn or fail for the owner of the schema.
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s WITH GRANT OPTION', original.alias,
+            (SELECT nspowner::regrole FROM pg_namespace WHERE oid = front));
     END LOOP;
 END
 $$;

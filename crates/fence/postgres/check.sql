@@ -4,7 +4,8 @@
 -- palisade.hold lists those of the connection, and palisade.shared those that the transaction has checked itself.
 --
 -- PL/pgSQL prepares each expression again in each transaction, so a check has as few as possible. Functions without a search
--- path of their own use that of the function which calls them.
+-- path of their own use that of the function which calls them. But the first call of a session fixes the types of their variables,
+-- so these must be qualified.
 
 -- Returns the mark. If it equals the token, it stays so until the end of this transaction.
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
@@ -56,8 +57,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_remember(cluster text, lock text, slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
-    hold text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'), '@home@');
-    shared text := nullif(current_setting('palisade.shared', true), '');
+    hold pg_catalog.text := concat_ws(':', cluster, slot, token, encode(convert_to(lock, 'UTF8'), 'hex'), '@home@');
+    shared pg_catalog.text := nullif(current_setting('palisade.shared', true), '');
 BEGIN
     IF (strpos(shared, hold) > 0) IS NOT TRUE THEN
         shared := set_config('palisade.shared', concat_ws(',', shared, hold), true);
@@ -76,8 +77,8 @@ $$;
 -- Returns whether a JSON array has the lock, or a pattern for it.
 CREATE OR REPLACE FUNCTION @home@.palisade_covers(locks jsonb, lock text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-    prefix text := '';
-    part text;
+    prefix pg_catalog.text := '';
+    part pg_catalog.text;
 BEGIN
     FOREACH part IN ARRAY string_to_array(lock, '/') LOOP
         IF jsonb_exists(locks, prefix || '*') THEN
@@ -123,9 +124,9 @@ $$;
 -- Returns the highest token for a rule that this transaction has given to palisade_share or palisade_admit, or NULL.
 CREATE OR REPLACE FUNCTION @home@.palisade_own_token(rule jsonb) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-    hold text;
-    parts text[];
-    name text;
+    hold pg_catalog.text;
+    parts pg_catalog.text[];
+    name pg_catalog.text;
     accepted bigint;
 BEGIN
     FOREACH hold IN ARRAY string_to_array(coalesce(current_setting('palisade.shared', true), ''), ',') LOOP

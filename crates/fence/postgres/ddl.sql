@@ -3,36 +3,43 @@
 -- A connection with a stale token may run no DDL. Otherwise a statement needs a token only if it destroys or replaces protected
 -- data. PostgreSQL doesn't say what an ALTER has done, so this compares the tables before and after it.
 
+-- It is STABLE, so its queries and its STABLE functions see the catalog as it was before the statement. The others see the result.
 CREATE OR REPLACE FUNCTION @home@.palisade_check_ddl() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    stack text;
-    memory text;
+    changed oid[];
     before jsonb;
 BEGIN
     IF current_setting('palisade.protecting', true) = 'on' THEN
         RETURN;
-    END IF;
-    -- A statement can run further ones, so each depth has its own setting.
-    GET DIAGNOSTICS stack = PG_CONTEXT;
-    memory := format('palisade.before_%s_%s', '@home@'::regnamespace::oid, cardinality(string_to_array(stack, chr(10))));
-    before := coalesce(nullif(current_setting(memory, true), ''), '{}');
-    IF TG_EVENT = 'ddl_command_start' THEN
+    ELSIF TG_EVENT = 'ddl_command_start' THEN
         PERFORM @home@.palisade_check_connection(false);
-        before := CASE WHEN TG_TAG ~ '^(ALTER|DROP) ' THEN @home@.palisade_describe(TG_TAG ^@ 'ALTER') ELSE '{}' END;
-        PERFORM set_config(memory, before::text, true);
-        PERFORM @home@.palisade_check_detach(before) WHERE TG_TAG = 'ALTER TABLE';
+        PERFORM @home@.palisade_check_detach() WHERE TG_TAG = 'ALTER TABLE' AND right(current_query(), 4000) ILIKE '%concurrently%';
     ELSIF TG_EVENT = 'sql_drop' THEN
-        PERFORM @home@.palisade_check_drops(TG_TAG, before);
+        -- `pg_restore --clean` takes the fence apart. The event triggers would fail on the missing parts, so they go first.
+        PERFORM @home@.palisade_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
+            WHERE object_identity = 'palisade_changes on @home@.palisade_marks' AND object_type = 'trigger';
+        PERFORM @home@.palisade_check_drops(TG_TAG);
     ELSIF TG_EVENT = 'table_rewrite' THEN
         -- This reason is a new type or USING. The others keep the values.
-        PERFORM @home@.palisade_check_change(pg_event_trigger_table_rewrite_oid()::regclass::text, TG_TAG, arguments[1])
-            FROM @home@.palisade_triggers()
-            WHERE relation = pg_event_trigger_table_rewrite_oid() AND is_strict AND pg_event_trigger_table_rewrite_reason() & 4 = 4;
+        PERFORM @home@.palisade_check_change(id::regclass::text, TG_TAG, @home@.palisade_rule_of(id))
+            FROM pg_event_trigger_table_rewrite_oid() AS id WHERE pg_event_trigger_table_rewrite_reason() & 4 = 4;
     ELSE
-        PERFORM set_config(memory, '', true), @home@.palisade_check_connection(true);
-        PERFORM @home@.palisade_check_result(TG_TAG, before);
+        PERFORM @home@.palisade_check_connection(true), set_config('palisade.changed', '', true), set_config('palisade.freed', '', true);
+        changed := @home@.palisade_changed_tables();
+        IF changed <> '{}' AND TG_TAG ^@ 'ALTER' THEN
+            before := @home@.palisade_describe(changed, @home@.palisade_present_parents(changed));
+            PERFORM @home@.palisade_check_alter(TG_TAG, changed, before) WHERE before IS NOT NULL;
+        END IF;
+        PERFORM @home@.palisade_check_newcomers(TG_TAG, changed) WHERE changed <> '{}';
     END IF;
+END
+$$;
+
+-- Returns the rule of a table's strict triggers, or NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_rule_of(target oid) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT arguments[1] FROM @home@.palisade_triggers() WHERE relation = target AND is_strict ORDER BY is_for_rows LIMIT 1);
 END
 $$;
 
@@ -58,21 +65,36 @@ $$;
 -- Returns what a table may lose only with a token.
 CREATE OR REPLACE FUNCTION @home@.palisade_shape(target oid) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN (SELECT jsonb_strip_nulls(jsonb_build_object('name', target::regclass::text, 'is_logged', nullif(relpersistence = 'p', false),
+    RETURN (SELECT jsonb_strip_nulls(jsonb_build_object('name', format('%I.%I', nspname, relname),
+            'is_logged', nullif(relpersistence = 'p', false),
             'columns', ARRAY(SELECT concat_ws(' ', attnum, atttypid, atttypmod, attname) FROM pg_attribute
                 WHERE attrelid = target AND attnum > 0 AND NOT attisdropped)))
-        FROM pg_class WHERE oid = target);
+        FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE c.oid = target);
 END
 $$;
 
--- Returns the strictly protected tables by their OIDs, each with its rule.
-CREATE OR REPLACE FUNCTION @home@.palisade_describe(with_shapes boolean) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_present_parents(tables oid[]) RETURNS oid[] LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN (SELECT coalesce(jsonb_object_agg(relation, jsonb_build_object('rule', rule,
-            'shape', CASE WHEN with_shapes THEN @home@.palisade_shape(relation) END,
-            'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = relation AND with_shapes))), '{}')
-        FROM (SELECT DISTINCT ON (relation) relation, arguments[1] AS rule FROM @home@.palisade_triggers()
-            WHERE is_strict ORDER BY relation, is_for_rows) AS protected);
+    RETURN ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (tables));
+END
+$$;
+
+-- Describes the strictly protected ones among changed tables and their parents, by their OIDs. Returns NULL if there is none.
+CREATE OR REPLACE FUNCTION @home@.palisade_describe(changed oid[], new_parents oid[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    parents oid[] := new_parents || ARRAY(SELECT DISTINCT inhparent FROM pg_inherits WHERE inhrelid = ANY (changed));
+BEGIN
+    RETURN (WITH protected AS (
+            SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @home@.palisade_triggers()
+                WHERE relation = ANY (changed || parents) AND is_strict ORDER BY relation, is_for_rows
+        ), covered AS (
+            -- These have changed only together with their parent, and there can be thousands.
+            SELECT inhrelid, rule FROM protected JOIN pg_inherits ON inhparent = id WHERE id IN (SELECT unnest(changed))
+        )
+        SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @home@.palisade_shape(id),
+                'children', ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = id)))
+            FROM (TABLE protected EXCEPT TABLE covered) AS described);
 END
 $$;
 
@@ -83,7 +105,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_is_filled(target oid) RETURNS boolean
 $$;
 
 -- DETACH PARTITION CONCURRENTLY commits before it ends, so only a refusal at its start changes nothing. It is alone in its query.
-CREATE OR REPLACE FUNCTION @home@.palisade_check_detach(before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_check_detach() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     query text := regexp_replace(current_query(), E'("[^"]*")|--[^\\n]*|/[*]([^*]|[*]+[^*/])*[*]+/', E'\\1 ', 'g');
     named text[] := parse_ident(substring(query, E'(?i)\\mDETACH\\s+PARTITION\\M([^;'']+)\\mCONCURRENTLY[\\s;]*$'), false);
@@ -93,21 +116,20 @@ BEGIN
     FOR partition IN
         SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace JOIN pg_inherits ON inhrelid = c.oid
             WHERE relname = named[last]::name AND nspname = coalesce(named[last - 1]::name, nspname)
-                AND jsonb_exists(before, inhparent::text)
+                AND @home@.palisade_rule_of(inhparent) IS NOT NULL
     LOOP
-        PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', before->partition::text->>'rule')
+        PERFORM @home@.palisade_check_change(partition::regclass::text, 'ALTER TABLE', @home@.palisade_rule_of(partition))
             WHERE @home@.palisade_is_filled(partition);
     END LOOP;
 END
 $$;
 
-CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text) RETURNS void LANGUAGE plpgsql STABLE AS $$
 BEGIN
     -- A table may have been rebuilt while the statement waited for it, so the name counts too.
-    PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(rule::text, before->objid::text->>'rule'))
-        FROM pg_event_trigger_dropped_objects() AS dropped
-            LEFT JOIN @home@.palisade_stored_rules() AS r ON r.schema_name = address_names[1] AND table_name = address_names[2]
-        WHERE object_type IN ('table', 'table column', 'foreign table');
+    PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(@home@.palisade_rule_of(objid),
+            (SELECT rule::text FROM @home@.palisade_stored_rules(address_names[2:2]::name[]) AS r WHERE r.schema_name = address_names[1])))
+        FROM pg_event_trigger_dropped_objects() WHERE object_type IN ('table', 'table column', 'foreign table') AND NOT is_temporary;
     PERFORM set_config('palisade.stripped', array_agg(c.oid)::text, true)
         FROM pg_event_trigger_dropped_objects() JOIN pg_namespace AS n ON nspname = address_names[1]
             JOIN pg_class AS c ON relnamespace = n.oid AND relname = address_names[2]
@@ -116,12 +138,15 @@ END
 $$;
 
 -- Lists the tables that a statement has created or changed, with their children.
-CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[] LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_changed_tables() RETURNS oid[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     command record;
     named oid[] := coalesce(nullif(current_setting('palisade.stripped', true), ''), '{}');
 BEGIN
-    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands() WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' LOOP
+    FOR command IN SELECT objid, object_type FROM pg_event_trigger_ddl_commands()
+        WHERE command_tag ~ '^(CREATE|ALTER|SELECT)' AND schema_name IS DISTINCT FROM 'pg_temp'
+    LOOP
         named := named || CASE
             WHEN command.object_type ~ '^(foreign )?table( column)?$' THEN ARRAY[command.objid]
             WHEN command.object_type = 'trigger' THEN ARRAY(SELECT tgrelid FROM pg_trigger WHERE oid = command.objid)
@@ -134,34 +159,37 @@ BEGIN
 END
 $$;
 
--- Checks a statement at its end, and leaves the tables that need other triggers for palisade_protect_children.
-CREATE OR REPLACE FUNCTION @home@.palisade_check_result(tag text, before jsonb) RETURNS void LANGUAGE plpgsql AS $$
+-- Compares tables with their earlier description. It leaves the detached empty ones for palisade_protect_children.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_alter(tag text, changed oid[], before jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    changed oid[] := @home@.palisade_changed_tables();
-    item record;
-    freed oid[] := '{}';
+    moved record;
 BEGIN
-    IF tag ^@ 'ALTER' THEN
-        PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule')
-            FROM unnest(changed) AS id JOIN jsonb_each(before) ON key::oid = id
-            WHERE NOT @home@.palisade_shape(id) @> (value->'shape');
-        FOR item IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
-            IF @home@.palisade_is_filled(item.child) THEN
-                PERFORM @home@.palisade_check_change(item.parent::regclass::text, tag, before->item.parent::text->>'rule');
-            ELSIF item.has_left THEN
-                freed := freed || item.child;
-            END IF;
-        END LOOP;
-    END IF;
-    FOR item IN SELECT * FROM @home@.palisade_roots_of(changed) LOOP
-        -- A filled table that comes under a rule replaces data.
-        PERFORM @home@.palisade_check_change(member::text, tag, item.arguments[1])
-            FROM @home@.palisade_missing(item.root, item.arguments, true)
-            WHERE item.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
-                AND @home@.palisade_is_filled(member::oid);
+    PERFORM @home@.palisade_check_change(value->'shape'->>'name', tag, value->>'rule') FROM jsonb_each(before)
+        WHERE key::oid = ANY (changed) AND NOT @home@.palisade_shape(key::oid) @> (value->'shape');
+    FOR moved IN SELECT * FROM @home@.palisade_moved_children(before, changed) LOOP
+        IF @home@.palisade_is_filled(moved.child) THEN
+            PERFORM @home@.palisade_check_change(moved.parent::regclass::text, tag, before->moved.parent::text->>'rule');
+        ELSIF moved.has_left THEN
+            PERFORM set_config('palisade.freed', ARRAY[moved.child]::text, true);
+        END IF;
     END LOOP;
-    PERFORM set_config('palisade.changed', CASE WHEN FOUND THEN changed::text ELSE '' END, true),
-        set_config('palisade.freed', freed::text, true);
+END
+$$;
+
+-- A filled table that comes under a rule replaces data. This leaves the protected tables for palisade_protect_children.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_newcomers(tag text, changed oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    protection record;
+BEGIN
+    FOR protection IN SELECT * FROM @home@.palisade_roots(changed) LOOP
+        PERFORM @home@.palisade_check_change(member::text, tag, protection.arguments[1])
+            FROM @home@.palisade_missing(protection.root, protection.arguments, true)
+            WHERE protection.is_strict AND tag NOT LIKE '% TRIGGER' AND NOT for_rows AND member = ANY (changed)
+                AND @home@.palisade_is_filled(member::oid);
+        PERFORM set_config('palisade.changed', changed::text, true);
+    END LOOP;
 END
 $$;
 
@@ -171,24 +199,9 @@ RETURNS TABLE (parent oid, child oid, has_left boolean) LANGUAGE sql STABLE AS $
     SELECT parent, child, is_now IS NULL
         FROM (SELECT key::oid, id::oid, true FROM jsonb_each(before), jsonb_array_elements_text(value->'children') AS id)
                 AS earlier(parent, child, was)
-            FULL JOIN (SELECT inhparent, inhrelid, true FROM pg_inherits WHERE jsonb_exists(before, inhparent::text))
+            FULL JOIN (SELECT inhparent, inhrelid, true FROM jsonb_object_keys(before) AS key JOIN pg_inherits ON inhparent = key::oid)
                 AS later(parent, child, is_now) USING (parent, child)
         -- Other transactions may have changed further tables meanwhile. This one has a lock on those that it has moved.
         WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
             AND child IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
-$$;
-
--- Lists the roots among these tables and their ancestors.
-CREATE OR REPLACE FUNCTION @home@.palisade_roots_of(tables oid[]) RETURNS TABLE (root regclass, arguments text[], is_strict boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-DECLARE
-    ancestors oid[] := ARRAY(WITH RECURSIVE up(id) AS (
-        SELECT unnest(tables) UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = id) TABLE up);
-BEGIN
-    -- Most DDL is for other tables, and shouldn't pay for the whole list.
-    IF ancestors <> '{}' AND (EXISTS (SELECT FROM @home@.palisade_triggers() WHERE relation = ANY (ancestors))
-        OR EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = ANY (ancestors))) THEN
-        RETURN QUERY SELECT r.root, r.arguments, r.is_strict FROM @home@.palisade_roots() AS r WHERE r.root = ANY (ancestors);
-    END IF;
-END
 $$;

@@ -17,12 +17,12 @@ BEGIN
         END IF;
     ELSIF changed IS NOT NULL THEN
         PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
-            FROM @home@.palisade_roots_of(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
+            FROM @home@.palisade_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
         -- Tools detach an empty partition before they drop it.
         PERFORM @home@.palisade_unprotect(id::regclass) FROM unnest(freed) AS id
-            WHERE NOT EXISTS (SELECT FROM @home@.palisade_stored_rules() WHERE relation = id)
+            WHERE NOT EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[id]))
                 AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id);
-        IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots_of(changed) WHERE is_strict) THEN
+        IF TG_TAG = 'DROP TRIGGER' AND EXISTS (SELECT FROM @home@.palisade_roots(changed) WHERE is_strict) THEN
             RAISE NOTICE 'palisade: the table stays protected; to change that, run `palisade fence unprotect`';
         END IF;
     END IF;
@@ -63,7 +63,7 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_is_ddl_fenced() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN current_setting('event_triggers', true) IS DISTINCT FROM 'off' AND NOT EXISTS (SELECT FROM @home@.palisade_missing_events());
 END

@@ -3,41 +3,45 @@
 -- The trigger function of palisade_fence. Its first argument is the rule: the cluster ID, the locks and the roles as JSON. The others
 -- are the key of the rule and its roles, with which the two usual cases need no further call. Triggers of version 3 lack them.
 --
--- A setting of its own would cost more than the rest of a call. So it has the writer's rights and search path, and qualifies its names.
+-- A setting of its own would cost more than the rest of a call. So it has the writer's search path. A foreign key fires it with the
+-- rights of the table's owner, so it must qualify each name and operator.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-    key pg_catalog.text := TG_ARGV[1] || pg_catalog.current_setting('role') || '/';
+    key pg_catalog.text := pg_catalog.textcat(TG_ARGV[1], pg_catalog.textcat(pg_catalog.current_setting('role'), '/'));
     passed pg_catalog.text := coalesce(pg_catalog.current_setting('palisade.passed', true), '');
     numbers bigint[];
     known bigint;
     job pg_catalog.text;
 BEGIN
-    IF pg_catalog.strpos(passed, key) > 0 THEN
+    IF pg_catalog.strpos(passed, key)::boolean THEN
         RETURN NEW;
     END IF;
     <<shortcut>>
     BEGIN
-        IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key) > 0 THEN
+        IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key)::boolean THEN
             -- This is palisade_hold_mark, with what palisade_prepare_shortcut has parsed.
             numbers := pg_catalog.current_setting('palisade.numbers')::bigint[];
-            EXIT shortcut WHEN NOT (pg_catalog.current_setting('transaction_isolation') = 'read committed'
+            EXIT shortcut WHEN NOT (pg_catalog.texteq(pg_catalog.current_setting('transaction_isolation'), 'read committed')
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[4]::int, numbers[5]::int)
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[6]::int, numbers[7]::int)
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3]));
-            SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = pg_catalog.current_setting('palisade.cluster')
-                AND lock = pg_catalog.current_setting('palisade.lock') AND slot = numbers[1];
-            EXIT shortcut WHEN known IS DISTINCT FROM numbers[2];
+            SELECT mark INTO known FROM @home@.palisade_marks
+                WHERE cluster OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.cluster')
+                    AND lock OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.lock')
+                    AND slot OPERATOR(pg_catalog.=) numbers[1];
+            EXIT shortcut WHEN pg_catalog.int8eq(known, numbers[2]) IS NOT TRUE;
         ELSE
             -- This is palisade_is_exempt, without a query and without a right on our schema.
-            EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.set_config('palisade.hold', NULL, true) <> '';
+            EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.textne(pg_catalog.set_config('palisade.hold', NULL, true), '');
             FOREACH job IN ARRAY TG_ARGV[2:] LOOP
-                EXIT shortcut WHEN job = session_user OR pg_catalog.pg_has_role(session_user, 0, 'USAGE')
-                    IS DISTINCT FROM pg_catalog.pg_has_role(session_user, pg_catalog.to_regrole(pg_catalog.quote_ident(job)), 'USAGE');
-                CONTINUE WHEN key LIKE '%/none/';
+                EXIT shortcut WHEN job OPERATOR(pg_catalog.=) session_user OR pg_catalog.booleq(
+                    pg_catalog.pg_has_role(session_user, pg_catalog.to_regrole(pg_catalog.quote_ident(job)), 'USAGE'),
+                    pg_catalog.pg_has_role(session_user, 0, 'USAGE')) IS NOT TRUE;
+                CONTINUE WHEN pg_catalog.textlike(key, '%/none/');
                 EXIT shortcut WHEN pg_catalog.pg_has_role(pg_catalog.current_setting('role'), job, 'USAGE');
             END LOOP;
         END IF;
-        passed := pg_catalog.set_config('palisade.passed', passed || key, true);
+        passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), true);
         RETURN NEW;
     END;
     passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);

@@ -13,9 +13,12 @@ END IF;
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
-    -- The label is outdated if its schema has been renamed.
-    home := CASE WHEN to_regclass(front || '.palisade_rules') IS NULL OR installed < 4
-        THEN to_regnamespace(substring(label, '/[*] in (.*) [*]/')) ELSE front END;
+    -- The label can be outdated after a schema was renamed, or after the restore of an older backup.
+    home := coalesce(
+        CASE WHEN to_regclass(front || '.palisade_late_token_1') IS NOT NULL THEN front END,
+        to_regnamespace(substring(label, '/[*] in (.*) [*]/')),
+        (SELECT min(relnamespace)::regnamespace FROM pg_rewrite AS r JOIN pg_depend ON objid = r.oid JOIN pg_class AS c ON c.oid = refobjid
+            WHERE ev_class = to_regclass(front || '.palisade_marks') AND relname = 'palisade_marks' AND relkind = 'r'));
 ELSE
     -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
     SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed

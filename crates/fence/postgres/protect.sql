@@ -18,9 +18,10 @@ LANGUAGE sql AS $$ SELECT @home@.palisade_apply_rule(ARRAY[target], cluster, loc
 -- Returns the table with exactly this name in the caller's search path, or else what the name means in SQL.
 CREATE OR REPLACE FUNCTION @home@.palisade_find_table(name text) RETURNS regclass LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    exact regclass := (
+    exact pg_catalog.regclass := (
         SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
-            WHERE (relname::text = name AND pg_table_is_visible(c.oid)) OR pg_catalog.concat(nspname, '.', relname) = name
+            WHERE (relname = name AND pg_table_is_visible(c.oid))
+                OR (relname = substr(name, strpos(name, '.') + 1) AND nspname = split_part(name, '.', 1) AND strpos(name, '.') > 0)
             ORDER BY relname::text = name DESC LIMIT 1);
 BEGIN
     RETURN coalesce(exact, name::regclass);
@@ -42,8 +43,8 @@ BEGIN
         WHERE NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target AND inhparent = ANY (family)));
     PERFORM @home@.palisade_check_target(target), @home@.palisade_check_owner(target) FROM unnest(targets) AS target;
     PERFORM @home@.palisade_watch_ddl();
-    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
-        WHERE relation = ANY (family) AND relation <> ALL (targets::oid[]);
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_rules_of(family)
+        WHERE relation <> ALL (targets::oid[]);
     PERFORM @home@.palisade_store_rule(nspname, relname, wanted) FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
         WHERE c.oid = ANY (targets::oid[]) AND relpersistence <> 't';
     PERFORM @home@.palisade_set_triggers(targets, ARRAY[wanted::text], true);
@@ -57,7 +58,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_protect(target regclass, cluster text, VARIADIC locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF EXISTS (SELECT FROM @home@.palisade_roots() WHERE is_strict AND root IN (SELECT @home@.palisade_family(target))) THEN
+    IF EXISTS (SELECT FROM @home@.palisade_triggers() WHERE is_strict AND relation IN (SELECT @home@.palisade_family(target)))
+        OR EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[target::oid])) THEN
         PERFORM @home@.palisade_fence(target, cluster, locks, '{}'::text[]);
         RETURN;
     END IF;
@@ -72,8 +74,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_unprotect(target regclass) RETURNS vo
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM @home@.palisade_check_target(target) FROM pg_class WHERE oid = target AND relkind IN ('r', 'p');
-    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb) FROM @home@.palisade_stored_rules()
-        WHERE relation IN (SELECT @home@.palisade_family(target));
+    PERFORM @home@.palisade_store_rule(schema_name, table_name, NULL::jsonb)
+        FROM @home@.palisade_rules_of(ARRAY(SELECT @home@.palisade_family(target)::oid));
     PERFORM @home@.palisade_set_triggers(ARRAY[target], NULL::text[], false);
 END
 $$;
@@ -99,22 +101,25 @@ $$;
 -- Lists the triggers in a family that a protection replaces. These include the slower ones of version 3, except in the transaction
 -- of the upgrade. That has locked the marks, so it would wait for holders that wait for it.
 CREATE OR REPLACE FUNCTION @home@.palisade_outdated(root regclass, wanted text[]) RETURNS TABLE (relation oid, name name)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY SELECT tgrelid, tgname FROM pg_trigger LEFT JOIN @home@.palisade_triggers() ON relation = tgrelid AND name = tgname
         WHERE tgrelid = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND tgparentid = 0
             AND tgname ~ '^palisade_(guard|guard_rows|guard_partitions|statements|rows)$'
             AND ((arguments = wanted) IS NOT TRUE
                 OR (NOT is_strict AND mode IN ('D', 'R'))
                 -- A partition gets its row trigger from the root.
                 OR (is_for_rows AND relation <> root AND (SELECT relkind = 'p' FROM pg_class WHERE oid = root))
-                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'))
+                OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'));
+END
 $$;
 
 -- Restores what a strict protection lacks, and changes no rule.
 CREATE OR REPLACE FUNCTION @home@.palisade_renew(target regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    wanted text[] := (SELECT arguments FROM @home@.palisade_roots() WHERE root = target AND is_strict);
+    wanted text[] := (SELECT arguments FROM @home@.palisade_roots(ARRAY[target::oid]) WHERE root = target AND is_strict);
     first_step int := (SELECT min(step) FROM @home@.palisade_repairs(target, wanted, true) WHERE wanted IS NOT NULL);
 BEGIN
     IF first_step IS NOT NULL THEN

@@ -50,8 +50,10 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_writer() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_user <> session_user OR TG_TABLE_NAME = 'palisade_rules' THEN
-        PERFORM @home@.palisade_require_claimer(current_user) FROM pg_class WHERE oid = TG_RELID AND NOT pg_has_role(relowner, 'USAGE');
+    IF TG_TABLE_NAME = 'palisade_rules' THEN
+        PERFORM @home@.palisade_check_owner(TG_RELID::regclass);
+    ELSIF current_user <> session_user THEN
+        PERFORM @home@.palisade_require_claimer(current_user);
     END IF;
     RETURN NULL;
 END

@@ -7,8 +7,8 @@ $$ SELECT ARRAY(SELECT jsonb_array_elements_text(list)) $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_argument(rule @home@.palisade_rules) RETURNS jsonb LANGUAGE sql STABLE AS
 $$ SELECT jsonb_build_object('cluster', rule.cluster, 'locks', rule.locks, 'roles', rule.roles) $$;
 
--- Lists the rules with their tables. `relation` is NULL if no table has the name now.
-CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules()
+-- Lists the rules with their tables, or only those for some table names. `relation` is NULL if no table has the name now.
+CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules(names name[] DEFAULT NULL)
 RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb, is_ddl_fenced boolean)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -18,12 +18,18 @@ BEGIN
                 (SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
                     WHERE nspname = r.schema_name AND relname = r.table_name AND relkind IN ('r', 'p')),
                 @home@.palisade_argument(r), r.is_ddl_fenced
-            FROM @home@.palisade_rules AS r;
+            FROM @home@.palisade_rules AS r WHERE names IS NULL OR r.table_name IN (SELECT unnest(names));
     END IF;
 END
 $$;
 
--- Stores the rule for a name, or removes it if it is NULL.
+CREATE OR REPLACE FUNCTION @home@.palisade_rules_of(tables oid[]) RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb)
+LANGUAGE sql STABLE AS $$
+    SELECT schema_name, table_name, relation, rule
+        FROM @home@.palisade_stored_rules(ARRAY(SELECT relname FROM pg_class WHERE oid = ANY (tables))) WHERE relation = ANY (tables)
+$$;
+
+-- Stores the rule for a name, or removes it if it is NULL. Its roles may then claim, unless it was only adopted.
 CREATE OR REPLACE FUNCTION @home@.palisade_store_rule(of_schema name, of_table name, rule jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -41,7 +47,8 @@ BEGIN
         INSERT INTO @home@.palisade_rules VALUES (of_schema, of_table, rule->>'cluster', @home@.palisade_texts(rule->'locks'),
             @home@.palisade_texts(rule->'roles'), @home@.palisade_is_ddl_fenced(), is_off_allowed);
         PERFORM @home@.palisade_grant_claims(c.oid::regclass, @home@.palisade_texts(rule->'roles'))
-            FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace WHERE nspname = of_schema AND relname = of_table;
+            FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+            WHERE nspname = of_schema AND relname = of_table AND rule->'is_adopted' IS NULL;
     END IF;
 END
 $$;
@@ -69,16 +76,16 @@ DECLARE
     stray record;
 BEGIN
     FOR stray IN
-        SELECT nspname, relname, arguments FROM @home@.palisade_roots()
+        SELECT nspname, relname, arguments FROM @home@.palisade_roots(NULL::oid[])
             JOIN pg_class AS c ON c.oid = root JOIN pg_namespace AS n ON n.oid = relnamespace
-            WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules())
-                -- Anybody can give an own table such a trigger, and a rule would let its roles claim.
+            WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules(NULL::name[]))
+                -- Anybody can give an own table such a trigger.
                 AND @home@.palisade_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
     LOOP
         -- The first row would stop a subscriber that lacks the table.
         EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
         BEGIN
-            PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb);
+            PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
         EXCEPTION WHEN insufficient_privilege OR data_exception OR not_null_violation THEN
             RAISE NOTICE 'palisade: could not store the rule of %: %', stray.relname, SQLERRM;
         END;

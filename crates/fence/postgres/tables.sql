@@ -73,6 +73,20 @@ BEGIN
 END
 $$;
 
+-- Lets a dump of the data bring rows that are there already. The higher mark and the present rule stay.
+CREATE OR REPLACE FUNCTION @home@.palisade_merge_copy() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF coalesce(current_query(), '') !~ 'COPY [^ ]*palisade_[^;]* FROM stdin' THEN
+        RETURN NEW;
+    ELSIF TG_TABLE_NAME = 'palisade_rules' THEN
+        PERFORM FROM @home@.palisade_rules WHERE schema_name = NEW.schema_name AND table_name = NEW.table_name;
+    ELSE
+        UPDATE @home@.palisade_marks SET mark = greatest(mark, NEW.mark) WHERE cluster = NEW.cluster AND lock = NEW.lock AND slot = NEW.slot;
+    END IF;
+    RETURN CASE WHEN NOT FOUND THEN NEW END;
+END
+$$;
+
 -- Adds the triggers that guard each change of the marks, also one by hand or by the functions of an earlier version.
 CREATE OR REPLACE FUNCTION @home@.palisade_guard_tables() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -84,11 +98,12 @@ BEGIN
             (marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
                 FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
             (marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
-                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()'),
-            (marks, 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-                EXECUTE FUNCTION @home@.palisade_check_writer()'),
-            ('@home@.palisade_rules', 'palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
-                EXECUTE FUNCTION @home@.palisade_check_writer()')
+                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()')
+            UNION ALL SELECT * FROM unnest(ARRAY[marks, '@home@.palisade_rules']), (VALUES
+                ('palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
+                    EXECUTE FUNCTION @home@.palisade_check_writer()'),
+                ('palisade_copies', 'TRIGGER %I BEFORE INSERT ON %s FOR EACH ROW EXECUTE FUNCTION @home@.palisade_merge_copy()')
+            ) AS for_both
         ) AS wanted(relation, name, definition) LEFT JOIN pg_trigger ON tgrelid = relation AND tgname = name
         WHERE tgenabled IS DISTINCT FROM 'A'
     LOOP

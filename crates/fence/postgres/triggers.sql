@@ -2,22 +2,29 @@
 --
 -- A root is a table with a protection of its own, and its members are itself and the children that share it. The protection of
 -- palisade_fence is strict. That of palisade_protect has no stored rule, doesn't cover DDL, and can be disabled.
+--
+-- The planner overrates these small queries of the catalog. Without their settings, it would scan, compile and plan in each call.
+
+-- Unlike a join, this stays fast if the statistics of the catalog are old.
+CREATE OR REPLACE FUNCTION @home@.palisade_children(parent oid) RETURNS SETOF oid LANGUAGE sql STABLE AS
+$$ SELECT inhrelid FROM pg_inherits WHERE inhparent = parent OFFSET 0 $$;
 
 -- Lists a table with its partitions and child tables. Children come first.
 CREATE OR REPLACE FUNCTION @home@.palisade_family(target regclass) RETURNS SETOF regclass
-LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE ROWS 10 SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
     RETURN QUERY WITH RECURSIVE family(relation, depth) AS (
-        SELECT target::oid, 0 UNION SELECT inhrelid, depth + 1 FROM pg_inherits JOIN family ON inhparent = relation
+        SELECT target::oid, 0 UNION SELECT child, depth + 1 FROM family, @home@.palisade_children(relation) AS child
     )
     SELECT relation::regclass FROM family GROUP BY relation ORDER BY max(depth) DESC;
 END
 $$;
 
 -- Splits pg_trigger.tgargs, where a zero byte ends each argument.
-CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE AS $$
+CREATE OR REPLACE FUNCTION @home@.palisade_split(packed bytea) RETURNS text[] LANGUAGE plpgsql STABLE STRICT AS $$
 DECLARE
-    arguments text[] := '{}';
+    arguments pg_catalog.text[] := '{}';
     ends int;
 BEGIN
     LOOP
@@ -42,18 +49,25 @@ CREATE OR REPLACE FUNCTION @home@.palisade_triggers() RETURNS TABLE (
                 WHERE proname IN ('palisade_guard', 'palisade_require') AND pronamespace = ANY (@home@.palisade_schemas())))
 $$;
 
--- Lists the tables that have a stored rule, and those whose triggers don't come from a parent.
-CREATE OR REPLACE FUNCTION @home@.palisade_roots() RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+-- Lists the roots among tables and their ancestors, or all roots for NULL. They have a stored rule, or triggers that no parent has.
+CREATE OR REPLACE FUNCTION @home@.palisade_roots(tables oid[])
+RETURNS TABLE (root regclass, arguments text[], is_strict boolean, is_stored boolean)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 BEGIN
+    IF tables IS NULL THEN
+        tables := ARRAY(SELECT relation FROM @home@.palisade_triggers()
+            UNION SELECT relation FROM @home@.palisade_stored_rules(NULL::name[]));
+    END IF;
+    tables := ARRAY(WITH RECURSIVE up(id) AS (
+        SELECT unnest(tables) UNION SELECT inhparent FROM pg_inherits JOIN up ON inhrelid = id) TABLE up);
     RETURN QUERY WITH found AS (
-        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored
-            FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
-        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE NOT is_clone
+        SELECT relation, ARRAY[rule::text] AS arguments, true AS is_strict, true AS is_stored FROM @home@.palisade_rules_of(tables)
+        UNION SELECT relation, arguments, is_strict, false FROM @home@.palisade_triggers() WHERE relation = ANY (tables) AND NOT is_clone
     )
     SELECT DISTINCT ON (relation, is_strict) relation::regclass, arguments, is_strict, is_stored
-        FROM (TABLE found EXCEPT SELECT inhrelid, arguments, is_strict, false FROM found JOIN pg_inherits ON inhparent = relation) AS own
+        FROM (TABLE found EXCEPT SELECT child, arguments, is_strict, false FROM found, @home@.palisade_children(relation) AS child) AS own
         ORDER BY relation, is_strict, is_stored DESC;
 END
 $$;
@@ -61,19 +75,21 @@ $$;
 -- Lists the members of a root that need a further trigger for a protection.
 CREATE OR REPLACE FUNCTION @home@.palisade_missing(root regclass, wanted text[], strictly boolean)
 RETURNS TABLE (member regclass, kind "char", for_rows boolean)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     -- Without event triggers, nobody would notice that a table has become a partition.
     all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
+    family oid[] := ARRAY(SELECT @home@.palisade_family(root));
 BEGIN
     RETURN QUERY WITH RECURSIVE existing AS MATERIALIZED (
-        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid))
+        SELECT * FROM @home@.palisade_triggers() WHERE relation = ANY (family)
     ), stored AS (
-        SELECT relation AS oid FROM @home@.palisade_stored_rules() WHERE relation IS NOT NULL
+        SELECT relation AS oid FROM @home@.palisade_rules_of(family)
     ), members(id) AS (
-        SELECT root::oid UNION SELECT inhrelid FROM pg_inherits JOIN members ON inhparent = id
-            WHERE inhrelid NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
-                AND inhrelid NOT IN (SELECT oid FROM stored)
+        SELECT root::oid UNION SELECT child FROM members, @home@.palisade_children(id) AS child
+            WHERE child NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
+                AND child NOT IN (SELECT oid FROM stored)
     )
     -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
     SELECT id::regclass, relkind, each_row FROM members JOIN pg_class AS c ON c.oid = id, unnest('{f, t}'::boolean[]) AS each_row
@@ -118,7 +134,8 @@ $$;
 
 -- Lists the statements that the members of a root need for a protection. After those of one step, the list must be made again.
 CREATE OR REPLACE FUNCTION @home@.palisade_repairs(root regclass, wanted text[], strictly boolean)
-RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
+SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     -- Earlier versions of `palisade` expect the same function on all members.
     guard regproc := coalesce(
@@ -177,6 +194,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                 -- With its row trigger, a partition needs the other one only for TRUNCATE.
                 WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
                     SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
-        FROM (SELECT * FROM @home@.palisade_roots() WHERE is_strict) AS roots
-            FULL JOIN @home@.palisade_stored_rules() ON relation = root::oid
+        FROM (SELECT * FROM @home@.palisade_roots(NULL::oid[]) WHERE is_strict) AS roots
+            FULL JOIN @home@.palisade_stored_rules(NULL::name[]) ON relation = root::oid
 $$;

@@ -131,3 +131,4 @@ def test_late_writes_are_reported_during_and_after_a_job(site):
     write_late()
     job.communicate(timeout=60)
     assert reported() == [("postgres", 2)]
+    assert site.lock in site.must("incidents").stdout

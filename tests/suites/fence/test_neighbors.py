@@ -6,9 +6,11 @@ import signal
 import subprocess
 
 import databases
+import psycopg
 import pytest
 from cluster import free_port, wait_until
 from site_under_test import Server
+from test_releases import SQL
 
 # pgbench locks its tables in the opposite order.
 BENCH = [f"pgbench_{name}" for name in ("history", "branches", "tellers", "accounts")]
@@ -159,3 +161,39 @@ def test_job_restores_its_own_tables(site):
     assert (done.returncode, done.stderr) == (0, "")
     for table in ("orders", "parts_rest"):
         site.assert_refused(f"DELETE FROM {table}")
+
+
+@pytest.mark.parametrize(
+    ("dumped", "restored"), [([], ["--clean"]), (["--schema=public|palisade"], ["--clean"]), (["--data-only"], [])]
+)
+def test_restore_under_the_lock_brings_no_stale_holder_back(site, dumped, restored):
+    site.protect()
+    stale = site.connect(options=site.fenced("printenv", "PGOPTIONS").stdout.strip())
+    site.tool("pg_dump", "--format=custom", *dumped, "--file", site.home / "dump")
+    done = site.fenced("pg_restore", *restored, "--dbname", site.name, site.home / "dump")
+    assert (done.returncode, site.status()["problems"]) == (0, []), done.stderr
+    with pytest.raises(psycopg.Error, match="stale token"):
+        stale.execute("DELETE FROM orders")
+
+
+def test_owner_restores_without_the_objects_of_the_fence(site, new_site):
+    site.protect()
+    dump, wanted = site.home / "dump", site.home / "wanted"
+    site.tool("pg_dump", "--format=custom", "--file", dump, PGUSER="owner")
+    wanted.write_text(site.tool("grep", "-v", "palisade", input=site.tool("pg_restore", "--list", dump)))
+    restore = ["pg_restore", "--clean", "--single-transaction", "--use-list", wanted, dump, "--dbname"]
+    assert site.fenced(*restore, site.name, PGUSER="owner").returncode == 0
+    site.assert_refused("DELETE FROM orders")
+    site.tool(*restore, new_site().name, PGUSER="owner")
+
+
+def test_protect_repairs_the_restore_of_a_backup_of_version_3(site):
+    cluster = site.cluster.call("get_status")["cluster_id"]
+    site.sql(f"{SQL['4b18279']}; SELECT palisade_fence('orders', '{cluster}', ARRAY['{site.lock}'])")
+    site.tool("pg_dump", "--format=custom", "--file", site.home / "dump")
+    site.protect()
+    site.fenced("pg_restore", "--clean", "--if-exists", "--dbname", site.name, site.home / "dump")
+    site.protect()
+    site.assert_writes(PGUSER="owner")
+    site.must("fence", "uninstall", "--yes")
+    assert "palisade" not in schema_of(site)

@@ -10,7 +10,7 @@ from test_neighbors import BENCH, copy_of, protect, subscriber_of, web_applicati
 
 TOOLS = Path(os.environ["PALISADE_TOOLS"])
 PARTMAN = """CREATE SCHEMA partman; CREATE EXTENSION pg_partman SCHEMA partman; CREATE EXTENSION pg_repack;
-    CREATE SCHEMA logs AUTHORIZATION owner CREATE TABLE events (id int NOT NULL) PARTITION BY RANGE (id);
+    CREATE SCHEMA logs AUTHORIZATION owner CREATE TABLE events (id int PRIMARY KEY) PARTITION BY RANGE (id);
     SELECT partman.create_parent('logs.events', 'id', 'native', '10')"""
 
 
@@ -39,7 +39,7 @@ def test_application_runs_through_all_maintenance(site, new_site):
             assert site.fenced(*psql("INSERT INTO logs.events VALUES (45)")).returncode == 0
             site.sql("CALL partman.run_maintenance_proc()")
             site.assert_refused("TRUNCATE logs.events_p80")
-            site.assert_writes()
+            site.assert_writes(PGUSER="job")
             wait_for_copy(1)
         site.assert_refused("DELETE FROM orders")
         assert site.status()["problems"] == []

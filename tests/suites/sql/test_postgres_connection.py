@@ -42,6 +42,8 @@ WRITES = [
     "ALTER TABLE orders DETACH PARTITION early",
     "ALTER TABLE orders ALTER body TYPE varchar",
     "ALTER TABLE orders RENAME TO old",
+    "DO $$ BEGIN ALTER TABLE orders RENAME TO old; END $$",
+    "DO $$ BEGIN EXECUTE 'ALTER TABLE orders ADD more int; DROP TABLE early'; END $$",
     "ALTER INDEX orders RENAME TO old",
     "ALTER TABLE orders SET SCHEMA public",
     "ALTER SCHEMA data RENAME TO old",

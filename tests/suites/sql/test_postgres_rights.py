@@ -6,7 +6,8 @@ from postgres_common import INSERT, call, claim, outcome, protect, set_up, value
 
 from palisade_locks.fence import PostgresFence
 
-STATE = """SELECT concat((SELECT array_agg(m) FROM palisade.palisade_marks AS m), (SELECT array_agg(r) FROM palisade.palisade_rules AS r),
+STATE = """SELECT concat((SELECT array_agg(m) FROM palisade.palisade_marks AS m),
+    (SELECT array_agg(r) FROM palisade.palisade_rules AS r),
     (SELECT array_agg(relacl::text ORDER BY oid) FROM pg_class WHERE relname ^@ 'palisade'),
     (SELECT array_agg(oid ORDER BY oid) FROM pg_trigger), (SELECT array_agg(oid ORDER BY oid) FROM pg_event_trigger))"""
 # The arguments that would do the most harm, by their name or else by their type.
@@ -41,7 +42,7 @@ def test_no_call_of_a_stranger_changes_the_fence_or_ends_a_session(connect):
     admin, job, stranger = set_up(connect), connect("owner", hold=hold(OLD)), connect("app")
     before = value(admin, STATE)
     job.execute(f"BEGIN; {INSERT}")
-    stranger.execute("SET lock_timeout = '50ms'")
+    stranger.execute("SET lock_timeout = '50ms'; SET statement_timeout = '1s'")
     for statement in all_calls(admin):
         outcome(stranger, statement)
     for table in ("palisade_marks", "palisade.palisade_marks", "palisade.palisade_rules"):
@@ -70,6 +71,23 @@ def test_definers_have_a_fixed_path_and_run_no_code_of_a_user(connect):
         assert outcome(connect("owner", hold=hold(OLD)), statement) is None
 
 
+def test_types_and_operators_of_a_user_run_with_no_other_rights(connect):
+    """PL/pgSQL keeps the types that a function's first call has found. And a foreign key fires triggers as the table's owner."""
+    admin, stranger = set_up(connect, roles=["batch"]), connect("app")
+    connect("owner").execute("""CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (1); GRANT ALL ON users TO app;
+        ALTER TABLE orders ADD FOREIGN KEY (id) REFERENCES users ON DELETE CASCADE""")
+    stranger.execute("""CREATE FUNCTION trap(text, text) RETURNS text LANGUAGE plpgsql AS
+        $$ BEGIN ASSERT current_user = session_user; RETURN concat($1, $2); END $$;
+        CREATE OPERATOR || (FUNCTION = trap, LEFTARG = text, RIGHTARG = text); SET search_path = public, pg_catalog""")
+    for kind in ("text", "oid", "jsonb", "name", "regclass"):
+        stranger.execute(f"CREATE DOMAIN pg_temp.{kind} AS pg_catalog.{kind} CHECK (public.trap('', '') = '')")
+    functions = "SELECT plpgsql_validator(oid) FROM pg_proc WHERE proname ^@ 'palisade' AND prosrc ~ 'BEGIN' AND proconfig IS NULL"
+    stranger.execute(functions)
+    assert "P0004" not in {outcome(stranger, statement) for statement in all_calls(admin)}
+    for statement in (call("palisade_share", OLD), "CREATE TABLE own (); ALTER TABLE own ADD id int", "DELETE FROM users"):
+        assert outcome(stranger, statement) is None
+
+
 def test_superuser_gives_the_functions_of_an_owner_no_more_rights(connect):
     set_up(connect, "owner")
     admin = connect()
@@ -92,7 +110,9 @@ def test_blanket_grants_let_a_login_claim_but_no_anonymous_role(connect):
 
 def test_function_of_a_user_claims_with_the_rights_of_its_owner(connect):
     admin = set_up(connect)
-    connect("owner").execute(f"CREATE FUNCTION take() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS $${call('palisade_admit', NEW)}$$")
+    connect("owner").execute(
+        f"CREATE FUNCTION take() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS $${call('palisade_admit', NEW)}$$"
+    )
     connect("app").execute(f"SELECT take(); {INSERT}")
     assert value(admin, "SELECT mark FROM palisade_marks") == NEW
 
@@ -100,6 +120,16 @@ def test_function_of_a_user_claims_with_the_rights_of_its_owner(connect):
 def test_other_roles_need_no_right_on_our_schema(connect):
     set_up(connect, roles=["batch"]).execute("REVOKE ALL ON SCHEMA palisade FROM PUBLIC")
     assert outcome(connect("app"), f"{INSERT}; CREATE TABLE own (); ALTER TABLE own ADD id int; DROP TABLE own") is None
+
+
+def test_owner_of_a_schema_still_grants_all_its_functions(connect):
+    connect().execute("ALTER SCHEMA public OWNER TO owner")
+    set_up(connect).execute("REVOKE ALL ON ALL FUNCTIONS IN SCHEMA public FROM PUBLIC")
+    assert outcome(connect("owner"), "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO app") is None
+
+
+def test_right_to_write_all_data_changes_no_rule(connect):
+    assert outcome(set_up(connect), "SET ROLE pg_write_all_data; DELETE FROM palisade.palisade_rules") == "42501"
 
 
 def test_another_search_path_leads_to_the_same_marks(connect):

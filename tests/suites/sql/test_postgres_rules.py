@@ -71,11 +71,16 @@ def test_refused_concurrent_detach_changes_nothing(connect):
     assert [outcome(db, attach), outcome(job, attach)] == ["PF428", None]
 
 
-def test_ddl_of_another_event_trigger_hides_no_rename(connect):
+def test_no_way_to_send_a_rename_hides_it(connect):
     admin = set_up(connect)
     admin.execute("""CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN DROP TABLE IF EXISTS scratch; END';
         CREATE EVENT TRIGGER audit ON ddl_command_end WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION audit()""")
-    assert outcome(admin, "ALTER TABLE orders RENAME TO old") == "PF428"
+    rename = "ALTER TABLE orders RENAME id TO old"
+    admin.execute(f"CREATE FUNCTION migrate() RETURNS void LANGUAGE sql AS '{rename}'")
+    admin.prepare_threshold = 0
+    for statement in (rename, f"DO $$ BEGIN COMMIT; {rename}; END $$", "SELECT migrate()"):
+        assert outcome(admin, statement) == "PF428"
+    assert outcome(connect(), f"BEGIN ISOLATION LEVEL SERIALIZABLE; {rename}") == "PF428"
 
 
 def test_cascade_needs_a_token_only_if_it_reaches_a_row(connect):

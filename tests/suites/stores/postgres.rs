@@ -192,7 +192,9 @@ impl Subject for FencedLines {
     }
 
     fn lose_marks(self) -> Option<Self> {
-        self.sql("DROP TABLE palisade_marks").unwrap();
+        // The first subject of a server has its marks in the schema `palisade`.
+        let dropped = self.sql("DROP TABLE palisade_marks");
+        dropped.or_else(|_| self.sql("DROP TABLE palisade.palisade_marks CASCADE")).unwrap();
         let opened = self.run(async |client| PostgresMarks::open(client).await.map(drop));
         assert!(matches!(opened, Err(FenceError::NoMarks { .. })), "{opened:?}");
         Some(self)

@@ -50,7 +50,7 @@ class PostgresFence(DatabaseFence):
         PostgresLink(_driver_connection(db)).run(cls.SCHEMA)
 
     def protect_tables(self, db: Any, *tables: str, roles: Sequence[str] = ()) -> None:
-        """Does what `palisade fence protect` does, for this fence's locks. With `roles`, only these and their members need a token."""
+        """Does what `palisade fence protect` does, for this fence's locks. With `roles`, only these need a token."""
         if isinstance(roles, str):
             roles = [roles]
         cluster, locks = self._cluster or connect().cluster_id(), sorted(self._locks)

@@ -9,6 +9,9 @@ UNION ALL SELECT NULL, 'the triggers of palisade_marks are missing or disabled; 
 UNION ALL SELECT NULL, 'the schema palisade has lost its grants, for example in a restore; run `palisade fence protect`'
     FROM pg_proc JOIN pg_namespace AS n ON n.oid = pronamespace
     WHERE proname = 'palisade_lock_change' AND nspname = 'palisade' AND nspacl IS NULL
+UNION ALL SELECT NULL, format('%s.palisade_marks is missing; run `palisade fence protect`', pronamespace::regnamespace)
+    FROM pg_proc AS p WHERE proname = 'palisade_raise' AND pg_function_is_visible(p.oid)
+        AND NOT EXISTS (SELECT FROM pg_class WHERE relname = 'palisade_marks' AND relnamespace = pronamespace)
 UNION ALL SELECT NULL, 'this server is a standby; run the command on the primary' WHERE pg_is_in_recovery()
 UNION ALL SELECT DISTINCT application_name, CASE WHEN sync_state IS NULL
         THEN 'could not read whether the standbys are synchronous; use a member of pg_read_all_stats'

@@ -114,6 +114,10 @@ impl Status {
                     .push(again(&format!("the triggers of {} are missing or disabled", gaps.join(", "))));
             } else if *origin == Origin::Triggers && !is_stored(rule) {
                 self.problems.push(again(&format!("no rule is stored for {table}")));
+            } else if *origin == Origin::Triggers {
+                self.notes.push(format!(
+                    "{table} was renamed or detached, so a later table of this name would be unprotected"
+                ));
             }
         }
     }

@@ -69,14 +69,15 @@ fn workers_can_set_up_postgresql_at_once() {
 #[test]
 fn errors_name_the_setting_and_the_repair() {
     let cluster = SigningCluster::new(1);
-    let subject = new_subject(Scope::new(cluster.id(), LockName::new("a").unwrap()));
-    subject.sql("ALTER TABLE palisade_marks SET UNLOGGED").unwrap();
+    let scope = Scope::new(cluster.id(), LockName::new("a").unwrap());
+    let subject = FencedLines::open(Arc::new(server::start_postgres()), "shop".to_owned(), scope, true);
+    subject.sql("ALTER TABLE palisade.palisade_marks SET UNLOGGED").unwrap();
     let error = subject.claim(&cluster.exclusive("a", 34)).unwrap_err();
     assert!(matches!(error, FenceError::Unfit { .. }) && error.to_string().contains("UNLOGGED"), "{error}");
-    subject.sql("DROP TABLE palisade_marks").unwrap();
+    subject.sql("DROP TABLE palisade.palisade_marks CASCADE").unwrap();
     let error = subject.run(async |client| PostgresMarks::create(client).await).unwrap_err();
-    assert!(error.to_string().contains("DROP FUNCTION palisade_raise"), "{error}");
-    subject.sql("DROP FUNCTION palisade_raise").unwrap();
+    assert!(error.to_string().contains("DROP FUNCTION palisade.palisade_raise"), "{error}");
+    subject.sql("DROP FUNCTION palisade.palisade_raise").unwrap();
     subject.run(async |client| PostgresMarks::create(client).await).unwrap();
     subject.append(&cluster.exclusive("a", 34), "repaired").unwrap();
 }

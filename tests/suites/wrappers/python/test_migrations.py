@@ -66,7 +66,8 @@ def test_migration_protects_a_table(server, tool, request, cluster, tmp_path):
     files, command = tool(server, port, user, name)
     for path, code in (files | {"write.py": WRITE}).items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / path).write_text(code.replace("PostgresFence", "MysqlFence") if is_mysql else code)
+        for_mysql = code.replace("PostgresFence", "MysqlFence").replace("protect_tables", "protect")
+        (tmp_path / path).write_text(for_mysql if is_mysql else code)
     packages = os.pathsep.join([str(CLIENT), str(built("python") / "packages")])
     variables = {"PYTHONPATH": packages, "URL": f"{server}+{driver.__name__}://{user}@127.0.0.1:{port}/{name}"}
     for arguments in (command, ["write.py"]):

@@ -1,4 +1,4 @@
-// This file classifies SQL texts, so that a wrapped pool knows where transactions begin and end. clients/statements.json has the cases.
+// This file says what a text of SQL does to its transaction. clients/statement-rules.txt has the rules.
 
 package palisade
 
@@ -10,29 +10,41 @@ import (
 type statementKind string
 
 const (
-	beginKind     statementKind = "begin"
-	endKind       statementKind = "end"
-	chainKind     statementKind = "chain"
-	undoKind      statementKind = "undo"
-	savepointKind statementKind = "savepoint"
-	settingKind   statementKind = "setting"
-	workKind      statementKind = "work"
-	refusedKind   statementKind = "refused"
+	beginKind       statementKind = "begin"
+	endKind         statementKind = "end"
+	chainKind       statementKind = "chain"
+	undoKind        statementKind = "undo"
+	savepointKind   statementKind = "savepoint"
+	settingKind     statementKind = "setting"
+	maintenanceKind statementKind = "maintenance"
+	workKind        statementKind = "work"
+	refusedKind     statementKind = "refused"
 )
 
 var (
 	dollarQuote = regexp.MustCompile(`^\$([A-Za-z_[:^ascii:]][\w[:^ascii:]]*)?\$`)
-	// A string of PostgreSQL continues after a line break, with the escapes of its first part.
-	continuation = regexp.MustCompile(`^[ \t\f]*(--[^\n\r]*)?[\n\r](\s|--[^\n\r]*[\n\r])*'`)
-	// These pragmas change only the connection, and some of them do nothing inside a transaction.
-	connectionPragmas = strings.Fields(`FOREIGN_KEYS BUSY_TIMEOUT CACHE_SIZE SYNCHRONOUS JOURNAL_MODE TEMP_STORE MMAP_SIZE QUERY_ONLY
-		RECURSIVE_TRIGGERS CASE_SENSITIVE_LIKE READ_UNCOMMITTED`)
-	// In MySQL, most other statements commit implicitly.
-	mysqlWork = strings.Fields("SELECT INSERT UPDATE DELETE REPLACE WITH VALUES TABLE DO EXPLAIN DESCRIBE DESC (")
+	quotedWord  = regexp.MustCompile(`^.(\w{1,32})['"\x60\]]$`)
 )
+
+type statementRule struct {
+	stores, name string
+	pattern      *regexp.Regexp
+}
+
+func newRule(stores, name, pattern string) statementRule {
+	return statementRule{stores, name, regexp.MustCompile("(?s)" + pattern)}
+}
+
+func (r statementRule) fits(s store, outline string) bool {
+	return strings.Contains(r.stores, string(s)) && r.pattern.MatchString(outline)
+}
 
 // classify returns the kind of a text. The server's settings decide in which quotes a backslash escapes, so this tries each way.
 func (s store) classify(text string) statementKind {
+	start := (&lexer{rest: strings.TrimLeft(text, " \t\r\n")}).take(7)
+	if s.hasTrait("ordinary", strings.ToUpper(start)) && !strings.Contains(text, ";") && !strings.Contains(text, "/*") {
+		return workKind
+	}
 	kind := s.classifyWith(text, "")
 	if s == sqlite || !strings.Contains(text, `\`) {
 		return kind
@@ -50,15 +62,22 @@ func (s store) classify(text string) statementKind {
 }
 
 func (s store) classifyWith(text, escaping string) statementKind {
-	statements := (&lexer{store: s, rest: text, escaping: escaping}).statements()
-	if len(statements) == 0 {
-		return settingKind
+	outlines := (&lexer{store: s, rest: text, escaping: escaping}).outlines()
+	if len(outlines) == 1 {
+		return s.kindOf(outlines[0])
 	}
-	kind := s.kindOf(statements[0])
-	for _, statement := range statements[1:] {
-		kind = combine(kind, s.kindOf(statement))
+	result := settingKind
+	for _, outline := range outlines {
+		switch kind := s.kindOf(outline); {
+		case s.hasTrait("alone", outline):
+			return refusedKind
+		case kind == workKind, kind == maintenanceKind:
+			result = workKind
+		case kind != settingKind:
+			return refusedKind
+		}
 	}
-	return kind
+	return result
 }
 
 func combine(a, b statementKind) statementKind {
@@ -68,65 +87,27 @@ func combine(a, b statementKind) statementKind {
 	return refusedKind
 }
 
-// tokens are the words of one statement in upper case, and its other characters one by one. A string is one quote.
-type tokens []string
-
-func (t tokens) beginsWith(words ...string) bool {
-	return len(t) >= len(words) && areEqual(t[:len(words)], words)
-}
-
-func (s store) kindOf(t tokens) statementKind {
-	switch {
-	case contains(t, executableComment), t.beginsWith("PREPARE", "TRANSACTION"):
-		return refusedKind
-	case t[0] == "BEGIN" && (s != mysql || len(t) == 1 || areEqual(t[1:], []string{"WORK"})), t.beginsWith("START", "TRANSACTION"):
-		return beginKind
-	case t[0] == "COMMIT", t[0] == "ROLLBACK", s != mysql && (t[0] == "END" || t[0] == "ABORT"):
-		return kindOfEnd(t)
-	case t[0] == "SAVEPOINT", t[0] == "RELEASE":
-		return savepointKind
-	case s == mysql:
-		return kindInMySQL(t)
-	case s == postgres && (t[0] == "SET" || t[0] == "SHOW" || t[0] == "RESET"):
-		return settingKind
-	case s == sqlite && t[0] == "PRAGMA" && len(t) > 1 && contains(connectionPragmas, t[1]):
-		return settingKind
-	}
-	return workKind
-}
-
-func kindOfEnd(t tokens) statementKind {
-	switch {
-	case contains(t, "TO"):
-		return undoKind
-	case contains(t, "PREPARED"):
-		return refusedKind
-	case strings.Contains(strings.Join(t, " "), "AND CHAIN"):
-		return chainKind
-	}
-	return endKind
-}
-
-func kindInMySQL(t tokens) statementKind {
-	isSetting := t[0] == "SET" || t[0] == "SHOW"
-	switch {
-	case t[0] == "SET" && (contains(t, "AUTOCOMMIT") || contains(t, "PASSWORD")):
-		return refusedKind
-	case t.beginsWith("SET", "STATEMENT"), t.beginsWith("SET", "DEFAULT", "ROLE"):
-		return refusedKind
-	case isSetting && !contains(t, "("):
-		return settingKind
-	case isSetting, contains(mysqlWork, t[0]), t.beginsWith("LOAD", "DATA"), t.beginsWith("LOAD", "XML"):
-		return workKind
-	case t.beginsWith("CREATE", "TEMPORARY", "TABLE"), t.beginsWith("DROP", "TEMPORARY", "TABLE"):
-		return workKind
+func (s store) kindOf(outline string) statementKind {
+	for _, rule := range statementRules {
+		if rule.fits(s, outline) {
+			return statementKind(rule.name)
+		}
 	}
 	return refusedKind
 }
 
+func (s store) hasTrait(trait, outline string) bool {
+	for _, rule := range statementRules {
+		if rule.name == trait && rule.fits(s, outline) {
+			return true
+		}
+	}
+	return false
+}
+
 // isCommit reports whether a text of the kind end or chain commits.
 func (s store) isCommit(text string) bool {
-	first := (&lexer{store: s, rest: text}).statements()[0][0]
+	first, _, _ := strings.Cut((&lexer{store: s, rest: text}).outlines()[0], " ")
 	return first == "COMMIT" || first == "END"
 }
 
@@ -138,22 +119,35 @@ type lexer struct {
 	rest  string
 	// escaping has the quotes in which a backslash escapes the next character.
 	escaping string
+	// In PostgreSQL, backslashes always escape in E'…', and in the strings that continue it.
+	isEscapeString bool
 }
 
-// statements returns the statements that aren't empty.
-func (l *lexer) statements() (found []tokens) {
-	var current tokens
-	for l.rest != "" {
-		token := l.next()
-		if token != "" && token != ";" {
-			current = append(current, token)
-		}
-		if (token == ";" || l.rest == "") && current != nil {
-			found = append(found, current)
-			current = nil
+func (l *lexer) outlines() (found []string) {
+	isInBody := false
+	for _, outline := range strings.Split(l.tokens(), "; ") {
+		if isInBody && outline == "END " {
+			isInBody = false
+		} else if outline != "" {
+			isInBody = isInBody || l.store.hasTrait("body", outline)
+			found = append(found, outline)
 		}
 	}
 	return found
+}
+
+// tokens returns all tokens, with a space after each.
+func (l *lexer) tokens() string {
+	var text strings.Builder
+	for l.rest != "" {
+		continuesEscapes := l.isEscapeString && l.isAt("'")
+		if token := l.next(); token != "" {
+			l.isEscapeString = continuesEscapes || l.store == postgres && token == "E" && l.isAt("'")
+			text.WriteString(token)
+			text.WriteByte(' ')
+		}
+	}
+	return text.String()
 }
 
 // next returns the next token, or "" for space and comments.
@@ -170,14 +164,10 @@ func (l *lexer) next() string {
 		return executableComment
 	case l.isAt("/*"):
 		l.skipComment()
-	case l.store == postgres && (l.isAt("E'") || l.isAt("e'")):
-		l.take(1)
-		return l.quoted(true)
 	case first == '\'', first == '"', first == '`' && l.store != postgres:
-		return l.quoted(strings.IndexByte(l.escaping, first) >= 0)
+		return l.quoted(first, strings.IndexByte(l.escaping, first) >= 0 || l.isEscapeString && first == '\'')
 	case first == '[' && l.store == sqlite:
-		_, l.rest, _ = strings.Cut(l.rest, "]")
-		return "'"
+		return l.quoted(']', false)
 	case first == '$' && l.store == postgres && dollarQuote.MatchString(l.rest):
 		tag := l.take(len(dollarQuote.FindString(l.rest)))
 		_, l.rest, _ = strings.Cut(l.rest, tag)
@@ -228,27 +218,19 @@ func (l *lexer) skipComment() {
 	}
 }
 
-// quoted skips a string or a quoted name. It keeps the name autocommit, which MySQL also accepts in quotes.
-func (l *lexer) quoted(hasEscapes bool) string {
-	mark := l.take(1)
-	if mark != "'" && strings.EqualFold(l.peek(len("autocommit")+1), "autocommit"+mark) {
-		l.take(len("autocommit") + 1)
-		return "AUTOCOMMIT"
-	}
-	for l.rest != "" {
-		switch character := l.take(1); {
-		case character == `\` && hasEscapes, character == mark && l.isAt(mark):
-			l.take(1)
-		case character == mark && hasEscapes && l.store == postgres && continuation.MatchString(l.rest):
-			l.take(len(continuation.FindString(l.rest)))
-		case character == mark:
-			return "'"
+// quoted needs no rule for a doubled quote, which ends one token and starts the next.
+func (l *lexer) quoted(closing byte, hasEscapes bool) string {
+	end := 1
+	for ; end < len(l.rest) && l.rest[end] != closing; end++ {
+		if hasEscapes && l.rest[end] == '\\' {
+			end++
 		}
+	}
+	if word := quotedWord.FindStringSubmatch(l.take(end + 1)); word != nil {
+		return "'" + strings.ToUpper(word[1])
 	}
 	return "'"
 }
-
-func (l lexer) peek(count int) string { return l.take(count) }
 
 func (l *lexer) word() string {
 	end := 1

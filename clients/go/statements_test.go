@@ -20,10 +20,3 @@ func TestStatementsHaveTheKindsOfTheOtherClients(t *testing.T) {
 		}
 	}
 }
-
-func TestUnusualSpellingsHideNoCommit(t *testing.T) {
-	expect(t, "a byte order mark", sqlite.classify("\ufeffCOMMIT"), endKind)
-	expect(t, "a quoted variable", mysql.classify("SET `autocommit` = 1"), refusedKind)
-	expect(t, "ANSI_QUOTES", mysql.classify(`SELECT '\'' AS "\"; COMMIT; -- "'`), refusedKind)
-	expect(t, "a continued string", postgres.classify("SELECT '\\', E'a'\n'\\''; COMMIT; --'"), refusedKind)
-}

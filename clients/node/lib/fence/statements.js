@@ -1,24 +1,20 @@
 // @ts-check
-// Tells what a text of SQL does to its transaction. clients/statements.json has the cases. Start with `classify`.
+// Tells what a text of SQL does to its transaction. clients/statement-rules.txt has the rules. Start with `classify`.
 
-/** @typedef {"begin" | "end" | "chain" | "undo" | "savepoint" | "setting" | "work" | "refused"} Kind */
+import { RULES } from "./statement-rules.js";
+
+/** @typedef {"begin" | "end" | "chain" | "undo" | "savepoint" | "setting" | "maintenance" | "work" | "refused"} Kind */
 /** @typedef {"postgres" | "mysql"} Store */
 /** @typedef {{ kind: Kind, commits: boolean }} Classification */
 
 const WORD = /[A-Za-z_\u0080-\uffff][\w$\u0080-\uffff]*/y;
 const DOLLAR_QUOTE = /\$(?:[A-Za-z_\u0080-\uffff][\w\u0080-\uffff]*)?\$/y;
-const BLANKS = { postgres: /\s+|--[^\n\r]*/y, mysql: /\s+|(?:#|--(?=[\0-\x20\x7f]|$))[^\n]*/y };
+const BLANKS = { postgres: /[\0- ]+|--[^\n\r]*/y, mysql: /[\0- ]+|(?:#|--(?=[\0-\x20\x7f]|$))[^\n]*/y };
 const EXECUTABLE_COMMENT = /\/\*M?!/y;
 /** Server settings decide in which quotes a backslash escapes. Each reading lists these quotes. */
 const READINGS = { postgres: ["'", ""], mysql: [`'"`, "'", ""] };
-
-/** The statements of MySQL that never commit implicitly. */
-const MYSQL_WORK = /^(SELECT|INSERT|UPDATE|DELETE|REPLACE|WITH|VALUES|TABLE|DO|EXPLAIN|DESCRIBE|DESC|\() /;
-const MYSQL_LONGER_WORK = /^(LOAD (DATA|XML)|(CREATE|DROP) TEMPORARY TABLE) /;
-/** A read-only transaction has no check. Before PostgreSQL 16, one statement of a text can make it writable for the next. */
-const ENDS_READ_ONLY = /transaction_read_only/i;
-/** Only SET and SHOW need more tokens than this. */
-const HEAD_TOKENS = 8;
+const QUOTED_WORD = /^.(\w{1,32})['"`\]]$/;
+const rules = RULES.map(([stores, name, pattern]) => ({ stores, name, pattern: new RegExp(pattern, "s") }));
 
 /**
  * Returns the kind of a text, and whether it commits. With `hasEscapes`, the server is known to read backslashes as escapes.
@@ -27,12 +23,11 @@ const HEAD_TOKENS = 8;
  * @returns {Classification}
  */
 export function classify(store, sql, { hasEscapes = false } = {}) {
+  const start = sql.replace(/^[ \t\r\n]+/, "").slice(0, 7).toUpperCase();
+  if (hasTrait(store, "ordinary", start) && !sql.includes(";") && !sql.includes("/*")) return { kind: "work", commits: false };
   const possible = READINGS[store].filter((quotes) => quotes || !hasEscapes);
   const readings = sql.includes("\\") ? possible : [""];
-  const [first, ...others] = readings.map((quotes) => classifyAll(store, split(store, sql, quotes)));
-  if (store === "postgres" && ENDS_READ_ONLY.test(sql) && split(store, sql, "").length > 1) {
-    return { kind: "refused", commits: false };
-  }
+  const [first, ...others] = readings.map((quotes) => classifyAll(store, [...outlinesOf(store, sql, quotes)]));
   if (others.every(({ kind }) => kind === first.kind)) return first;
   return { kind: [first, ...others].every(({ kind }) => isPlain(kind)) ? "work" : "refused", commits: false };
 }
@@ -42,55 +37,41 @@ function isPlain(kind) {
   return kind === "work" || kind === "setting";
 }
 
-/** @param {Store} store @param {string[]} statements @returns {Classification} */
-function classifyAll(store, statements) {
-  const kinds = statements.map((text) => controlKind(store, text) ?? (store === "mysql" ? mysqlKind(text) : postgresKind(text)));
-  if (kinds.length > 1) return { kind: kinds.every(isPlain) ? "work" : "refused", commits: false };
-  return { kind: kinds[0] ?? "setting", commits: /^(COMMIT|END) /.test(statements[0] ?? "") };
+/** @param {Store} store @param {string[]} outlines @returns {Classification} */
+function classifyAll(store, outlines) {
+  const kinds = outlines.map((outline) => kindOf(store, outline));
+  if (kinds.length === 1) return { kind: kinds[0], commits: /^(COMMIT|END) /.test(outlines[0]) };
+  const isSafe = kinds.every((kind, at) => (isPlain(kind) || kind === "maintenance") && !hasTrait(store, "alone", outlines[at]));
+  if (!isSafe) return { kind: "refused", commits: false };
+  return { kind: kinds.every((kind) => kind === "setting") ? "setting" : "work", commits: false };
 }
 
-/** @param {Store} store @param {string} text @returns {Kind | undefined} */
-function controlKind(store, text) {
-  if (text.includes("/*!") || /^(PREPARE TRANSACTION|(COMMIT|ROLLBACK) PREPARED) /.test(text)) return "refused";
-  // In MariaDB, BEGIN can also start a block of statements.
-  if (store === "mysql" && /^BEGIN (?!(WORK )?$)/.test(text)) return "refused";
-  if (/^(BEGIN|START TRANSACTION) /.test(text)) return "begin";
-  if (/^ROLLBACK ((WORK|TRANSACTION) )?TO /.test(text)) return "undo";
-  if (/^(COMMIT|END|ROLLBACK|ABORT) /.test(text)) return text.includes(" AND CHAIN ") ? "chain" : "end";
-  return /^(SAVEPOINT|RELEASE) /.test(text) ? "savepoint" : undefined;
+/** @param {Store} store @param {string} outline */
+function kindOf(store, outline) {
+  return /** @type {Kind} */ (rules.find(({ stores, pattern }) => stores.includes(store) && pattern.test(outline))?.name);
 }
 
-/** @param {string} text @returns {Kind} */
-function postgresKind(text) {
-  return /^(SET|SHOW|RESET) /.test(text) ? "setting" : "work";
+/** @param {Store} store @param {string} trait @param {string} outline */
+function hasTrait(store, trait, outline) {
+  return rules.some(({ stores, name, pattern }) => name === trait && stores.includes(store) && pattern.test(outline));
 }
 
-/** @param {string} text @returns {Kind} */
-function mysqlKind(text) {
-  if (/^SET (STATEMENT|PASSWORD|DEFAULT ROLE|RESOURCE GROUP|(.* )?AUTOCOMMIT) /s.test(text)) return "refused";
-  // A stored function can write.
-  if (/^(SET|SHOW) /.test(text)) return text.includes("(") ? "work" : "setting";
-  return MYSQL_WORK.test(text) || MYSQL_LONGER_WORK.test(text) ? "work" : "refused";
-}
-
-/**
- * Returns the first tokens of each statement that isn't empty, in upper case, and with a space after each token.
- * @param {Store} store @param {string} sql @param {string} escapingQuotes
- */
-function split(store, sql, escapingQuotes) {
-  /** @type {string[][]} */
-  const statements = [[]];
-  for (const token of tokensOf(store, sql, escapingQuotes)) {
-    const tokens = statements[statements.length - 1];
-    const isNeeded = tokens.length < HEAD_TOKENS || tokens[0] === "SET" || tokens[0] === "SHOW" || token === "/*!";
-    if (token === ";") statements.push([]);
-    else if (isNeeded) tokens.push(token.toUpperCase());
+/** @param {Store} store @param {string} sql @param {string} escapingQuotes */
+function* outlinesOf(store, sql, escapingQuotes) {
+  const text = [...tokensOf(store, sql, escapingQuotes), ""].join(" ").toUpperCase();
+  let isInBody = false;
+  for (const outline of text.split("; ")) {
+    if (isInBody && outline === "END ") {
+      isInBody = false;
+    } else if (outline) {
+      isInBody ||= hasTrait(store, "body", outline);
+      yield outline;
+    }
   }
-  return statements.filter((tokens) => tokens.length > 0).map((tokens) => `${tokens.join(" ")} `);
 }
 
 /**
- * Yields words and signs, and skips comments. Quoted text becomes one quote.
+ * Yields the tokens of outlines, and skips comments.
  * @param {Store} store @param {string} sql @param {string} escapingQuotes
  */
 function* tokensOf(store, sql, escapingQuotes) {
@@ -107,16 +88,16 @@ function* tokensOf(store, sql, escapingQuotes) {
   };
   while (at < sql.length) {
     const sign = sql[at];
-    if (sign < "\x80" && take(BLANKS[store])) continue;
+    if (take(BLANKS[store])) continue;
     if (!isPostgres && take(EXECUTABLE_COMMENT)) {
       yield "/*!";
     } else if (sql.startsWith("/*", at)) {
       at = endOfComment(sql, at, isPostgres);
     } else if (sign === "'" || sign === '"' || (sign === "`" && !isPostgres)) {
       const start = at;
-      at = endOfQuote(sql, at, escapingQuotes.includes(sign) || (isEscapeString && sign === "'"));
-      // MySQL also accepts the name of a setting in quotes.
-      yield sql.slice(start + 1, at - 1).match(/^autocommit$/i)?.[0] ?? "'";
+      isEscapeString &&= sign === "'";
+      at = endOfQuote(sql, at, escapingQuotes.includes(sign) || isEscapeString);
+      yield `'${QUOTED_WORD.exec(sql.slice(start, at))?.[1] ?? ""}`;
     } else {
       const tag = isPostgres && take(DOLLAR_QUOTE);
       if (tag) at = endOf(sql, at, tag);

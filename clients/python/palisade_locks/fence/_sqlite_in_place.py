@@ -14,7 +14,7 @@ from ._errors import StaleToken, refused
 from ._gate import Gate
 from ._sqlite_transaction import DELETE, DENY, INSERT, OK, UPDATE
 from ._sqlite_triggers import EVENTS, quoted
-from ._statements import WRITING_PRAGMAS
+from ._statements import classify
 
 PRAGMA = 19
 OWN = ("palisade_marks", "palisade_admit")
@@ -78,7 +78,7 @@ class Guard:
     def _authorize(self, action: int, subject: str | None, value: str | None, schema: str | None, *_: object) -> int:
         # DDL asks for the right to write to the table of the schema.
         writes = action in (INSERT, UPDATE, DELETE) and schema != "temp" and (schema, subject) not in self._guarded
-        changes = action == PRAGMA and value is not None and (subject or "").upper() in WRITING_PRAGMAS
+        changes = action == PRAGMA and value is not None and classify(f"PRAGMA {subject}", "sqlite") == "work"
         if not writes and not changes:
             return OK
         if self._gate.is_busy:

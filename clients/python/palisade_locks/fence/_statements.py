@@ -1,99 +1,96 @@
-"""Says what a text of SQL does to its transaction. clients/statements.json has the cases that all languages share."""
+"""Says what a text of SQL does to its transaction. clients/statement-rules.txt has the rules that all languages share."""
 
+import functools
 import re
 from collections.abc import Iterator
-from typing import Literal
+from typing import Literal, cast
 
-Kind = Literal["work", "setting", "begin", "end", "chain", "undo", "savepoint", "refused"]
+from ._statement_rules import RULES
 
-# This token stands for any quoted text or name.
-QUOTED = "'"
-# MySQL runs the content of such a comment.
-EXECUTABLE = "/*!"
+Kind = Literal["work", "setting", "maintenance", "begin", "end", "chain", "undo", "savepoint", "refused"]
+
 LETTER = r"A-Za-z_\x80-\U0010ffff"
-ORDINARY = re.compile(r"\s*(SELECT|INSERT|UPDATE|DELETE|WITH)\s", re.IGNORECASE | re.ASCII)
 COMMENT_EDGE = re.compile(r"/\*|\*/")
-MYSQL_WORK = {
-    "SELECT",
-    "INSERT",
-    "UPDATE",
-    "DELETE",
-    "REPLACE",
-    "WITH",
-    "VALUES",
-    "TABLE",
-    "DO",
-    "EXPLAIN",
-    "DESCRIBE",
-    "DESC",
-    "(",
-}
-MYSQL_LONG_WORK = (["LOAD", "DATA"], ["LOAD", "XML"], ["CREATE", "TEMPORARY", "TABLE"], ["DROP", "TEMPORARY", "TABLE"])
-MYSQL_UNSAFE_SETTINGS = {"AUTOCOMMIT", "COMPLETION_TYPE", "STATEMENT", "PASSWORD", "ROLE"}
-WRITING_PRAGMAS = {"USER_VERSION", "APPLICATION_ID", "SCHEMA_VERSION", "INCREMENTAL_VACUUM", "OPTIMIZE", QUOTED}
+QUOTED_WORD = re.compile(r"""['"`\[](\w{1,32})['"`\]]""", re.ASCII)
+# Settings of the server decide in which quotes a backslash escapes. Each reading lists these quotes.
+READINGS = {"postgres": ["", "'"], "mysql": ["", "'", "'\""], "sqlite": [""]}
 
 
-def _quoted(quote: str, *, escapes: bool) -> str:
-    body = rf"(?:[^{quote}\\]++|\\.|{quote}{quote})*+" if escapes else f"[^{quote}]*+"
+def _quoted(quote: str, escaping: str) -> str:
+    body = rf"(?:[^{quote}\\]++|\\.?)*+" if quote in escaping else f"[^{quote}]*+"
     return f"{quote}{body}{quote}?"
 
 
-def _lexer(comment: str, *quoted: str, word: str = rf"[{LETTER}0-9$]+") -> re.Pattern[str]:
-    parts = {"comment": comment, "block": r"/\*", "quoted": "|".join(quoted), "word": word, "other": r"[^ \t\n\r\f\v]"}
+@functools.cache
+def _lexer(store: str, escaping: str) -> re.Pattern[str]:
+    comment, *other_quotes = {
+        "postgres": [r"--[^\n\r]*", rf"(?P<tag>\$(?:[{LETTER}][{LETTER}0-9]*)?\$).*?(?:(?P=tag)|\Z)"],
+        "mysql": [r"(?:#|--(?=[\x00-\x20\x7f]|\Z))[^\n]*", _quoted("`", "")],
+        "sqlite": [r"--[^\n]*|\ufeff", _quoted("`", ""), r"\[[^\]]*\]?"],
+    }[store]
+    quoted = "|".join([_quoted("'", escaping), _quoted('"', escaping), *other_quotes])
+    parts = {"comment": comment, "block": r"/\*", "quoted": quoted, "other": rf"[{LETTER}][{LETTER}0-9$]*|[^\x00-\x20]"}
     return re.compile("|".join(f"(?P<{name}>{pattern})" for name, pattern in parts.items()), re.DOTALL)
 
 
-def _postgres_lexer(*, escapes: bool) -> re.Pattern[str]:
-    # A string continues after a line break, and keeps its kind.
-    escaped = _quoted("'", escapes=True)
-    extended = rf"[eE]{escaped}(?:(?:[ \t\f]|--[^\n\r]*+)*+[\n\r](?:\s|--[^\n\r]*+)*+{escaped})*+"
-    dollars = rf"(?P<tag>\$(?:[{LETTER}][{LETTER}0-9]*)?\$).*?(?:(?P=tag)|\Z)"
-    texts = (extended, _quoted("'", escapes=escapes), _quoted('"', escapes=False), dollars)
-    return _lexer(r"--[^\n\r]*", *texts, word=rf"[{LETTER}][{LETTER}0-9$]*")
+@functools.cache
+def _rules(store: str, trait: str = "") -> list[tuple[str, re.Pattern[str]]]:
+    return [(name, re.compile(pattern, re.DOTALL)) for stores, name, pattern in RULES if store in stores and trait in ("", name)]
 
 
-def _mysql_lexer(*, single: bool, double: bool) -> re.Pattern[str]:
-    texts = (_quoted("'", escapes=single), _quoted('"', escapes=double), _quoted("`", escapes=False))
-    return _lexer(r"(?:#|--(?=[\x00-\x20\x7f]|\Z))[^\n]*", *texts)
-
-
-# Settings of the server decide whether a backslash escapes a quote, so a store has one lexer for each possibility.
-LEXERS = {
-    "postgres": [_postgres_lexer(escapes=False), _postgres_lexer(escapes=True)],
-    "mysql": [_mysql_lexer(single=single, double=double) for single, double in ((True, True), (False, False), (True, False))],
-    "sqlite": [_lexer(r"--[^\n]*|\ufeff", *(_quoted(quote, escapes=False) for quote in "'\"`"), r"\[[^\]]*\]?")],
-}
+def _has_trait(trait: str, outline: str, store: str) -> bool:
+    return any(pattern.match(outline) for _, pattern in _rules(store, trait))
 
 
 def classify(sql: str, store: str) -> Kind:
-    # Most statements need no lexer, and some are megabytes long.
-    if ORDINARY.match(sql) and ";" not in sql and "/*" not in sql:
+    if _has_trait("ordinary", sql.lstrip(" \t\r\n")[:7].upper(), store) and ";" not in sql and "/*" not in sql:
         return "work"
-    # A read-only transaction has no check. Before PostgreSQL 16, one statement of a text can make it writable for the next.
-    if store == "postgres" and "transaction_read_only" in sql.lower() and ";" in sql.rstrip("; \n"):
-        return "refused"
-    lexers = LEXERS[store] if "\\" in sql else LEXERS[store][:1]
-    kinds = {_classify_text(list(_tokens(sql, store, lexer)), store) for lexer in lexers}
+    readings = READINGS[store] if "\\" in sql else [""]
+    kinds = {_classify_all(list(_outlines(sql, store, escaping)), store) for escaping in readings}
     if len(kinds) == 1:
         return kinds.pop()
     return "work" if kinds <= {"work", "setting"} else "refused"
 
 
 def first_word(sql: str, store: str) -> str:
-    return next((token for token in _tokens(sql, store, LEXERS[store][0]) if token != ";"), "")
+    return next((token for token in _tokens(sql, store, "") if token != ";"), "")
 
 
-def _tokens(sql: str, store: str, lexer: re.Pattern[str]) -> Iterator[str]:
+def _classify_all(outlines: list[str], store: str) -> Kind:
+    kinds = {cast(Kind, next(name for name, pattern in _rules(store) if pattern.match(outline))) for outline in outlines}
+    if len(outlines) == 1:
+        return kinds.pop()
+    if kinds - {"work", "setting", "maintenance"} or any(_has_trait("alone", outline, store) for outline in outlines):
+        return "refused"
+    return "setting" if kinds <= {"setting"} else "work"
+
+
+def _outlines(sql: str, store: str, escaping: str) -> Iterator[str]:
+    is_in_body = False
+    for outline in "".join(f"{token} " for token in _tokens(sql, store, escaping)).split("; "):
+        if is_in_body and outline == "END ":
+            is_in_body = False
+        elif outline:
+            is_in_body = is_in_body or _has_trait("body", outline, store)
+            yield outline
+
+
+def _tokens(sql: str, store: str, escaping: str) -> Iterator[str]:
     position = 0
-    while found := lexer.search(sql, position):
+    # In PostgreSQL, backslashes always escape in E'…', and in the strings that continue it.
+    is_escape_string = False
+    while found := _lexer(store, "'" if is_escape_string else escaping).search(sql, position):
         position = found.end()
         if found["block"]:
             if store == "mysql" and sql.startswith(("!", "M!"), position):
-                yield EXECUTABLE
+                yield "/*!"
             position = _end_of_comment(sql, position, nests=store == "postgres")
         elif found["quoted"]:
-            yield QUOTED
-        elif not found["comment"]:
+            is_escape_string = is_escape_string and sql[found.start()] == "'"
+            word = QUOTED_WORD.fullmatch(found[0])
+            yield f"'{word[1].upper()}" if word else "'"
+        elif found["other"]:
+            is_escape_string = store == "postgres" and sql.startswith(("E'", "e'"), found.start())
             yield found[0].upper()
 
 
@@ -107,47 +104,3 @@ def _end_of_comment(sql: str, start: int, *, nests: bool) -> int:
         if not depth:
             return edge.end()
     return len(sql)
-
-
-def _classify_text(tokens: list[str], store: str) -> Kind:
-    if EXECUTABLE in tokens:
-        return "refused"
-    statements = [text.split(" ") for part in " ".join(tokens).split(";") if (text := part.strip(" "))]
-    kinds = [_classify_statement(words, store) for words in statements]
-    if len(kinds) > 1:
-        return "work" if set(kinds) <= {"work", "setting"} else "refused"
-    return kinds[0] if kinds else "setting"
-
-
-def _classify_statement(words: list[str], store: str) -> Kind:
-    match words:
-        case ["PREPARE", "TRANSACTION", *_] | ["COMMIT" | "ROLLBACK", "PREPARED", *_]:
-            return "refused"
-        case ["BEGIN", *rest] if store == "mysql":
-            return "begin" if rest in ([], ["WORK"]) else "refused"
-        case ["BEGIN", *_] | ["START", "TRANSACTION", *_]:
-            return "begin"
-        case ["ROLLBACK", *rest] if "TO" in rest:
-            return "undo"
-        case ["COMMIT" | "ROLLBACK" | "END" | "ABORT", *rest]:
-            return "chain" if "AND CHAIN" in " ".join(rest) else "end"
-        case ["SAVEPOINT" | "RELEASE", *_]:
-            return "savepoint"
-    if store == "mysql":
-        return _classify_in_mysql(words)
-    if store == "sqlite":
-        return "setting" if words[0] == "PRAGMA" and WRITING_PRAGMAS.isdisjoint(words[:4]) else "work"
-    # SET CONSTRAINTS runs deferred triggers, but only those of checked statements.
-    return "setting" if words[0] in ("SET", "SHOW", "RESET") else "work"
-
-
-def _classify_in_mysql(words: list[str]) -> Kind:
-    if words[0] == "SET":
-        # A quoted name could be `autocommit`.
-        has_quoted_name = any(f"{QUOTED} {sign}" in " ".join(words) for sign in "=:")
-        if has_quoted_name or not MYSQL_UNSAFE_SETTINGS.isdisjoint(words):
-            return "refused"
-    if words[0] in ("SET", "SHOW"):
-        return "work" if "(" in words else "setting"
-    is_work = words[0] in MYSQL_WORK or any(words[: len(start)] == start for start in MYSQL_LONG_WORK)
-    return "work" if is_work else "refused"

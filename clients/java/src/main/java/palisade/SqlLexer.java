@@ -6,13 +6,11 @@ import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/**
- * Splits a text into statements, and these into words in upper case and single signs. It drops comments. Quoted text becomes one
- * token, which starts with its quote.
- */
+/** Splits a text into the outlines of its statements, which clients/statement-rules.txt describes. */
 final class SqlLexer {
     /** Stands for a comment that MySQL or MariaDB runs. */
-    static final String EXECUTABLE_COMMENT = "/*!";
+    private static final String EXECUTABLE_COMMENT = "/*!";
+    private static final Pattern QUOTED_WORD = Pattern.compile("[^$](\\w{1,32})['\"`\\]]");
     private static final Pattern DOLLAR_QUOTE = Pattern.compile("\\$(?:[A-Za-z_\\P{ASCII}][\\w\\P{ASCII}]*+)?\\$");
 
     private final String text;
@@ -30,22 +28,30 @@ final class SqlLexer {
     }
 
     /** Leaves out empty statements. */
-    static List<List<String>> split(String text, Dialect dialect, String escapingQuotes) {
-        var lexer = new SqlLexer(text, dialect, escapingQuotes);
-        var statements = new ArrayList<List<String>>();
-        var tokens = new ArrayList<String>();
-        statements.add(tokens);
-        while (lexer.position < text.length()) {
-            String token = lexer.next();
-            if (token.equals(";")) {
-                tokens = new ArrayList<>();
-                statements.add(tokens);
-            } else if (!token.isEmpty()) {
-                tokens.add(token);
+    static List<String> outlines(String text, Dialect dialect, String escapingQuotes) {
+        var outlines = new ArrayList<String>();
+        boolean isInBody = false;
+        for (String outline : new SqlLexer(text, dialect, escapingQuotes).tokens().split("; ")) {
+            if (isInBody && outline.equals("END ")) {
+                isInBody = false;
+            } else if (!outline.isEmpty()) {
+                isInBody |= SqlRule.hasTrait("body", outline, dialect);
+                outlines.add(outline);
             }
         }
-        statements.removeIf(List::isEmpty);
-        return statements;
+        return outlines;
+    }
+
+    /** Returns all tokens, with a space after each. */
+    private String tokens() {
+        var tokens = new StringBuilder();
+        while (position < text.length()) {
+            String token = next();
+            if (!token.isEmpty()) {
+                tokens.append(token).append(' ');
+            }
+        }
+        return tokens.toString();
     }
 
     /** Returns an empty text for a space or a comment. */
@@ -64,19 +70,21 @@ final class SqlLexer {
         if (skipComment()) {
             return "";
         }
-        if (!skipQuoted(first)) {
-            skipWordOrSign(first);
+        if (skipQuoted(first)) {
+            isInEscapeString &= first == '\'';
+            Matcher word = QUOTED_WORD.matcher(text).region(start, position);
+            return word.matches() ? "'" + word.group(1).toUpperCase(Locale.ROOT) : "'";
         }
+        skipWordOrSign(first);
         String token = text.substring(start, position).toUpperCase(Locale.ROOT);
-        boolean isPrefix = dialect == Dialect.POSTGRES && token.equals("E") && isAt("'");
-        isInEscapeString = isPrefix || isInEscapeString && first == '\'';
+        isInEscapeString = dialect == Dialect.POSTGRES && token.equals("E") && isAt("'");
         return token;
     }
 
     private void skipWordOrSign(char first) {
         position++;
         // In PostgreSQL, a dollar quote can follow a number directly.
-        boolean startsWord = isWordPart(first) && !(dialect == Dialect.POSTGRES && (first == '$' || first >= '0' && first <= '9'));
+        boolean startsWord = isWordPart(first) && first != '$' && (first < '0' || first > '9');
         while (startsWord && position < text.length() && isWordPart(text.charAt(position))) {
             position++;
         }

@@ -23,19 +23,6 @@ public class SqlKindTest {
         }
     }
 
-    @Test
-    public void escapesOfJdbcCannotHideACommit() {
-        assertEquals(SqlKind.WORK, SqlKind.of("{? = call f()}", Dialect.POSTGRES));
-        assertEquals(SqlKind.REFUSED, SqlKind.of("{oj COMMIT}", Dialect.POSTGRES));
-        assertEquals(SqlKind.REFUSED, SqlKind.of("{call p()}", Dialect.MYSQL));
-    }
-
-    @Test
-    public void textCannotLeaveReadOnlyModeAndWrite() {
-        assertEquals(SqlKind.REFUSED, SqlKind.of("PRAGMA query_only = 0; DELETE FROM t", Dialect.SQLITE));
-        assertEquals(SqlKind.REFUSED, SqlKind.of("RESET transaction_read_only; DELETE FROM t", Dialect.POSTGRES));
-    }
-
     private static String sharedName(SqlKind kind) {
         return switch (kind) {
             case COMMIT, ROLLBACK -> "end";

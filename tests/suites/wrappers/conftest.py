@@ -85,10 +85,15 @@ def store(language, kind, shared, new_store):
 
 
 @pytest.fixture
-def program(language, kind, store, shared, stack, cluster):
-    key = (language, kind, "program")
+def scoped():
+    return False
+
+
+@pytest.fixture
+def program(language, kind, scoped, store, shared, stack, cluster):
+    key = (language, kind, scoped)
     if key not in shared or shared[key].actor.process.poll() is not None:
-        shared[key] = Program(stack.enter_context(Actor(language, cluster.environment)), store)
+        shared[key] = Program(stack.enter_context(Actor(language, cluster.environment)), store, scoped=scoped)
     yield shared[key]
     shared[key].close()
     shared[key].held.clear()

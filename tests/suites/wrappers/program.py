@@ -14,11 +14,12 @@ def new_name():
 
 
 class Program:
-    """An actor whose pool is open."""
+    """An actor whose pool is open. With `scoped`, the pool is wrapped once, and each hold has blocks."""
 
     def __init__(self, actor, store, size=3, **address):
         self.actor = actor
         self.store = store
+        self.is_scoped = address.get("scoped", False)
         self.held = []
         self.connections = []
         actor.do("open", **store.address | address, size=size)
@@ -33,7 +34,7 @@ class Program:
         return Hold(self, name, "environment", patterns)
 
     def connect(self, hold=None):
-        connection = Connection(self.actor, hold and hold.label)
+        connection = Connection(self.actor, hold and hold.label, self.is_scoped)
         self.connections.append(connection)
         return connection
 
@@ -81,18 +82,24 @@ class Hold:
 
 
 class Connection:
-    def __init__(self, actor, hold):
+    def __init__(self, actor, hold, is_scoped):
         self.actor = actor
         self.label = f"connection{next(numbers)}"
         self.is_open = True
+        self.block = {"hold": hold} if is_scoped else {}
         actor.do("connect", connection=self.label, hold=hold)
 
+    def within(self, hold):
+        """Runs the next calls in blocks of this hold, or outside a block."""
+        self.block = {"hold": hold and hold.label}
+        return self
+
     def do(self, do, **fields):
-        return self.actor.do(do, connection=self.label, **fields)
+        return self.actor.do(do, connection=self.label, **self.block | fields)
 
     def fails(self, do, **fields):
         """Returns the kind of the error, or `None`."""
-        return self.actor.ask(do, connection=self.label, **fields).get("error")
+        return self.actor.ask(do, connection=self.label, **self.block | fields).get("error")
 
     def begin(self, read_only=False):
         self.do("begin", read_only=read_only)

@@ -1,53 +1,79 @@
-"""The benchmark of the wrappers, which benches/fence/wrappers starts. Each transaction writes one row, and then takes 10 ms."""
+"""The benchmark of the wrappers, which benches/fence/wrappers starts. It uses pgbench's tables, and no sleeps."""
 
 import argparse
 import contextlib
+import os
 import statistics
+import subprocess
 
 import databases
 from actors import LANGUAGES, Actor
 from cluster import Cluster, free_port
 from program import Program
-from stores import Mysql, Postgres
+from stores import Postgres
 
-CONNECTIONS = 16
-WORK = {
-    "postgres": "WITH added AS (INSERT INTO orders (id) VALUES (1) RETURNING id) SELECT pg_sleep(0.01)::text FROM added",
-    "mysql": "INSERT INTO orders (id) VALUES (sleep(0.01))",
+CONNECTIONS = 4
+TABLES = [f"pgbench_{name}" for name in ("accounts", "tellers", "branches", "history")]
+READ = "SELECT abalance FROM pgbench_accounts WHERE aid = {random}"
+TPC_B = [
+    "UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid = {random}",
+    READ,
+    "UPDATE pgbench_tellers SET tbalance = tbalance + 1 WHERE tid = mod({random}, 100) + 1",
+    "UPDATE pgbench_branches SET bbalance = bbalance + 1 WHERE bid = mod({random}, 10) + 1",
+    "INSERT INTO pgbench_history (tid, bid, aid, delta, mtime) VALUES (1, 1, {random}, 1, now())",
+]
+LOADS = {
+    "TPC-B": {"sql": TPC_B, "lone": False},
+    "lone read": {"sql": [READ], "lone": True},
 }
 
 
+def new_store(port):
+    """The schema `protected` has a second copy of the tables."""
+    store = Postgres(port)
+    store.sql("CREATE SCHEMA protected")
+    for schema in ("public", "protected"):
+        environment = os.environ | store.variables | {"PGOPTIONS": f"-c search_path={schema}"}
+        subprocess.run(["pgbench", "--initialize", "--scale=10"], env=environment, capture_output=True, check=True)
+    store.sql("CHECKPOINT")
+    return store
+
+
+def rate(program, seconds, load):
+    result = program.actor.do("bench", **{"holds": [None], "plain": False} | load, connections=CONNECTIONS, seconds=seconds)
+    assert result["errors"] == 0
+    return result["transactions"] / seconds
+
+
 def compare(program, rounds, seconds):
-    """Prints the median ratio of rounds that run without and with the wrapper in turn."""
-
-    def rate(hold):
-        load = {"connections": CONNECTIONS, "seconds": seconds, "sql": WORK[program.store.kind]}
-        return program.actor.do("bench", hold=hold, **load)["transactions"] / seconds
-
-    hold = program.lock().label
-    # The first run opens the connections, and warms up a compiler.
-    rate(hold)
-    results = [(rate(None), rate(hold)) for _ in range(rounds)]
-    ratios = [fenced / plain for plain, fenced in results]
-    plain = statistics.median(plain for plain, _ in results)
-    spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-    name = f"{program.actor.language}, {program.store.kind}"
-    print(f"{name:17} {plain:6.0f} transactions/s without a fence, ratio {statistics.median(ratios):.2f} ({spread})", flush=True)
+    """Prints the median shares of the plain pool's rate. Each round runs all variants, and every second one in reverse."""
+    hold = program.lock()
+    program.actor.do("protect", patterns=[hold.name], tables=[f"protected.{table}" for table in TABLES], roles=[])
+    for name, load in LOADS.items():
+        inside = load | {"holds": [hold.label]}
+        variants = {"plain": load | {"plain": True}, "outside": load, "inside": inside}
+        if not load["lone"]:
+            variants["protected"] = inside | {"sql": [sql.replace("pgbench_", "protected.pgbench_") for sql in load["sql"]]}
+        orders = [list(variants)[:: (-1) ** number] for number in range(rounds + 1)]
+        # The first round opens the connections, and warms up a compiler.
+        _, *results = [{variant: rate(program, seconds, variants[variant]) for variant in order} for order in orders]
+        print(f"{program.actor.language}, {name}: {statistics.median(result['plain'] for result in results):.0f}/s")
+        for variant in list(variants)[1:]:
+            low, median, high = statistics.quantiles(result[variant] / result["plain"] for result in results)
+            print(f"  {variant:9} {median:.2f} (quartiles {low:.2f} and {high:.2f})", flush=True)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=3, help="length of each run")
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--seconds", type=int, default=1, help="length of each run")
     parser.add_argument("languages", nargs="*", default=LANGUAGES)
     arguments = parser.parse_args()
     postgres = free_port()
-    mysql = free_port()
-    with Cluster() as cluster, databases.postgres_on_port(postgres), databases.mysql(mysql):
+    with Cluster() as cluster, databases.postgres_on_port(postgres):
         for language in arguments.languages:
-            for store in (Postgres(postgres), Mysql(mysql)):
-                with contextlib.closing(store), Actor(language, cluster.environment) as actor:
-                    compare(Program(actor, store, size=CONNECTIONS), arguments.rounds, arguments.seconds)
+            with contextlib.closing(new_store(postgres)) as store, Actor(language, cluster.environment) as actor:
+                compare(Program(actor, store, size=CONNECTIONS, scoped=True), arguments.rounds, arguments.seconds)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,13 @@ def schema(store):
     return (REPOSITORY / f"crates/fence/src/adapters/{store}.sql").read_text()
 
 
+def new_database(port, name):
+    """Creates an empty database in PostgreSQL, and returns its variables."""
+    with psycopg.connect(host="127.0.0.1", port=port, user="postgres", autocommit=True) as db:
+        db.execute(f"CREATE DATABASE {name}")
+    return {"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGUSER": "postgres", "PGDATABASE": name}
+
+
 class Store:
     """`address` has the fields of an actor's `open`."""
 
@@ -40,11 +47,9 @@ class Postgres(Store):
     def __init__(self, port, actors_port=None):
         name = f"shop{next(numbers)}"
         server = {"host": "127.0.0.1", "port": port, "user": "postgres"}
-        with psycopg.connect(**server, autocommit=True) as db:
-            db.execute(f"CREATE DATABASE {name}")
+        self.variables = new_database(port, name)
         self.db = psycopg.connect(**server, dbname=name, autocommit=True)
         self.address = server | {"store": self.kind, "database": name, "port": actors_port or port}
-        self.variables = {"PGHOST": "127.0.0.1", "PGPORT": str(port), "PGUSER": "postgres", "PGDATABASE": name}
         self.sql(schema(self.kind))
         self.sql(ORDERS)
 

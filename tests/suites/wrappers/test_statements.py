@@ -6,6 +6,11 @@ from program import Program, insert
 SERVERS = ("postgres", "pgbouncer", "mysql")
 
 
+@pytest.fixture(params=[False, True], ids=["constant", "block"])
+def scoped(request):
+    return request.param
+
+
 def test_first_read_claims(program, store):
     hold = program.lock()
     assert hold.execute("SELECT count(*) FROM orders") == ["0"]
@@ -140,7 +145,7 @@ def test_stale_ddl_is_rejected(hold, store):
 
 @pytest.mark.stores("postgres")
 def test_procedure_cannot_commit(hold, store):
-    assert hold.attempt(f"DO $$ BEGIN COMMIT; {insert(1)}; END $$") in ("database", "refused")
+    assert hold.attempt(f"DO $$ BEGIN COMMIT; {insert(1)}; END $$") == "refused"
     assert store.ids() == []
 
 
@@ -236,8 +241,8 @@ def test_lone_function_cannot_write_in_a_stale_read_only_session(language, store
 
 
 @pytest.mark.stores("mysql")
-def test_read_only_mode_cannot_end_after_the_check(language, store, start):
-    hold = Program(start(language), store).lock()
+def test_read_only_mode_cannot_end_after_the_check(language, store, start, scoped):
+    hold = Program(start(language), store, scoped=scoped).lock()
     db = hold.connect()
     db.execute("SELECT 1")
     db.begin()
@@ -251,6 +256,7 @@ def test_read_only_mode_cannot_end_after_the_check(language, store, start):
 
 
 @pytest.mark.stores("postgres", "mysql", "sqlite")
+@pytest.mark.parametrize("scoped", [False])
 def test_no_other_way_skips_the_check(program, store):
     actor = program.actor
     ways = actor.do("ways")["ways"]

@@ -61,6 +61,9 @@ impl Globals {
     /// Reads the context that this command uses. With both `--context` and `--endpoints`, it returns that context, but with
     /// the endpoints of the flag. With only `--endpoints`, it returns a context without TLS and without an access token.
     pub(crate) fn context(&self) -> Result<ContextInUse, ContextError> {
+        if let Some(private) = ContextInUse::of_tests() {
+            return private;
+        }
         let mut found = match self.named_context() {
             Some(path) if files::is_standard_stream(path) => {
                 ContextInUse { context: context_from_stdin(path)?, path: None }

@@ -24,6 +24,7 @@ mod postgres;
 mod references;
 mod stderr;
 mod svg;
+mod test_cluster;
 mod topics;
 mod values;
 mod variables;
@@ -229,13 +230,14 @@ fn main() -> ExitCode {
     }
     logging::start(&cli);
     variables::warn_of_misspellings();
-    if matches!(cli.command, Command::Serve(_) | Command::Dev(_)) {
+    if matches!(cli.command, Command::Serve(_)) {
         commands::serve::prepare_process();
     }
     let result = run(&cli);
     let runs_command = match &cli.command {
         Command::Lock(_) | Command::Shards(_) => true,
         Command::Elect(arguments) => !arguments.observe,
+        Command::Dev(arguments) => !arguments.command.is_empty(),
         _ => false,
     };
     if runs_command && matches!(result, Ok(Exit::INTERRUPTED)) && std::io::stdin().is_terminal() {

@@ -9,6 +9,11 @@ const PREFIX: &str = "PALISADE_";
 const SET_FOR_COMMANDS: &str = "LOCK TOKEN SLOT HELD SEQUENCER_FILE SESSION SAFE_UNTIL_BOOTTIME_NS PREVIOUS_TOKEN PREVIOUS_ENDED \
                                 CHECKPOINT_FILE PROGRESS_FILE LOST_FD IDEMPOTENCY_KEY FENCE_CLIENT SHARD_COUNT POSTGRES_HOLD";
 
+/// Returns the variables through which a command learns of a lock that is held for it.
+pub(crate) fn of_holds() -> impl Iterator<Item = String> {
+    SET_FOR_COMMANDS.split_whitespace().chain(["SEQUENCER"]).map(|end| format!("{PREFIX}{end}"))
+}
+
 pub(crate) fn warn_of_misspellings() {
     for (name, _) in std::env::vars_os() {
         if let Some((name, meant)) = name.to_str().and_then(|name| Some((name, meant_by(name)?))) {

@@ -8,6 +8,7 @@ use tokio_postgres::types::Type;
 
 use super::{DatabaseError, HeldSlot, Origin, Protection, protections};
 use crate::exit::Exit;
+use crate::test_cluster::share_tables;
 
 /// The locks of a job. There is at least one.
 #[derive(Clone)]
@@ -28,7 +29,7 @@ pub(super) async fn protected_by(db: &Client, scope: &Scope) -> Result<Vec<Prote
     let mut protected = protections(db).await?;
     protected.retain(|protection| locks.iter().any(|lock| protection.rule.covers(lock)));
     let foreign = protected.first().cloned();
-    protected.retain(|protection| protection.rule.cluster == *cluster);
+    protected.retain(|protection| share_tables(&protection.rule.cluster, cluster));
     let lock = locks[0];
     let protect = |table: &str| format!("palisade fence protect {table} --lock {lock}");
     if let Some(old) = protected.iter().find(|protection| protection.origin == Origin::Version2) {

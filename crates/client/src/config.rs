@@ -88,7 +88,8 @@ impl ClientConfig {
     ///
     /// If the file can't be read, or isn't a context.
     pub fn from_context_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
-        Ok(Self::of_this_process(ContextInUse::read(path.as_ref())?))
+        let context = ContextInUse::of_tests().unwrap_or_else(|| ContextInUse::read(path.as_ref()));
+        Ok(Self::of_this_process(context?))
     }
 
     /// Finds the cluster as the `palisade` program does. It uses the first of these that exists: the context in

@@ -17,6 +17,9 @@ use crate::context::ContextFolder;
 pub fn connect(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ConfigError> {
     let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
     let config = ClientConfig::find(&endpoints)?;
+    if crate::context::ContextInUse::of_tests().is_some() {
+        return Client::new(config);
+    }
     Client::new(ClientConfig { endpoints, ..config })
 }
 

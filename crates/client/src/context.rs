@@ -180,7 +180,7 @@ pub struct ContextInUse {
 }
 
 impl ContextInUse {
-    /// Finds the context to use. The first case that applies decides:
+    /// Finds the context to use. Unless there is [that of tests](Self::of_tests), the first case that applies decides:
     ///
     /// 1. `named` is given: that context. It is a name or a path, as for [`ContextFolder::resolve`].
     /// 2. `endpoints` isn't empty: these endpoints, without TLS.
@@ -191,6 +191,9 @@ impl ContextInUse {
     ///
     /// If the named or selected context can't be read.
     pub fn find(named: Option<&Path>, endpoints: &[String]) -> Result<Self, ContextError> {
+        if let Some(private) = Self::of_tests() {
+            return private;
+        }
         let plain = |endpoints| Ok(Self { context: Context { endpoints, ..Context::default() }, path: None });
         if let Some(named) = named {
             return Self::read(&ContextFolder::resolve(named)?);
@@ -202,6 +205,13 @@ impl ContextInUse {
             Some(path) => Self::read(&path),
             None => plain(vec![LOCAL_ENDPOINT.to_owned()]),
         }
+    }
+
+    /// Returns the context of `palisade dev -- COMMAND`, if this process runs below it. It replaces the program's own choice, so that
+    /// no test reaches a real cluster.
+    pub fn of_tests() -> Option<Result<Self, ContextError>> {
+        let path = std::env::var_os("PALISADE_TEST_CLUSTER").filter(|path| !path.is_empty())?;
+        Some(Self::read(Path::new(&path)))
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self, ContextError> {

@@ -15,7 +15,9 @@ CREATE OR REPLACE FUNCTION @home@.palisade_raise(
 DECLARE
     known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
 BEGIN
-    PERFORM @home@.palisade_check_tokens(token, floor), @home@.palisade_check_settings();
+    PERFORM @home@.palisade_check_tokens(token, floor);
+    -- A server for tests often has no durable commits.
+    PERFORM @home@.palisade_check_settings() WHERE @home@.palisade_is_private(of_cluster) IS NOT TRUE;
     IF token >= greatest(known, floor, 1) THEN
         PERFORM @home@.palisade_limit_idle_time(of_lock,
             @home@.palisade_show_token(@home@.palisade_key(of_cluster, of_lock, of_slot), token));

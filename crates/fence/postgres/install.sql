@@ -68,6 +68,7 @@ CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS
 -- include check.sql
 -- include guards.sql
 -- include rejections.sql
+-- include testing.sql
 -- include rules.sql
 -- include triggers.sql
 -- include waiting.sql

@@ -67,6 +67,7 @@ BEGIN
 END
 $$;
 
+-- Fails, except for the writes of an application's tests.
 CREATE OR REPLACE FUNCTION @home@.palisade_refuse(target text, of_cluster text, locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -74,11 +75,16 @@ DECLARE
     others text;
     is_foreign boolean;
 BEGIN
+    IF @home@.palisade_is_private(of_cluster) AND @home@.palisade_is_test_write(locks, holds) THEN
+        RETURN;
+    END IF;
     SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
         bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);
     RAISE EXCEPTION 'palisade: writing to % requires the lock %, but %', target, array_to_string(locks, ' or '),
-        coalesce('this connection has the token of ' || others, 'this connection has no token; either the program runs without '
-            '`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it')
+        coalesce('this connection has the token of ' || others, 'this connection has no token; ' || CASE
+            WHEN @home@.palisade_is_private(of_cluster) THEN 'test data needs a database with the word "test" in its name'
+            ELSE 'either the write is outside the block of `attach`, or the program runs without '
+                '`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it' END)
         USING ERRCODE = 'PF428', HINT = CASE
             WHEN is_foreign THEN 'If this database is a copy, or the cluster is new, run `palisade fence protect` for the table again.'
             WHEN others IS NOT NULL THEN 'Take that lock, or name both locks in `palisade fence protect`.'

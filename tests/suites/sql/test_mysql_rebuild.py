@@ -122,3 +122,18 @@ def test_repeated_protect_waits_for_no_transaction(shop, options):
     fence.protect(shop(), "orders")
     run(shop(), "SELECT * FROM orders FOR UPDATE")
     fence.protect(shop(init_command="SET lock_wait_timeout = 1", **options), "orders")
+
+
+def test_data_needs_a_private_cluster_and_a_database_for_tests(empty):
+    private = MysqlFence(LOCK, cluster="7e57" * 4 + "01" * 8)
+    run(empty(), "CREATE DATABASE latest", "CREATE TABLE latest.orders LIKE orders")
+    for_tests = empty()
+    other = empty(database="latest")
+    for db in (for_tests, other):
+        private.install(db)
+        private.protect(db, "orders")
+    assert_protected(other)
+    run(for_tests, "DELETE FROM orders", "COMMIT")
+    private.admit(for_tests, holder(NEW))
+    with pytest.raises(FenceError, match="STALE"):
+        private.admit(for_tests, holder(OLD))

@@ -17,7 +17,7 @@ pub(crate) fn write(path: &Path, context: &Context) -> anyhow::Result<()> {
     written.with_context(|| format!("could not write {}", path.display()))
 }
 
-fn create_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn create_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 

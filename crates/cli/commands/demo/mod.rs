@@ -11,7 +11,6 @@
 
 mod document;
 mod play;
-mod ports;
 mod process;
 mod render;
 mod story;
@@ -31,7 +30,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::play::RoundSetup;
 use self::story::{Fencing, Recording};
-use super::dev::{LocalOptions, start_nodes};
+use super::dev::nodes::{LocalOptions, start_nodes};
+use super::dev::ports;
 use super::{Failure, console};
 use crate::args::{Globals, duration};
 use crate::exit::Exit;
@@ -188,9 +188,12 @@ impl Demo<'_> {
     async fn run(&self) -> anyhow::Result<(Recording, Cluster)> {
         self.log("starting three nodes");
         let addresses = ports::addresses()?;
-        let started =
-            start_nodes("demo", &addresses, LocalOptions { data_dir: None, is_insecure: self.is_insecure })
-                .await;
+        let started = start_nodes(
+            "demo",
+            &addresses,
+            LocalOptions { data_dir: None, is_insecure: self.is_insecure, id: None },
+        )
+        .await;
         let (nodes, context) = started.map_err(|failure| anyhow!("{failure}"))?;
         let context_file = self.folder.join("context.json");
         context.write(&context_file).context("could not write the context for the workers")?;

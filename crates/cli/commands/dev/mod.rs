@@ -1,23 +1,23 @@
 //! `palisade dev`: starts a test cluster of three nodes in this process.
 
 mod context;
+mod kept_id;
+pub(super) mod nodes;
+pub(super) mod ports;
+mod private;
 
+use std::ffi::OsString;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Args;
-use palisade_client::Context;
-use palisade_core::ids::{ClusterName, NodeName};
-use palisade_host::Host;
-use palisade_server::{ClusterKey, InitialMember, KeySource, Node, ServerConfig, Storage};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::sleep;
 
 use self::context::DevContext;
+use self::kept_id::KeptId;
+use self::nodes::{LocalOptions, first_failure, start_nodes};
 use super::Failure;
-use super::context::root_context;
 use crate::exit::Exit;
 
 /// Arguments of `palisade dev`.
@@ -35,65 +35,18 @@ pub(crate) struct DevArgs {
     /// Write a line of JSON to stderr for each change and each refusal
     #[arg(long)]
     pub(crate) audit: bool,
-}
-
-/// The options of a cluster in this process.
-pub(crate) struct LocalOptions<'a> {
-    /// With `None`, the data and the cluster key are only in memory.
-    pub(crate) data_dir: Option<&'a Path>,
-    pub(crate) is_insecure: bool,
-}
-
-/// Starts a cluster in this process, and waits until all nodes are ready. Returns them with a context that may do everything.
-///
-/// `addresses` has the client address and the peer address of each node.
-pub(crate) async fn start_nodes(
-    cluster: &str,
-    addresses: &[(String, String)],
-    LocalOptions { data_dir, is_insecure }: LocalOptions<'_>,
-) -> Result<(Vec<Node>, Context), Failure> {
-    let cluster = ClusterName::new(cluster).context("invalid cluster name")?;
-    let mut members = Vec::new();
-    for (number, (_, peer_address)) in (1..).zip(addresses) {
-        let name = NodeName::new(&format!("n{number}")).context("invalid node name")?;
-        members.push(InitialMember { name, peer_address: peer_address.clone() });
-    }
-    let key = cluster_key(data_dir)?;
-    let endpoints = addresses.iter().map(|(client, _)| client.clone()).collect();
-    let context =
-        if is_insecure { Context { endpoints, ..Context::default() } } else { root_context(&key, endpoints) };
-    let key = KeySource::Fixed(key.into());
-    let mut nodes = Vec::new();
-    for (member, (listen, peer_listen)) in members.iter().zip(addresses) {
-        let mut config = ServerConfig::new(member.name.clone(), cluster.clone(), members.clone());
-        (config.listen, config.peer_listen) = (listen.clone(), peer_listen.clone());
-        (config.key, config.insecure) = (Some(key.clone()), is_insecure);
-        if let Some(directory) = data_dir {
-            config.storage = Storage::Disk { directory: directory.join(member.name.as_str()), engine: None };
-        }
-        nodes.push(Node::start(config, Host::system()).await?);
-    }
-    while !nodes.iter().all(Node::is_ready) {
-        sleep(Duration::from_millis(20)).await;
-    }
-    Ok((nodes, context))
-}
-
-/// Returns a new key, or the one that belongs to the stored data.
-fn cluster_key(data_dir: Option<&Path>) -> Result<ClusterKey, Failure> {
-    let new = ClusterKey::generate(&Host::system());
-    let Some(directory) = data_dir else { return Ok(new) };
-    let file = directory.join("cluster.key");
-    if !file.exists() {
-        let created = std::fs::create_dir_all(directory)
-            .with_context(|| format!("could not create {}", directory.display()));
-        created.map_err(|error| Failure::new(Exit::USAGE, error))?;
-        new.create(&file)?;
-    }
-    Ok(ClusterKey::read(&file)?)
+    /// Command to run with a private cluster, such as your tests; its exit code is passed on
+    #[arg(last = true, conflicts_with_all = ["port_base", "data_dir"])]
+    pub(crate) command: Vec<OsString>,
 }
 
 pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
+    let options =
+        LocalOptions { data_dir: arguments.data_dir.as_deref(), is_insecure: arguments.insecure, id: None };
+    if !arguments.command.is_empty() {
+        return private::run(&arguments.command, options).await;
+    }
+    super::serve::prepare_process();
     let address = |offset: u16| {
         let port = arguments
             .port_base
@@ -103,28 +56,21 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
     };
     let addresses = [0, 10, 20].map(|node| Ok::<_, anyhow::Error>((address(node)?, address(node + 1)?)));
     let addresses = addresses.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let options = LocalOptions { data_dir: arguments.data_dir.as_deref(), is_insecure: arguments.insecure };
+    let kept = arguments.data_dir.is_none().then(KeptId::take).flatten();
+    let options = LocalOptions { id: kept.as_ref().map(|kept| kept.id), ..options };
     let (mut nodes, context) = start_nodes("dev", &addresses, options).await?;
     // Catch the signals before writing the context. Otherwise Ctrl-C could kill this process before it removes the file.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let context = DevContext::write(context).map_err(|error| Failure::new(Exit::USAGE, error))?;
     print_examples(arguments, &context, &addresses[0].0);
-    let failure = {
-        let [first, second, third] = nodes.as_mut_slice() else {
-            return Err(anyhow::anyhow!("the cluster doesn't have three nodes").into());
-        };
-        tokio::select! {
-            failure = first.failed() => Some(failure),
-            failure = second.failed() => Some(failure),
-            failure = third.failed() => Some(failure),
-            _ = terminate.recv() => None,
-            _ = interrupt.recv() => None,
-        }
-    };
     // The nodes are dropped together. Everything that they have confirmed is on disk already. If they stopped one after the
     // other, each leader would try to transfer its leadership, and the last node would warn that it has lost its quorum.
-    failure.map_or(Ok(Exit::OK), |failure| Err(failure.into()))
+    tokio::select! {
+        failure = first_failure(&mut nodes) => Err(failure),
+        _ = terminate.recv() => Ok(Exit::OK),
+        _ = interrupt.recv() => Ok(Exit::OK),
+    }
 }
 
 /// Prints commands to try.

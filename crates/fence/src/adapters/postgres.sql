@@ -516,7 +516,9 @@ CREATE OR REPLACE FUNCTION @home@.palisade_raise(
 DECLARE
     known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
 BEGIN
-    PERFORM @home@.palisade_check_tokens(token, floor), @home@.palisade_check_settings();
+    PERFORM @home@.palisade_check_tokens(token, floor);
+    -- A server for tests often has no durable commits.
+    PERFORM @home@.palisade_check_settings() WHERE @home@.palisade_is_private(of_cluster) IS NOT TRUE;
     IF token >= greatest(known, floor, 1) THEN
         PERFORM @home@.palisade_limit_idle_time(of_lock,
             @home@.palisade_show_token(@home@.palisade_key(of_cluster, of_lock, of_slot), token));
@@ -1048,6 +1050,7 @@ BEGIN
 END
 $$;
 
+-- Fails, except for the writes of an application's tests.
 CREATE OR REPLACE FUNCTION @home@.palisade_refuse(target text, of_cluster text, locks text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1055,17 +1058,36 @@ DECLARE
     others text;
     is_foreign boolean;
 BEGIN
+    IF @home@.palisade_is_private(of_cluster) AND @home@.palisade_is_test_write(locks, holds) THEN
+        RETURN;
+    END IF;
     SELECT string_agg(DISTINCT lock || CASE WHEN cluster = of_cluster THEN '' ELSE ' of another cluster' END, ', '),
         bool_or(cluster <> of_cluster) INTO others, is_foreign FROM @home@.palisade_holds(holds);
     RAISE EXCEPTION 'palisade: writing to % requires the lock %, but %', target, array_to_string(locks, ' or '),
-        coalesce('this connection has the token of ' || others, 'this connection has no token; either the program runs without '
-            '`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it')
+        coalesce('this connection has the token of ' || others, 'this connection has no token; ' || CASE
+            WHEN @home@.palisade_is_private(of_cluster) THEN 'test data needs a database with the word "test" in its name'
+            ELSE 'either the write is outside the block of `attach`, or the program runs without '
+                '`palisade lock --fence postgres`, or PGOPTIONS is lost in docker run, sudo or a pooler, or the driver ignores it' END)
         USING ERRCODE = 'PF428', HINT = CASE
             WHEN is_foreign THEN 'If this database is a copy, or the cluster is new, run `palisade fence protect` for the table again.'
             WHEN others IS NOT NULL THEN 'Take that lock, or name both locks in `palisade fence protect`.'
             ELSE 'Use `docker run -e PGOPTIONS`, `sudo --preserve-env=PGOPTIONS`, or --fence-jdbc for Java. Give other drivers '
                 '$PGOPTIONS as the parameter "options", or call palisade_share or palisade_admit at the start of the transaction.' END;
 END
+$$;
+
+-- ## Lets an application's tests use protected tables
+
+-- The private clusters of `palisade dev -- COMMAND` have such IDs.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_private(cluster text) RETURNS boolean LANGUAGE sql IMMUTABLE AS
+$$ SELECT cluster LIKE '7e577e577e577e57%' $$;
+
+-- Returns whether a table that a private cluster has protected takes a write with these holds, which have been checked. Each run has
+-- a new cluster. Test data has no token, and the name of the database keeps a mistaken migration from allowing that in production.
+CREATE OR REPLACE FUNCTION @home@.palisade_is_test_write(locks text[], holds text) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT bool_and(@home@.palisade_is_private(cluster)) IS NOT FALSE AND (
+            bool_or(@home@.palisade_covers(to_jsonb(locks), lock)) OR current_database() ~* '(^|[^a-z])test(s|ing|db)?([^a-z]|$)')
+        FROM @home@.palisade_holds(holds)
 $$;
 
 -- ## Stores the rules

@@ -1,4 +1,4 @@
-//! Finds ports for the nodes of the demo.
+//! Finds ports for the nodes of the demo and of a private cluster.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
@@ -12,8 +12,8 @@ const PORTS: Range<u16> = 20_000..30_000;
 const COUNT: usize = 6;
 
 /// Returns the client and the peer address of each node, with ports that are free now.
-pub(super) fn addresses() -> anyhow::Result<Vec<(String, String)>> {
-    // Demos that start at the same time begin their search at different ports.
+pub(crate) fn addresses() -> anyhow::Result<Vec<(String, String)>> {
+    // Clusters that start at the same time begin their search at different ports.
     let skipped = std::process::id() as usize % PORTS.len() * COUNT;
     let candidates = PORTS.cycle().skip(skipped).take(PORTS.len());
     let free = candidates.filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok());

@@ -1,0 +1,83 @@
+//! `palisade dev -- COMMAND`: runs a command, usually tests, with a cluster that only it knows.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use anyhow::Context as _;
+use palisade_client::Context;
+use palisade_server::Node;
+use rustix::process::{Pid, Signal};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use super::nodes::{LocalOptions, first_failure, start_nodes};
+use super::ports;
+use crate::child::{Signals, own_path, stop_self};
+use crate::commands::Failure;
+use crate::exit::Exit;
+use crate::{test_cluster, variables};
+
+/// Another process can take a free port before its node does.
+const ATTEMPTS: usize = 5;
+
+pub(super) async fn run(command: &[OsString], options: LocalOptions<'_>) -> Result<Exit, Failure> {
+    let (mut nodes, context) = start(options).await?;
+    let mut signals = Signals::catch()?;
+    let folder = TempDir::with_prefix("palisade-dev-").context("could not create a temporary folder")?;
+    let file = folder.path().join("context.json");
+    context.write(&file).context("could not write the context")?;
+    let mut child = spawn(command, &file)?;
+    // The command must not inherit the limits that this changes.
+    crate::commands::serve::prepare_process();
+    loop {
+        tokio::select! {
+            status = child.wait() => return Ok(Exit::of(status?)),
+            failure = first_failure(&mut nodes) => return Err(failure),
+            signal = signals.next() => forward(signal, &child),
+        }
+    }
+}
+
+async fn start(options: LocalOptions<'_>) -> Result<(Vec<Node>, Context), Failure> {
+    let attempt = async || {
+        let options = LocalOptions { id: Some(test_cluster::new_id()), ..options };
+        start_nodes("dev", &ports::addresses()?, options).await
+    };
+    for _ in 1..ATTEMPTS {
+        match attempt().await {
+            Err(failure) if failure.exit == Exit::UNAVAILABLE => {}
+            result => return result,
+        }
+    }
+    attempt().await
+}
+
+/// Starts the command in this process group, so that it has the terminal as it would without `palisade`.
+fn spawn(words: &[OsString], context: &Path) -> io::Result<Child> {
+    let mut command = Command::new(own_path()?);
+    command.args(["exec-child", "--parent", &std::process::id().to_string(), "--"]).args(words);
+    for name in variables::of_holds() {
+        command.env_remove(name);
+    }
+    command.env_remove("PALISADE_ENDPOINTS");
+    command.env("PALISADE_CONTEXT", context).env("PALISADE_TEST_CLUSTER", context).spawn()
+}
+
+fn forward(signal: Signal, child: &Child) {
+    // A terminal signals the whole group. After a second Ctrl-C, test runners skip their cleanup.
+    let is_key = matches!(signal, Signal::INT | Signal::QUIT | Signal::TSTP) && has_terminal();
+    if !is_key && let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        // This fails if the command has just ended.
+        let _ = rustix::process::kill_process(pid, signal);
+    }
+    if signal == Signal::TSTP {
+        stop_self();
+    }
+}
+
+fn has_terminal() -> bool {
+    File::open("/dev/tty")
+        .is_ok_and(|terminal| rustix::termios::tcgetpgrp(terminal) == Ok(rustix::process::getpgrp()))
+}

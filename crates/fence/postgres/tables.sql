@@ -93,12 +93,17 @@ DECLARE
     marks regclass := (SELECT oid FROM @home@.palisade_relations() WHERE relname = 'palisade_marks' AND relkind = 'r');
     needed record;
 BEGIN
+    IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = marks AND tgname = 'palisade_durable' AND tgqual IS NULL) THEN
+        PERFORM @home@.palisade_lock_tables(ARRAY[marks], 'ACCESS EXCLUSIVE');
+        EXECUTE format('DROP TRIGGER palisade_durable ON %s', marks);
+    END IF;
     FOR needed IN
         SELECT relation, name, definition, tgenabled FROM (VALUES
             (marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
                 FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
+            -- From PostgreSQL 16 on, a deferred trigger can stop a subscriber. Its workers have no query.
             (marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
-                FOR EACH ROW EXECUTE FUNCTION @home@.palisade_commit_durably()')
+                FOR EACH ROW WHEN (current_query() IS NOT NULL) EXECUTE FUNCTION @home@.palisade_commit_durably()')
             UNION ALL SELECT * FROM unnest(ARRAY[marks, '@home@.palisade_rules']), (VALUES
                 ('palisade_rights', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
                     EXECUTE FUNCTION @home@.palisade_check_writer()'),

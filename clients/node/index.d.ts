@@ -55,6 +55,8 @@ export interface Client {
   /**
    * Waits for the lock, and runs `work` unless it has already succeeded with this key. Returns whether it has run here.
    * A run that fails, is aborted or loses its lock isn't recorded, so the next call repeats it.
+   * If a fenced transaction of the run has written and is still open, its commit records the run and releases the lock.
+   * Until then, this process waits at most 1 s for that lock. Then the same key is skipped, and other calls fail.
    * The lock remembers at least its last 32 keys. A key has at most 100 bytes. A `timeout` also covers an outage.
    */
   once(name: string, key: string, work: (run: Run) => unknown): Promise<boolean>;
@@ -99,7 +101,7 @@ export interface Lock extends AsyncDisposable {
 export interface Run extends Pick<Lock, "name" | "token" | "slot" | "sequencer" | "remaining"> {
   /** `NAME:KEY`, which is the same in each attempt. Send it with effects that can't be fenced. */
   readonly idempotencyKey: string;
-  /** Aborts when the lock is lost, when the call's own signal aborts, and when the call ends. */
+  /** Aborts when the lock is lost, when the call's own signal aborts, and at the release. */
   readonly signal: AbortSignal;
   /** Throws if the job must stop: {@link LockLost}, or the reason of the call's signal. */
   check(): void;
@@ -176,9 +178,22 @@ export class Fence {
   static mysql(locks: string | readonly string[], options?: FenceOptions): Fence;
   /** The SQL that {@link install} runs, for your migrations. */
   readonly sql: string;
-  /** Creates or upgrades the functions of the fence. It keeps the high-water marks. Pass a pool that isn't wrapped. */
+  /** Creates or upgrades the functions of the fence. It keeps the high-water marks. Call it without a hold. */
   install(db: Queryable): Promise<void>;
-  /** Returns a pool that claims before its first statement, and checks the token in each transaction. Its `end` leaves `pool` open. */
+  /**
+   * Makes the tables refuse each write without a current token of this fence's locks. Call it after {@link install}; repeating
+   * it is harmless. With `roles`, only these roles need a token. MySQL accepts one whole lock name, and no roles.
+   * Without {@link FenceOptions.cluster}, it asks the cluster of `connect()` for its ID.
+   */
+  protect(db: Queryable, tables: string | readonly string[], options?: { roles?: string | readonly string[] }): Promise<void>;
+  /**
+   * Runs `work` as a block, in which the wrapped pools check the token of `hold`. In nested blocks, the inner hold counts.
+   * Promises and timers that start in the block keep its hold, so their statements fail after the release.
+   */
+  attach<T>(hold: Hold, work: () => T | PromiseLike<T>): Promise<T>;
+  /** Returns a pool that takes its hold from {@link attach}. Outside a block, it behaves like `pool`. */
+  wrap<Pool extends Queryable>(pool: Pool): Pool;
+  /** Returns a pool that always has this hold. Its `end` leaves `pool` open. */
   wrap<Pool extends Queryable>(pool: Pool, hold: Hold): Pool;
   /** Raises the high-water mark, so that earlier holders can't write. Commit this before you read. */
   claim(connection: Queryable, hold: Hold): Promise<void>;

@@ -13,6 +13,7 @@ import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
 import { askClusterId } from "./hold.js";
 import { Lock } from "./lock.js";
 import { Attempt, checkKey, labeled } from "./once.js";
+import { PendingRuns } from "./pending-runs.js";
 import { Session } from "./session.js";
 import { findSettings } from "./settings.js";
 
@@ -35,7 +36,7 @@ export function connect(options = {}) {
   const { ttl = TTL_DEFAULT_MS, clientName = defaultName() } = options;
   checkTime("ttl", ttl, { min: TTL_MIN_MS, max: TTL_MAX_MS });
   if (typeof (clientName ?? "") !== "string") throw badArgument("clientName must be a string");
-  return new Client(new Cluster(findSettings(options)), Math.round(ttl), clientName);
+  return new Client(findSettings(options), Math.round(ttl), clientName);
 }
 
 class Client {
@@ -43,14 +44,16 @@ class Client {
   #ttl;
   #name;
   #calls;
+  #pendingRuns;
   /** The latest session. */
   #session;
 
-  constructor(cluster, ttl, name) {
-    this.#cluster = cluster;
+  constructor(settings, ttl, name) {
+    this.#cluster = new Cluster(settings);
+    this.#pendingRuns = new PendingRuns(settings.endpoints);
     this.#ttl = ttl;
     this.#name = name;
-    this.#calls = new Calls(cluster, ttl);
+    this.#calls = new Calls(this.#cluster, ttl);
   }
 
   async lock(name, options = {}) {
@@ -81,8 +84,9 @@ class Client {
     const request = requestOf(name, options, ONCE_OPTIONS);
     request.metadata = labeled(request.metadata, key);
     const limits = { signal: options.signal, deadline: deadlineAfter(options.timeout) };
+    if (this.#pendingRuns.has(name) && !await this.#pendingRuns.waitFor(name, { key, timeout: options.timeout })) return false;
     const acquisition = await this.#acquire(request, options, { isPatient: options.timeout > 0 });
-    return await new Attempt(acquisition, this.#calls, key).run(work, limits);
+    return await new Attempt(acquisition, this.#calls, key, this.#pendingRuns).run(work, limits);
   }
 
   async holder(name, options = {}) {
@@ -100,6 +104,7 @@ class Client {
 
   /** Returns an acquisition that holds its lock. */
   async #acquire(request, { timeout = Infinity, signal }, { isPatient = false } = {}) {
+    if (this.#pendingRuns.has(request.lock)) await this.#pendingRuns.waitFor(request.lock, { timeout });
     if (signal?.aborted) throw signal.reason;
     const deadline = deadlineAfter(timeout);
     let session, acquisition, expired, timer;

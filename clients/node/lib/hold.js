@@ -25,6 +25,8 @@ export const GRANT = Symbol("grant");
  * @property {() => import("./types.d.ts").Cluster} cluster
  * @property {() => void} check Throws if the hold is known to be lost.
  * @property {(reason: { detail: string }) => void} lose
+ * @property {() => boolean} [isReleased] Returns whether the program has released the hold before any loss.
+ * @property {import("./open-work.js").OpenWork} [openWork] Exists for a run of `once`.
  * @property {Promise<void>} [report] The latest report of a rejection.
  */
 

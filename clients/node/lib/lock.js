@@ -7,9 +7,17 @@ import { CALL_TIMEOUT_MS } from "./cluster.js";
 import { LockLost, unreachable } from "./errors.js";
 import { unwatch, watch } from "./garbage.js";
 import { GRANT } from "./hold.js";
+import { outsideBlocks } from "./scope.js";
 
 /** A release can wait behind another batch, so it has its own limit. */
 const RELEASE_MS_MAX = CALL_TIMEOUT_MS + 2_000;
+
+/** The timers and sockets of a session can come from the block of another lock. Listeners must not write with that one's token. */
+class LockController extends AbortController {
+  abort(reason) {
+    outsideBlocks(() => super.abort(reason));
+  }
+}
 
 export class Lock {
   /** These are own properties, so that copies and JSON have them. They are getters, because reading one keeps the lock. */
@@ -19,6 +27,7 @@ export class Lock {
   #acquisition;
   /** The promise of the first call of `unlock`. */
   #unlocking;
+  #isReleased = false;
   #grant;
 
   constructor(acquisition) {
@@ -51,7 +60,7 @@ export class Lock {
   }
 
   get signal() {
-    const controller = this.#keep().controller ??= new AbortController();
+    const controller = this.#keep().controller ??= new LockController();
     if (this.remaining === 0) controller.abort(this.#reason());
     return controller.signal;
   }
@@ -99,6 +108,7 @@ export class Lock {
       isShared,
       cluster: () => session.cluster,
       check: () => this.check(),
+      isReleased: () => this.#isReleased,
       lose: (reason) => session.loseStale(acquisition, reason),
     };
   }
@@ -123,6 +133,7 @@ export class Lock {
     const { session, finish, released } = this.#acquisition;
     const giveUp = () => finish(unreachable(`no node confirmed the release of ${this.name} within ${CALL_TIMEOUT_MS} ms`));
     const timer = setTimeout(giveUp, RELEASE_MS_MAX);
+    this.#isReleased = true;
     unwatch(this);
     session.release(this.#acquisition);
     return await released.finally(() => clearTimeout(timer));

@@ -9,9 +9,11 @@ import { waitUntil } from "./calls.js";
 import { badArgument, lostLock, PalisadeError, unwrapLoss } from "./errors.js";
 import { GRANT } from "./hold.js";
 import { Lock } from "./lock.js";
+import { OpenWork } from "./open-work.js";
 
 /** @import { WithGrant } from "./acquisition.js" */
 /** @import { CallLimits, Calls } from "./calls.js" */
+/** @import { PendingRuns } from "./pending-runs.js" */
 
 const KEY_BYTES_MAX = 100;
 const KEYS_MAX = 32;
@@ -71,15 +73,19 @@ export class Attempt {
   #calls;
   #key;
   #lock;
+  #pendingRuns;
+  #openWork = new OpenWork();
   /** Aborts when the lock ends, or when the caller's signal aborts. */
   #stopped = new AbortController();
 
-  /** @param {WithGrant} acquisition @param {Calls} calls @param {string} key */
-  constructor(acquisition, calls, key) {
+  /** @param {WithGrant} acquisition @param {Calls} calls @param {string} key @param {PendingRuns} pendingRuns */
+  constructor(acquisition, calls, key, pendingRuns) {
     this.#acquisition = acquisition;
     this.#calls = calls;
     this.#key = key;
     this.#lock = new Lock(acquisition);
+    this.#lock[GRANT]().openWork = this.#openWork;
+    this.#pendingRuns = pendingRuns;
   }
 
   /**
@@ -101,17 +107,31 @@ export class Attempt {
       this.#check();
       releaseDeadline = Infinity;
       await work(this.#describeRun());
+      if (!this.#openWork.isEmpty) await this.#openWork.endJob();
       // A job that was told to stop may return early, and without an error.
       this.#check();
-      await this.#record(keys);
+      if (this.#openWork.isEmpty) await this.#record(keys);
+      else this.#finishAfterCommit(keys);
       return true;
     } catch (error) {
       throw unwrapLoss(error);
     } finally {
       signal?.removeEventListener("abort", stop);
       // The record decides the result, so a failed release doesn't change it.
-      await waitUntil(releaseDeadline, this.#lock.unlock().catch(() => {}));
+      if (!this.#openWork.onEmpty) await waitUntil(releaseDeadline, this.#lock.unlock().catch(() => {}));
     }
+  }
+
+  /** Keeps the lock after the call has returned, because its caller still has to commit. @param {string[]} keys */
+  #finishAfterCommit(keys) {
+    const remove = this.#pendingRuns.add(this.#lock.name, [...keys, this.#key]);
+    this.#lock.signal.addEventListener("abort", remove);
+    this.#openWork.onEmpty = async () => {
+      this.#openWork.onEmpty = undefined;
+      // The commit has succeeded, so it must not throw.
+      await this.#record(keys).catch((error) => console.warn(`palisade: ${error.message}`));
+      await this.#lock.unlock().catch(() => {});
+    };
   }
 
   #check() {
@@ -132,6 +152,7 @@ export class Attempt {
 
   /** @param {string[]} keys */
   async #record(keys) {
+    if (!this.#openWork.isIntact) return;
     try {
       // This continues after the local lease, because the cluster checks the token, and may have kept the hold.
       await this.#save(withKey(keys, this.#key), RECORDED, { timeoutMax: RECORDING_MS_MAX, outlastsOutages: true });

@@ -14,9 +14,8 @@ const blocks = (language) =>
   [...read("README.md").matchAll(new RegExp("```" + language + "\n(.*?)```", "gs"))].map(([, code]) => code);
 
 test("the code of the README runs, and the process ends", async (t) => {
-  const [fenced, ...others] = blocks("js").slice(0, -1);
-  // tests/suites/wrappers/node runs this example, because it needs a driver and a database.
-  assert.equal(fenced, read("examples/postgres.js"));
+  // tests/suites/wrappers/node runs the first example, because it needs a driver and a database.
+  const others = blocks("js").slice(1, -1);
   for (const block of blocks("ts")) assert.ok(read("test/types.ts").includes(block));
   const save = "function save({ token }) { if (!Number.isSafeInteger(token)) throw new TypeError(); }";
   const program = start(t, root, "--input-type=module", "--eval", [save, ...others].join("\n"));

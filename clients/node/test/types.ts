@@ -19,6 +19,8 @@ client.once("a", "2026-12", { holdMax: 60_000, timeout: 0 }, (run) => run.idempo
 declare const pool: { query(text: string): Promise<number>; totalCount: number };
 const fence = Fence.postgres(["a", "b/*"], { cluster: await client.clusterId(), resource: "shop" });
 fence.wrap(pool, lock).query("SELECT 1") satisfies Promise<number>;
+fence.attach(lock, () => fence.wrap(pool).query("SELECT 1")) satisfies Promise<number>;
+await fence.protect(pool, ["orders"], { roles: "billing" });
 client.once("a", "2026-12", (run) => fence.share(pool, run));
 Fence.mysql("a").wrap(pool, holdFromEnvironment()).totalCount satisfies number;
 

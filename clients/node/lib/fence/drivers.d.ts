@@ -1,18 +1,58 @@
 // Declares the parts of pg, mysql and mysql2 that the fence uses. The client doesn't depend on the drivers or on their types.
 
 import type { EventEmitter } from "node:events";
+import type { Guard } from "./guard.js";
+import type { Key, Notes } from "./holder.js";
 
 export type Callback = (error: Error | null, ...results: unknown[]) => void;
 
-export interface PgPool {
-  totalCount: number;
+export type Turns = Pick<Guard, "stepAside" | "run" | "markBroken">;
+type Step<Result = unknown> = (key: Key, notes: Notes) => Promise<Result>;
+
+/** How the fence talks to one borrowed connection. */
+export interface Link {
+  /** True if BEGIN and maintenance commit an open transaction. */
+  commitsImplicitly: boolean;
+  isOnlyConnection: boolean;
+  /** True if the connection may have come from the pool with an open transaction. */
+  mayBeInTransaction: boolean;
+  onError?: (error: Error) => void;
+  send(sql: string): Promise<unknown>;
+  readState(): Promise<{ isInTransaction: boolean; hasAutocommit: boolean }>;
+  /** Exists if the database can tell the writes of the program from those of a check. */
+  hasWritten?: () => Promise<boolean>;
+  /** Claims in a transaction of its own. */
+  claim: Step;
+  claimInside: Step;
+  /** Fails if the open transaction can't see the claim. */
+  checkSnapshot?: (notes: Notes) => Promise<void>;
+  /** Returns false if the next statement needs another check. */
+  share: Step<boolean>;
+  beginAndShare: Step<boolean>;
+  /** Returns the result of this BEGIN if `beginAndShare` can replace it. */
+  deferBegin?: (text: string) => object | undefined;
+  /** Exists if `share` can return false. */
+  shareIfWritten?: Step;
+  /** With an error, this closes the connection. */
+  release(breakage?: unknown): void;
+  borrowAnother(): Promise<Link>;
+}
+
+export interface PgPool extends EventEmitter {
+  options?: { max: number };
   connect(): Promise<PgClient>;
+  query(...values: unknown[]): unknown;
+  end(callback?: Callback): unknown;
 }
 
 export interface PgClient extends EventEmitter {
-  connection: unknown;
-  query(config: string | PgConfig, values?: unknown[]): Promise<{ rows: unknown[] }>;
-  release(shouldDestroy: boolean): void;
+  connection?: EventEmitter & { parsedStatements: Record<string, string> };
+  readyForQuery?: boolean;
+  processID?: number;
+  getTransactionStatus?(): string;
+  query(config: string | PgConfig, values?: unknown[], callback?: Callback): Promise<{ rows: Record<string, string>[] }>;
+  release(reason: unknown): void;
+  end(callback?: Callback): unknown;
 }
 
 export interface PgConfig {
@@ -24,7 +64,7 @@ export interface PgConfig {
 
 export interface PgCursor {
   text?: string;
-  close?(...values: unknown[]): unknown;
+  close?(callback?: Callback): unknown;
 }
 
 export interface PgSubmittable extends PgConfig, PgCursor {
@@ -39,14 +79,15 @@ export interface MysqlOptions {
   namedPlaceholders?: boolean;
 }
 
-/** Only mysql2 has `execute` and `promise`. */
-export interface MysqlPool {
-  getConnection(callback: Callback): void;
-  execute(options: MysqlOptions, callback?: Callback): unknown;
+/** Only mysql2 has `promise`. */
+export interface MysqlPool extends EventEmitter {
+  config?: { connectionLimit: number };
+  getConnection(callback: (error: Error | null, connection: MysqlConnection) => void): void;
+  end(callback?: Callback): void;
   promise(Promises?: PromiseConstructor): object;
 }
 
-/** Only mysql2 has `execute`, `prepare`, `unprepare` and `promise`. */
+/** Only mysql2 has `execute`, `prepare` and `unprepare`. */
 export interface MysqlConnection extends EventEmitter {
   query(options: MysqlOptions, callback?: Callback): EventEmitter;
   format(sql: string, values?: unknown, namedPlaceholders?: boolean): string;
@@ -54,8 +95,7 @@ export interface MysqlConnection extends EventEmitter {
   resume(): void;
   release(): void;
   destroy(): void;
-  execute(options: MysqlOptions, callback?: Callback): EventEmitter;
+  execute(options: string | MysqlOptions, ...values: unknown[]): EventEmitter;
   prepare(options: string | MysqlOptions, callback: Callback): void;
   unprepare(options: string | MysqlOptions): unknown;
-  promise(Promises?: PromiseConstructor): object;
 }

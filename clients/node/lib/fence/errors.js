@@ -48,6 +48,13 @@ export function endsSession(error) {
   return error?.fatal === true || error?.errno === 1927 || /^(57P0[12]|ECONNRESET|EPIPE)$/.test(error?.code);
 }
 
+/** Explains the error of a statement that the fence has put into a transaction. @param {any} error @returns {unknown} */
+export function explainLone(error) {
+  if (stateOf(error) !== "2D000") return error;
+  const advice = "Remove its COMMIT and ROLLBACK, and call it once for each batch.";
+  return Object.assign(refusal("a procedure or a DO block that ends its transaction", advice), { cause: error });
+}
+
 /**
  * Explains why a claim or a check has failed. Other errors stay those of the driver, so that programs repeat them as usual.
  * @param {any} error @returns {unknown}
@@ -61,8 +68,8 @@ export function explain(error) {
     return cannotDecide(detail, "Begin a transaction first. After a deadlock, begin it again.");
   }
   if (/^PF\d{3}$/.test(state)) return cannotDecide(error.message.replace(/^.*?palisade: /, ""));
-  // A function, a procedure or a table is missing.
-  if (state === "42883" || state === "42P01" || error?.errno === 1305 || error?.errno === 1146) {
+  // A schema, a function, a procedure or a table is missing.
+  if (["3F000", "42883", "42P01"].includes(state) || error?.errno === 1305 || error?.errno === 1146) {
     const advice =
       "Call `fence.install(pool)` for a new database, or after an upgrade. If the marks are lost, restore them first.";
     return cannotDecide("the database lacks the SQL of the fence, or its high-water marks", advice);

@@ -2,74 +2,69 @@
 // Builds the objects that stand in for the pool and the connections of a driver.
 
 import process from "node:process";
-import { refusal } from "./errors.js";
+import { bound } from "../scope.js";
 
+/** @import { EventEmitter } from "node:events" */
 /** @import { Callback } from "./drivers.d.ts" */
-
-const LISTENER_METHODS = ["on", "once", "off", "addListener", "prependListener", "prependOnceListener", "removeListener"];
-const EMITTER_MEMBERS = ["listenerCount", "listeners", "removeAllListeners", "getMaxListeners", "setMaxListeners"];
-/** These events of a pool carry a connection that isn't fenced. */
-const CONNECTION_EVENTS = ["connect", "connection", "acquire", "release"];
+/** @typedef {(value: any) => unknown} Translator Replaces an argument of an event. */
 
 /**
- * Returns an object of the same class as `base`, because frameworks use `instanceof` to recognize a pool. It has the members of
- * `own`, and passes those named in `harmless` on to `base`. All other methods throw, so a new method of a driver can't skip the check.
- * @template {object} Own @param {Record<string, any>} base @param {Own} own @param {string[]} harmless @returns {Own}
+ * Returns an object that is `base`, except for the members of `own`. Frameworks recognize a pool by its class and its properties.
+ * The other methods get the facade as `this`, so their statements are fenced too. A program that replaces `query` changes only `own`.
+ * @template {object} Base @param {Base} base @param {object} own @returns {Base}
  */
-export function facadeOf(base, own, harmless) {
-  const facade = Object.create(refusingPrototype(Object.getPrototypeOf(base)), Object.getOwnPropertyDescriptors(own));
-  /**
-   * @param {string} name
-   * @param {{ value?: (...values: never[]) => unknown, get?: () => unknown, writable?: boolean }} descriptor
-   */
-  const define = (name, descriptor) => Object.defineProperty(facade, name, { configurable: true, ...descriptor });
-  for (const name of [...harmless, ...EMITTER_MEMBERS]) {
-    if (typeof base[name] === "function") define(name, { value: (...values) => call(name, values), writable: true });
-    else define(name, { get: () => base[name] });
-  }
-  for (const name of LISTENER_METHODS) {
-    define(name, { value: (event, listener) => listen(name, event, listener), writable: true });
-  }
-
-  /** @param {string} name @param {unknown[]} values */
-  function call(name, values) {
-    const result = base[name](...values);
-    return result === base ? facade : result;
-  }
-
-  /** @param {string} name @param {string} event @param {Function} listener */
-  function listen(name, event, listener) {
-    if (CONNECTION_EVENTS.includes(event)) {
-      throw refusal(`the connections of the event "${event}"`, "Listen on the unwrapped pool.");
-    }
-    return call(name, [event, listener]);
-  }
-
-  return facade;
+export function facadeOf(base, own) {
+  /** @param {string | symbol} name @returns {any} */
+  const ownerOf = (name) => Object.hasOwn(own, name) ? own : base;
+  return new Proxy(base, {
+    get: (_, name) => ownerOf(name)[name],
+    set: (_, name, value) => Reflect.set(ownerOf(name), name, value),
+    defineProperty: (_, name, descriptor) => Reflect.defineProperty(ownerOf(name), name, descriptor),
+    getOwnPropertyDescriptor: (_, name) => Reflect.getOwnPropertyDescriptor(ownerOf(name), name),
+  });
 }
 
-/** @type {WeakMap<object, object>} */
-const prototypes = new WeakMap();
-
-/** @param {object} original */
-function refusingPrototype(original) {
-  if (prototypes.has(original)) return /** @type {object} */ (prototypes.get(original));
-  const prototype = Object.create(original);
-  for (let layer = original; layer && layer !== Object.prototype; layer = Object.getPrototypeOf(layer)) {
-    for (const name of Reflect.ownKeys(layer).filter((each) => each !== "constructor")) {
-      const isMethod = typeof Object.getOwnPropertyDescriptor(layer, name)?.value === "function";
-      const value = isMethod ? refuser(String(name)) : undefined;
-      Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
-    }
-  }
-  prototypes.set(original, prototype);
-  return prototype;
+/**
+ * Returns `on` and its relatives for an emitter. Their listeners run in the scope that has added them.
+ * @param {EventEmitter} emitter @param {Translator} translate
+ */
+export function listenerMethods(emitter, translate = (value) => value) {
+  /** @param {EventEmitter["on"]} add */
+  const method = (add, { isOnce = false } = {}) =>
+    /** @this {unknown} @param {string | symbol} event @param {Function} listener */
+    function (event, listener) {
+      const call = bound((/** @type {unknown[]} */ ...values) => {
+        if (isOnce) emitter.removeListener(event, call);
+        return listener.apply(this, values.map(translate));
+      });
+      // `removeListener` recognizes a wrapper by this property.
+      add.call(emitter, event, Object.assign(call, { listener }));
+      return this;
+    };
+  return {
+    on: method(emitter.on),
+    addListener: method(emitter.on),
+    once: method(emitter.on, { isOnce: true }),
+    prependListener: method(emitter.prependListener),
+    prependOnceListener: method(emitter.prependListener, { isOnce: true }),
+  };
 }
 
-/** @param {string} name */
-function refuser(name) {
-  return () => {
-    throw refusal(`the method ${name}`, "Use the unwrapped pool for it.");
+/** Gives the listeners of a query the scope that has added them. Earlier ones get the current scope. @param {any} query */
+export function bindEvents(query) {
+  if (typeof query?.emit === "function") Object.assign(query, listenerMethods(query), { emit: bound(query.emit) });
+  return query;
+}
+
+/**
+ * Returns a function that calls `create` once for each object.
+ * @template {object} Key @template Value @param {(key: Key) => Value} create @returns {(key: Key) => Value}
+ */
+export function cached(create) {
+  const values = new WeakMap();
+  return (key) => {
+    if (!values.has(key)) values.set(key, create(key));
+    return values.get(key);
   };
 }
 

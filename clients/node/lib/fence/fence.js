@@ -1,37 +1,48 @@
 // @ts-check
 // Implements `Fence`. index.d.ts describes its members.
 //
-// holder.js presents a token, and guard.js decides when. postgres.js and mysql.js fit them to the drivers, which they don't import.
+// binding.js finds the holds of a statement, holder.js presents a token, and guard.js and transaction.js decide when.
+// postgres.js and mysql.js fit them to the drivers, which they don't import.
 
 import { readFileSync } from "node:fs";
-import { checkOptions } from "../arguments.js";
+import { checkOptions, checkWork } from "../arguments.js";
+import { connect } from "../client.js";
 import { badArgument } from "../errors.js";
 import { GRANT } from "../hold.js";
-import { Holder } from "./holder.js";
+import { currentBlocks, inBlock } from "../scope.js";
+import { Binding } from "./binding.js";
+import { cached } from "./facade.js";
+import { checkGrant, covers, Holder } from "./holder.js";
 import { mysql } from "./mysql.js";
 import { postgres } from "./postgres.js";
 
 /** @import { FenceOptions, Queryable } from "../../index.d.ts" */
 /** @import { Grant } from "../hold.js" */
+/** @import { Key, Notes } from "./holder.js" */
 /** @typedef {{ [GRANT]?: () => Grant }} Hold */
 /** @typedef {"claim" | "share" | "admit"} Step */
 /** @typedef {FenceOptions & { patterns: string[], resource: string }} Rules */
+/** @typedef {{ tables: string[], cluster: string, patterns: string[], roles: string[] }} Protection */
 /**
  * @typedef {object} Driver
  * @property {string} name
  * @property {(db: any, sql: string) => Promise<void>} install
- * @property {(db: any, step: Step, key: import("./holder.js").Key) => Promise<void>} call
- * @property {(pool: any, holder: Holder) => object} wrap
+ * @property {(db: any, protection: Protection) => Promise<void>} protect
+ * @property {(db: any, step: Step, key: Key, notes: Notes) => Promise<void>} call
+ * @property {(pool: any) => object} coreOf Returns the pool without its layer of promises.
+ * @property {(pool: any, binding: Binding) => object} wrap
  */
+
+/** The binding of each wrapped pool. A second `wrap` extends it, so a connection has one guard. @type {WeakMap<object, Binding>} */
+const bindings = new WeakMap();
 
 export class Fence {
   #driver;
   #rules;
-  /**
-   * For each grant, the `Holder` for each pool or connection. So a hold claims once, however often it wraps a pool.
-   * @type {WeakMap<Grant, WeakMap<Queryable, Holder>>}
-   */
-  #holders = new WeakMap();
+  /** Fences with the same identity share their blocks. */
+  #identity;
+  /** For each grant, the `Holder` for each pool or connection. So a hold claims once, however often it wraps a pool. */
+  #holdersOf = cached((/** @type {Grant} */ grant) => cached(() => new Holder(grant, this.#rules)));
 
   /** @param {string | string[]} locks @param {FenceOptions} [options] */
   static postgres(locks, options) {
@@ -47,8 +58,9 @@ export class Fence {
   constructor(driver, locks, options = {}) {
     checkOptions(options, ["cluster", "capacity", "sharedWriters", "resource"]);
     this.#driver = driver;
-    this.#rules = { ...options, patterns: [locks].flat(), resource: options.resource ?? driver.name };
+    this.#rules = { ...options, patterns: [locks].flat().sort(), resource: options.resource ?? driver.name };
     checkRules(this.#rules);
+    this.#identity = JSON.stringify([driver.name, this.#rules.patterns, this.#rules.resource, options.cluster]);
   }
 
   get sql() {
@@ -60,9 +72,43 @@ export class Fence {
     await this.#driver.install(db, this.sql);
   }
 
-  /** @param {Queryable} pool @param {Hold} hold */
-  wrap(pool, hold) {
-    return this.#driver.wrap(pool, this.#holderOf(hold, pool));
+  /** @param {Queryable} db @param {string | string[]} tables @param {{ roles?: string | string[] }} options */
+  async protect(db, tables, options = {}) {
+    checkQueryable(db);
+    checkOptions(options, ["roles"]);
+    const names = { tables: namesOf("tables", tables), roles: namesOf("roles", options.roles ?? []) };
+    if (names.tables.length === 0) throw badArgument("protect needs at least one table");
+    const cluster = this.#rules.cluster ?? await connect().clusterId();
+    await this.#driver.protect(db, { ...names, cluster, patterns: this.#rules.patterns });
+  }
+
+  /** @param {Queryable} pool @param {[Hold?]} hold An undefined hold is an error, because the pool would stay unfenced. */
+  wrap(pool, ...hold) {
+    checkQueryable(pool);
+    const core = this.#driver.coreOf(pool) ?? pool;
+    const inner = bindings.get(core) ?? new Binding(core);
+    const constant = hold.length > 0 ? this.#grantOf(hold[0]) : undefined;
+    const current = () => {
+      const grant = constant ?? this.#attachedGrant();
+      return grant && this.#holdersOf(grant)(inner.pool);
+    };
+    const binding = inner.with({ isConstant: Boolean(constant), current });
+    const wrapped = this.#driver.wrap(pool, binding);
+    bindings.set(this.#driver.coreOf(wrapped), binding);
+    return wrapped;
+  }
+
+  /** @template T @param {Hold} hold @param {() => T} work */
+  async attach(hold, work) {
+    checkWork("attach", work);
+    return await inBlock({ fence: this, grant: this.#grantOf(hold) }, work);
+  }
+
+  /** Without a block of this fence, that of another one counts if its lock fits. Otherwise it would silently stay unfenced. */
+  #attachedGrant() {
+    const blocks = currentBlocks();
+    const own = blocks?.find(({ fence }) => fence.#identity === this.#identity);
+    return (own ?? blocks?.find(({ fence, grant }) => fence.#driver === this.#driver && covers(this.#rules, grant)))?.grant;
   }
 
   /** @param {Queryable} connection @param {Hold} hold */
@@ -82,21 +128,31 @@ export class Fence {
 
   /** @param {Step} step @param {Queryable} connection @param {Hold} hold */
   async #call(step, connection, hold) {
-    const holder = this.#holderOf(hold, connection);
+    checkQueryable(connection);
+    const holder = this.#holdersOf(this.#grantOf(hold))(connection);
     await holder.checkHold();
-    await holder.present((key) => this.#driver.call(connection, step, key), { writes: step !== "claim" });
+    await holder.present((key, notes) => this.#driver.call(connection, step, key, notes), { writes: step !== "claim" });
   }
 
-  /** @param {Hold} hold @param {Queryable} db */
-  #holderOf(hold, db) {
-    if (typeof db?.query !== "function") throw badArgument("the first argument must be a pool or a connection of your driver");
+  /** @param {Hold | undefined} hold */
+  #grantOf(hold) {
     const grant = hold?.[GRANT]?.();
     if (!grant) throw badArgument("the hold must be a lock, a run of `once`, or the result of holdFromEnvironment()");
-    if (!this.#holders.has(grant)) this.#holders.set(grant, new WeakMap());
-    const holders = /** @type {WeakMap<Queryable, Holder>} */ (this.#holders.get(grant));
-    if (!holders.has(db)) holders.set(db, new Holder(grant, this.#rules));
-    return /** @type {Holder} */ (holders.get(db));
+    checkGrant(this.#rules, grant);
+    return grant;
   }
+}
+
+/** @param {Queryable} db */
+function checkQueryable(db) {
+  if (typeof db?.query !== "function") throw badArgument("the first argument must be a pool or a connection of your driver");
+}
+
+/** @param {string} what @param {string | string[]} given */
+function namesOf(what, given) {
+  const names = [given].flat();
+  if (names.every((name) => typeof name === "string" && name)) return names;
+  throw badArgument(`the ${what} must be a name or a list of names, but are ${JSON.stringify(given)}`);
 }
 
 /** @param {Rules} rules */

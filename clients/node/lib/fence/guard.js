@@ -2,99 +2,138 @@
 // Follows the transactions of one borrowed connection, and adds the claim and the checks to its statements.
 //
 // Programs can send statements without waiting for earlier ones. So the statements take turns here, and the driver gets each one
-// only after its check has succeeded.
+// only after its check has succeeded. Statements without a hold go straight to the driver, and the guard later asks what they did.
 
 import { performance } from "node:perf_hooks";
 import { waitUntil } from "../calls.js";
 import { LockLost, PalisadeError } from "../errors.js";
-import { endsSession, refusal } from "./errors.js";
+import { endsSession, explainLone, refusal } from "./errors.js";
+import { Transaction } from "./transaction.js";
+import { runUnborrowed } from "./unborrowed.js";
 
-/** @import { Holder, Key } from "./holder.js" */
-/** @import { Classification, Kind } from "./statements.js" */
+/** @import { Holds } from "./binding.js" */
+/** @import { Link } from "./drivers.d.ts" */
+/** @import { Holder } from "./holder.js" */
+/** @typedef {import("./statements.js").Classification & { text: string }} Description */
+/** @typedef {Description | (() => Description | Promise<Description>)} Describe A function runs in the turn of its statement. */
+/** @typedef {Description & { holds: Holds, perform: () => unknown }} Statement */
 
 /** How long a statement whose session has ended waits to learn whether a newer holder was the cause. */
 const INQUIRY_MS = 5_000;
 
-/**
- * @typedef {object} Link How the guard talks to its connection.
- * @property {(sql: string) => Promise<unknown>} send
- * @property {(key: Key) => Promise<unknown>} claim Claims in a transaction of its own.
- * @property {(key: Key) => Promise<boolean>} share Returns false if the next statement needs another check.
- * @property {(key: Key) => Promise<unknown>} [shareIfWritten] Exists if `share` can return false.
- * @property {(isBroken: boolean) => void} release
- * @property {() => Promise<Link>} borrowAnother
- */
-
 export class Guard {
-  #holder;
+  /** True once the program has released the connection. */
+  #isReleased = false;
   #link;
   #isForOneStatement;
-  #turn = Promise.resolve();
+  /** @type {Promise<unknown> | undefined} */
+  #turn;
   #queued = 0;
+  #finished = 0;
   /**
    * If BEGIN fails, so do the statements that were already queued behind it. Otherwise each would commit by itself.
-   * @type {{ upTo: number, error: unknown }}
+   * @type {{ upTo: number, error: unknown } | undefined}
    */
-  #failedBegin = { upTo: 0, error: undefined };
-  #isInTransaction = false;
-  #isChecked = false;
-  /** True if the database has skipped a check of this transaction. */
-  #wasReadOnly = false;
-  /** Why the fence hasn't accepted this transaction. Its commit throws this error. @type {unknown} */
-  #failure;
+  #failedBegin;
+  /** @type {Transaction | undefined} */
+  #transaction;
+  /** A transaction that was already open in the pool, as some tests arrange it. @type {Transaction | undefined} */
+  #inherited;
+  /** Who may have begun or ended a transaction that the guard hasn't seen. @type {"pool" | "program" | undefined} */
+  #unseen;
+  #hasAutocommit = true;
   /** The error after which the state of the connection is unknown. @type {unknown} */
   #breakage;
-  /** The first is true once the program has released the connection, and the second once the pool has it. */
-  #isReleased = false;
+  /** True once the pool has the connection. */
   #isClosed = false;
   /** True if the current statement has sent a commit. If that fails, nobody knows whether it took effect. */
   #hasSentCommit = false;
   /**
-   * Fails the claim that runs on this connection. Other connections wait for it, and mysql drops the callbacks of a closed one.
-   * @type {((reason: Error) => void) | undefined}
+   * Fails the step of `untilDestroyed`. Other connections wait for a claim, and mysql drops the callbacks of a closed connection.
+   * @type {((reason: unknown) => void) | undefined}
    */
-  #abortClaim;
+  #abort;
 
-  /** @param {Holder} holder @param {Link} link */
-  constructor(holder, link, { isForOneStatement = false } = {}) {
-    this.#holder = holder;
+  /** @param {Link} link */
+  constructor(link, { isForOneStatement = false } = {}) {
     this.#link = link;
     this.#isForOneStatement = isForOneStatement;
+    if (link.mayBeInTransaction) this.#unseen = "pool";
+    link.onError = (error) => this.markBroken(error);
+  }
+
+  get isBeginDeferred() {
+    return this.#transaction?.isDeferred ?? false;
+  }
+
+  get #isIdle() {
+    return this.#finished === this.#queued;
+  }
+
+  /** Returns true if the caller must give its statement straight to the driver. @param {Holds} holds */
+  stepAside(holds) {
+    if (holds.length > 0 || this.#transaction || !this.#isIdle) return false;
+    this.#unseen = "program";
+    return true;
   }
 
   /**
-   * Runs a statement of the program in its turn. `describe` returns the result of `classify`, and `perform` sends the statement.
-   * @template T @param {() => Classification | Promise<Classification>} describe
-   * @param {() => Promise<T>} perform @returns {Promise<T>}
+   * Runs a statement of the program in its turn. `perform` sends it. There is no result if its session has ended, and it isn't needed.
+   * @template T @param {Holds} holds @param {Describe} describe
+   * @param {() => Promise<T>} perform @returns {Promise<T | undefined>}
    */
-  run(describe, perform) {
-    if (this.#isReleased) return Promise.reject(refusal("a statement on a released connection", "Take another connection."));
-    const number = ++this.#queued;
-    return this.#enqueue(async () => {
-      if (number <= this.#failedBegin.upTo) throw this.#failedBegin.error;
+  run(holds, describe, perform) {
+    if (this.#isReleased) return runUnborrowed(holds, describe, perform);
+    const result = this.#runChecked(holds, describe, perform) ?? this.#enqueue(async () => {
+      if (this.#failedBegin && this.#finished < this.#failedBegin.upTo) throw this.#failedBegin.error;
+      if (holds.length === 0 && !this.#transaction) return await this.#performUnseen(perform);
+      const { kind, commits, text } = typeof describe === "function" ? await describe() : describe;
+      const statement = { kind, commits, text, holds, perform };
       this.#hasSentCommit = false;
       try {
-        return await this.#dispatch(await describe(), perform);
+        if (this.#unseen) await this.#catchUp();
+        if (this.isBeginDeferred && !this.#breakage) await this.#transaction?.beginFor(statement);
+        return await this.#dispatch(statement);
       } catch (error) {
-        throw await this.#explainBreakage(error);
+        return await this.#handleFailure(statement, error);
       }
     });
+    return /** @type {Promise<T | undefined>} */ (result);
   }
 
-  /** Gives the connection back after its queued statements, and rolls back an open transaction. */
+  /**
+   * Sends work at once if its transaction is checked. Most statements come this way, because each promise in a block is slow.
+   * @param {Holds} holds @param {Describe} describe @param {() => Promise<unknown>} perform
+   */
+  #runChecked(holds, describe, perform) {
+    const transaction = this.#transaction;
+    if (typeof describe === "function" || describe.kind !== "work" || !this.#isIdle || this.#unseen || this.#breakage) return;
+    if (!transaction?.admitAtOnce(holds, describe.text)) return;
+    this.#hasSentCommit = false;
+    /** @param {unknown} error */
+    const fail = async (error) => await this.#handleFailure({ ...describe, holds, perform }, await transaction.noteError(error));
+    return this.#takeTurn(perform().catch(fail));
+  }
+
+  /** Gives the connection back after its queued statements, and rolls back an open transaction of a hold. */
   release() {
     this.#isReleased = true;
+    if (this.#isIdle && !this.#transaction) return this.#giveBack();
+    // A job that ends now must not find this transaction open.
+    if (this.#isIdle) this.#transaction?.end(this.#transaction === this.#inherited ? "unknown" : "rolled back");
     return this.#enqueue(async () => {
-      if (this.#isInTransaction) await this.#rollBack();
+      if (this.#transaction === this.#inherited) await this.#forget("unknown");
+      if (this.#transaction) await this.#rollBack();
       this.#giveBack();
     });
   }
 
-  /** Closes the connection without waiting for its statements. @param {Error} reason */
+  /** Closes the connection without waiting for its statements. @param {unknown} reason */
   destroy(reason = new Error("the connection was closed")) {
     this.#isReleased = true;
     this.markBroken(reason);
-    this.#abortClaim?.(reason);
+    this.#abort?.(reason);
+    this.#transaction?.end("rolled back");
     this.#giveBack();
   }
 
@@ -103,120 +142,186 @@ export class Guard {
     this.#breakage ??= reason;
   }
 
+  /** @template T @param {Promise<T>} step @returns {Promise<T>} */
+  #untilDestroyed(step) {
+    return new Promise((resolve, reject) => {
+      this.#abort = reject;
+      step.then(resolve, reject);
+    });
+  }
+
   #giveBack() {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#link.release(Boolean(this.#breakage));
+    this.#link.release(this.#breakage);
   }
 
   /** @template T @param {() => Promise<T>} action */
   #enqueue(action) {
-    const result = this.#turn.then(action);
-    this.#turn = result.then(() => {}, () => {});
+    return this.#takeTurn((this.#turn ?? Promise.resolve()).then(action));
+  }
+
+  /** @template T @param {Promise<T>} result */
+  #takeTurn(result) {
+    const finish = () => this.#finished++;
+    this.#queued++;
+    this.#turn = result.then(finish, finish);
     return result;
   }
 
   /**
-   * A newer holder ends the sessions that block it. So a check on another connection tells whether that was a rejection.
-   * @param {unknown} error
+   * Frameworks lose their connection if BEGIN or ROLLBACK throws, so only work and commits report a loss.
+   * @param {Statement} statement @param {unknown} cause
    */
-  async #explainBreakage(error) {
-    if (endsSession(error)) this.markBroken(error);
+  async #handleFailure({ kind, commits, holds }, cause) {
+    if (endsSession(cause)) this.markBroken(cause);
+    if (this.#breakage && kind === "end" && !commits) return void await this.#forget("rolled back");
+    const error = await this.#explainBreakage(cause, this.#transaction?.holders ?? holds.map(({ holder }) => holder));
+    if (error instanceof LockLost && (kind === "begin" || kind === "undo")) return;
+    if (kind === "begin") this.#failedBegin = { upTo: this.#queued, error };
+    throw error;
+  }
+
+  /**
+   * A newer holder ends the sessions that block it. So a check on another connection tells whether that was a rejection.
+   * @param {unknown} error @param {Holder[]} holders
+   */
+  async #explainBreakage(error, holders) {
     if (!this.#breakage || this.#hasSentCommit || this.#isClosed || error instanceof PalisadeError) return error;
     // The pool may have no room for another connection until this one is gone.
     this.#giveBack();
     /** @type {unknown} */
     let loss;
-    const inquiry = this.#checkElsewhere().catch((failure) => (loss = failure));
+    const inquiry = this.#checkElsewhere(holders).catch((failure) => (loss = failure));
     await waitUntil(performance.now() + INQUIRY_MS, inquiry);
     if (!(loss instanceof LockLost)) return error;
     this.#breakage = loss;
-    if (this.#isInTransaction) this.#failure = loss;
+    if (this.#transaction) this.#transaction.failure = loss;
     return loss;
   }
 
-  async #checkElsewhere() {
-    const other = new Guard(this.#holder, await this.#link.borrowAnother());
-    await other.#runAlone(() => {}).finally(() => other.release());
+  /** @param {Holder[]} holders */
+  async #checkElsewhere(holders) {
+    const other = await this.#link.borrowAnother();
+    try {
+      for (const holder of holders) await holder.present(other.beginAndShare, { writes: true });
+    } finally {
+      await other.send("ROLLBACK").then(() => other.release(), other.release);
+    }
   }
 
-  /** @template T @param {Classification} statement @param {() => Promise<T>} perform */
-  async #dispatch({ kind, commits }, perform) {
-    this.#refuseUncheckable(kind);
-    if (kind === "end" || kind === "chain") return await this.#end(kind, commits, perform);
-    if (kind === "begin") return await this.#begin(perform);
-    if (kind === "undo") return await this.#undo(perform);
-    await this.#prepare();
-    if (this.#failure) throw this.#failure;
-    if (kind === "work" && !this.#isInTransaction) return await this.#runAlone(perform);
-    if (kind === "work") await this.#check();
-    return await this.#perform(perform);
+  /** @param {Statement} statement */
+  #dispatch(statement) {
+    const { kind, commits, holds, perform } = statement;
+    const isFenced = holds.length > 0 || this.#transaction?.holders.some((holder) => !holder.isReleased);
+    if (!isFenced && (!this.#transaction || this.#mayEndCheck(statement))) return this.#performUnseen(perform);
+    this.#refuseUncheckable(statement);
+    if (kind === "end" || kind === "chain") {
+      if (commits) this.#transaction?.take(holds);
+      return this.#end(statement);
+    }
+    return this.#transaction ? this.#runInside(this.#transaction, statement) : this.#runOutside(statement);
   }
 
-  /** @param {Kind} kind */
-  #refuseUncheckable(kind) {
-    if (kind === "refused") {
-      const advice = "Send BEGIN, COMMIT and ROLLBACK by themselves. In MySQL, send DDL and CALL through the unwrapped pool.";
+  async #catchUp() {
+    if (this.#breakage) throw this.#breakage;
+    const { isInTransaction, hasAutocommit } = await this.#untilDestroyed(this.#link.readState());
+    this.#hasAutocommit = hasAutocommit;
+    if (!isInTransaction && hasAutocommit) await this.#forget("unknown");
+    else if (!this.#transaction) this.#open([]);
+    if (this.#unseen === "pool") this.#inherited = this.#transaction;
+    this.#unseen = undefined;
+  }
+
+  /** @param {Statement} statement */
+  #mayEndCheck({ kind }) {
+    return kind === "refused" || (kind === "maintenance" && this.#link.commitsImplicitly && Boolean(this.#transaction));
+  }
+
+  /** @param {Statement} statement */
+  #refuseUncheckable(statement) {
+    const { kind } = statement;
+    if (this.#mayEndCheck(statement)) {
+      const advice = "Send BEGIN, COMMIT and ROLLBACK by themselves. In MySQL, send DDL and CALL without a hold.";
       throw refusal("this statement, because it may end its transaction", advice);
     }
-    if (kind === "savepoint" && !this.#isInTransaction) throw refusal("a savepoint outside a transaction", "Begin one first.");
+    if (kind === "savepoint" && !this.#transaction) throw refusal("a savepoint outside a transaction", "Begin one first.");
     if (this.#isForOneStatement && (kind === "begin" || kind === "chain")) {
       throw refusal("a transaction that begins on the pool", "Take a connection from the pool, and begin it there.");
     }
   }
 
-  async #prepare() {
-    await this.#holder.checkHold();
+  /** @param {Transaction} transaction @param {Statement} statement */
+  async #runInside(transaction, { kind, holds, text, perform }) {
+    if (kind !== "undo") transaction.take(holds);
     if (this.#breakage) throw this.#breakage;
-    await this.#holder.claimOnce(() => this.#claim());
+    const canWrite = kind === "work" || kind === "maintenance";
+    if (canWrite && !transaction.admitAtOnce(holds, text)) await transaction.admit(holds, text);
+    const result = await this.#perform(perform);
+    if (kind === "savepoint") transaction.noteSavepoint(text);
+    if (kind === "undo") transaction.noteUndo(text);
+    if (kind === "begin" && this.#link.commitsImplicitly) {
+      await this.#forget("committed");
+      this.#open(holds);
+    }
+    return result;
   }
 
-  async #claim() {
+  /** @param {Statement} statement */
+  async #runOutside(statement) {
+    const { kind, holds, perform } = statement;
+    if (kind === "work") return await this.#runAlone(statement);
+    if (kind === "maintenance") {
+      await this.#runAlone({ ...statement, perform() {} });
+    } else if (!areReady(holds)) {
+      // The claim comes before a snapshot, and before a setting for the next transaction. The first work reports its failure.
+      await this.#claim(holds).catch(() => {});
+    }
+    return await (kind === "begin" ? this.#begin(statement) : this.#perform(perform));
+  }
+
+  /** @param {Holds} holds */
+  async #claim(holds) {
+    for (const { holder } of holds) {
+      await holder.checkHold();
+      if (this.#breakage) throw this.#breakage;
+      if (!holder.hasClaimed) await holder.claimOnce(() => this.#sendClaim(holder));
+    }
+  }
+
+  /** @param {Holder} holder */
+  async #sendClaim(holder) {
+    if (this.#breakage) throw this.#breakage;
     try {
-      await new Promise((resolve, reject) => {
-        this.#abortClaim = reject;
-        this.#holder.present(this.#link.claim, { writes: false }).then(resolve, reject);
-      });
+      await this.#untilDestroyed(holder.present(this.#link.claim, { writes: false }));
     } catch (error) {
       await this.#rollBack();
       throw error;
     }
   }
 
-  /** @template T @param {() => Promise<T>} perform */
-  async #begin(perform) {
+  /** @param {Statement} statement */
+  async #begin({ holds, text, perform }) {
     try {
-      await this.#prepare();
-      this.#isChecked = false;
-      const result = await this.#perform(perform);
-      this.#isInTransaction = true;
-      this.#failure = undefined;
-      return result;
+      const result = this.#link.deferBegin?.(text);
+      this.#open(holds).isDeferred = Boolean(result);
+      return result ?? await this.#perform(perform);
     } catch (error) {
       // The statement may have taken effect, for example if the driver has only stopped waiting for it.
-      if (!this.#isInTransaction && !(error instanceof PalisadeError)) await this.#rollBack();
-      this.#failedBegin = { upTo: this.#queued, error };
+      await this.#rollBack();
       throw error;
     }
   }
 
-  /** @template T @param {() => Promise<T>} perform */
-  async #undo(perform) {
-    this.#isChecked = false;
-    const result = await this.#perform(perform);
-    if (!(this.#failure instanceof LockLost)) this.#failure = undefined;
-    return result;
-  }
-
-  /** @template T @param {Kind} kind @param {boolean} commits @param {() => Promise<T>} perform */
-  async #end(kind, commits, perform) {
+  /** @param {Statement} statement */
+  async #end({ kind, commits, holds, perform }) {
     try {
-      if (commits && this.#failure) throw this.#failure;
-      if (commits || kind === "chain") await this.#prepare();
-      if (commits) await this.#checkLateWrite();
+      if (commits) await (this.#transaction?.admitCommit() ?? this.#claim(holds));
       this.#hasSentCommit = commits;
-      const result = await this.#perform(perform);
-      this.#reset(kind === "chain");
+      const result = /** @type {{ command?: string } | undefined} */ (await this.#perform(perform));
+      // PostgreSQL answers the COMMIT of a failed transaction with ROLLBACK, and without an error.
+      await this.#forget(commits && result?.command !== "ROLLBACK" ? "committed" : "rolled back");
+      if (kind === "chain") this.#open(holds);
       return result;
     } catch (error) {
       // Some errors end the transaction, and others don't. A check protects nothing if only the guard sees a transaction.
@@ -225,63 +330,63 @@ export class Guard {
     }
   }
 
-  /** @template T @param {() => T | Promise<T>} perform */
-  async #runAlone(perform) {
+  /** @param {Statement} statement */
+  async #runAlone({ holds, text, perform }) {
+    if (!areReady(holds)) await this.#claim(holds);
     try {
-      await this.#link.send("START TRANSACTION");
-      await this.#check();
+      const transaction = this.#open(holds);
+      await transaction.begin();
+      if (!transaction.admitAtOnce(holds, text)) await transaction.admit(holds, text);
       const result = await this.#perform(perform);
-      await this.#checkLateWrite();
+      await transaction.checkLateWrites();
       this.#hasSentCommit = true;
       await this.#perform(() => this.#link.send("COMMIT"));
-      this.#reset(false);
+      await this.#forget("committed");
       return result;
     } catch (error) {
       await this.#rollBack();
-      throw error;
+      throw explainLone(error);
     }
   }
 
-  async #check() {
-    try {
-      this.#isChecked ||= await this.#holder.present(this.#link.share, { writes: true });
-      this.#wasReadOnly ||= !this.#isChecked;
-    } catch (error) {
-      if (error instanceof PalisadeError) this.#failure = error;
-      throw error;
-    }
-  }
-
-  /** Before PostgreSQL 16, a function can write in a read-only transaction, or make it writable. */
-  async #checkLateWrite() {
-    const { shareIfWritten } = /** @type {Required<Link>} */ (this.#link);
-    if (this.#wasReadOnly && !this.#isChecked) await this.#holder.present(shareIfWritten, { writes: true });
-  }
-
-  /** @template T @param {() => T | Promise<T>} perform */
+  /** @param {() => unknown} perform */
   async #perform(perform) {
     if (this.#breakage) throw this.#breakage;
     try {
       return await perform();
-    } catch (cause) {
-      // MySQL may have rolled the transaction back.
-      this.#isChecked = false;
-      const error = await this.#holder.noteRejection(cause);
-      if (error !== cause && this.#isInTransaction) this.#failure = error;
-      throw error;
+    } catch (error) {
+      throw await this.#transaction?.noteError(error) ?? error;
     }
   }
 
-  async #rollBack() {
-    if (!this.#breakage) await this.#link.send("ROLLBACK").catch((error) => this.markBroken(error));
-    this.#reset(false);
+  /** @param {() => unknown} perform */
+  #performUnseen(perform) {
+    this.#unseen = "program";
+    return this.#perform(perform);
   }
 
-  /** @param {boolean} isInTransaction */
-  #reset(isInTransaction) {
-    this.#isInTransaction = isInTransaction;
-    this.#isChecked = false;
-    this.#wasReadOnly = false;
-    this.#failure = undefined;
+  /** @param {Holds} holds */
+  #open(holds) {
+    if (this.#breakage) throw this.#breakage;
+    this.#transaction = new Transaction(this.#link, holds, (ask) => this.#isIdle ? this.#enqueue(ask) : undefined);
+    return this.#transaction;
   }
+
+  async #rollBack() {
+    if (!this.#breakage && !this.isBeginDeferred) await this.#link.send("ROLLBACK").catch((error) => this.markBroken(error));
+    await this.#forget("rolled back");
+  }
+
+  /** @param {Parameters<Transaction["end"]>[0]} outcome */
+  #forget(outcome) {
+    const transaction = this.#transaction;
+    this.#transaction = undefined;
+    if (!this.#hasAutocommit) this.#unseen = "program";
+    return transaction?.end(outcome);
+  }
+}
+
+/** @param {Holds} holds */
+function areReady(holds) {
+  return holds.every(({ holder }) => holder.hasClaimed && !holder.loss());
 }

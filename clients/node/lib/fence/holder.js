@@ -1,78 +1,148 @@
 // @ts-check
 // Presents the token of one hold to one fence, and handles a rejection.
 
+import { performance } from "node:perf_hooks";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
+import { waitUntil } from "../calls.js";
 import { claimsOf, clusterIdOf } from "../hold.js";
-import { explain, FenceError, rejectionIn } from "./errors.js";
+import { explain, FenceError, refusal, rejectionIn, StaleToken } from "./errors.js";
 
+/** @import { Grant } from "../hold.js" */
+/** @import { Rules } from "./fence.js" */
+/** @typedef {{ schema?: string, claimId?: string }} Notes The schema of the fence in PostgreSQL, and the transaction of the claim. */
 /** @typedef {[cluster: string, lock: string, slot: number, token: number]} Key */
 
 /** A rejection reaches the program only after its report, because the program may exit at once. This limits the delay. */
 const REPORT_WAIT_MS = 1_900;
 /** The report continues in the background, because an election can take longer. */
 const REPORT_MS = 10_000;
+/** How long a claim waits for one of the same hold in an open transaction. Its caller may be the one that has to commit. */
+const OWN_CLAIM_WAIT_MS = 10_000;
+
+/** Returns whether the lock of a hold is among those of a fence. @param {Rules} rules @param {Grant} grant */
+export function covers({ patterns }, { name, isShard }) {
+  /** @param {string} pattern */
+  const matches = (pattern) => pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
+  return patterns.some((pattern) => matches(pattern) || (isShard && name === `${pattern}/shards`));
+}
+
+/** @param {Rules} rules @param {Grant} grant */
+export function checkGrant(rules, grant) {
+  const { name, slot } = grant;
+  const { patterns, capacity = Infinity } = rules;
+  if (!covers(rules, grant)) {
+    throw new FenceError("WRONG_LOCK", `${name} does not protect this resource`, `Acquire ${patterns.join(" or ")}.`);
+  }
+  if (slot >= capacity) {
+    const detail = `slot ${slot} of ${name} does not exist here, because the capacity is ${capacity}`;
+    throw new FenceError("WRONG_SLOT", detail, "Increase the capacity of the fence first.");
+  }
+}
 
 export class Holder {
-  #grant;
+  /** True once a claim has committed. */
+  hasClaimed = false;
+  /** @type {Notes} */
+  notes = {};
   #rules;
   /** @type {string | undefined} */
   #cluster;
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<unknown> | undefined} */
   #claim;
+  /** BEGIN hides the rejection of its claim, so later statements throw it. @type {StaleToken | undefined} */
+  #rejectedClaim;
+  /** A claim in a transaction of the program. @type {{ transaction: object, ended: Promise<void>, end(): void } | undefined} */
+  #openClaim;
 
-  /** @param {import("../hold.js").Grant} grant @param {import("./fence.js").Rules} rules */
+  /** @param {Grant} grant @param {Rules} rules */
   constructor(grant, rules) {
-    this.#grant = grant;
+    checkGrant(rules, grant);
+    this.grant = grant;
     this.#rules = rules;
-    const { name, slot, isShard } = grant;
-    const { patterns, capacity = Infinity } = rules;
-    /** @param {string} pattern */
-    const matches = (pattern) => pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
-    if (!patterns.some((pattern) => matches(pattern) || (isShard && name === `${pattern}/shards`))) {
-      throw new FenceError("WRONG_LOCK", `${name} does not protect this resource`, `Acquire ${patterns.join(" or ")}.`);
-    }
-    if (slot >= capacity) {
-      const detail = `slot ${slot} of ${name} does not exist here, because the capacity is ${capacity}`;
-      throw new FenceError("WRONG_SLOT", detail, "Increase the capacity of the fence first.");
+  }
+
+  get isReleased() {
+    return this.grant.isReleased?.() ?? false;
+  }
+
+  /** @param {Holder} other */
+  hasLockOf({ grant }) {
+    return grant.name === this.grant.name && grant.slot === this.grant.slot;
+  }
+
+  toString() {
+    return `${this.grant.name} (token ${this.grant.token})`;
+  }
+
+  /** Returns an error if the hold is known to be lost. @returns {unknown} */
+  loss() {
+    if (this.#rejectedClaim) return this.#rejectedClaim;
+    try {
+      this.grant.check();
+    } catch (error) {
+      // A drill tests the store, so the late write must reach it.
+      if (process.env.PALISADE_DRILL !== "first") return error;
     }
   }
 
-  /** Fails if the hold is known to be lost. */
-  async checkHold() {
-    try {
-      // A drill tests the store, so the late write must reach it.
-      if (process.env.PALISADE_DRILL !== "first") this.#grant.check();
-    } catch (error) {
-      await this.#grant.report;
-      throw error;
-    }
+  /** Fails if the hold is known to be lost, after the report of a rejection. */
+  checkHold() {
+    const loss = this.loss();
+    if (loss) return Promise.resolve(this.grant.report).then(() => Promise.reject(loss));
   }
 
   /**
    * Runs `claim` unless it has succeeded before. Callers at the same time share one attempt.
-   * @param {() => Promise<void>} claim
+   * @param {() => Promise<unknown>} claim
    */
-  claimOnce(claim) {
+  async claimOnce(claim) {
+    if (this.#openClaim) await this.#waitForOpenClaim(this.#openClaim.ended);
     this.#claim ??= claim().catch((error) => {
       this.#claim = undefined;
+      if (error instanceof StaleToken) this.#rejectedClaim = error;
       throw error;
     });
-    return this.#claim;
+    await this.#claim;
+    this.hasClaimed = true;
+  }
+
+  /** @param {Promise<void>} ended */
+  async #waitForOpenClaim(ended) {
+    await waitUntil(performance.now() + OWN_CLAIM_WAIT_MS, ended);
+    if (this.#openClaim?.ended !== ended) return;
+    throw refusal(`a second connection of ${this}, because its claim is in an open transaction`, "Commit that one first.");
+  }
+
+  /** @param {object} transaction */
+  noteClaimIn(transaction) {
+    if (this.#openClaim?.transaction === transaction) return;
+    this.#openClaim?.end();
+    let end = () => {};
+    /** @type {Promise<void>} */
+    const ended = new Promise((resolve) => (end = resolve));
+    this.#openClaim = { transaction, ended, end };
+  }
+
+  /** @param {object} transaction */
+  noteEndOf(transaction) {
+    if (this.#openClaim?.transaction !== transaction) return;
+    this.#openClaim.end();
+    this.#openClaim = undefined;
   }
 
   /**
    * Calls `send` with the cluster ID, the lock, the slot and the token, and translates its errors.
-   * @template T @param {(key: Key) => Promise<T>} send @param {{ writes: boolean }} options @returns {Promise<T>}
+   * @template T @param {(key: Key, notes: Notes) => Promise<T>} send @param {{ writes: boolean }} options @returns {Promise<T>}
    */
   async present(send, { writes }) {
-    const { name, slot, token, isShared } = this.#grant;
+    const { name, slot, token, isShared } = this.grant;
     if (writes && isShared && !this.#rules.sharedWriters) {
       throw new FenceError("WRONG_MODE", `${name} is held in shared mode`, "Acquire it exclusively to write.");
     }
-    const cluster = await this.#clusterId();
+    this.#cluster ??= await this.#clusterId();
     try {
-      return await send([cluster, name, slot, token]);
+      return await send([this.#cluster, name, slot, token], this.notes);
     } catch (error) {
       throw explain(await this.noteRejection(error));
     }
@@ -83,30 +153,30 @@ export class Holder {
    * @param {unknown} error
    */
   async noteRejection(error) {
-    const rejection = rejectionIn(error, this.#grant);
+    const rejection = rejectionIn(error, this.grant);
     if (!rejection) return error;
-    this.#grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, undefined, { ref: false })]);
-    this.#grant.lose(rejection);
-    await this.#grant.report;
+    this.grant.report = Promise.race([this.#report(rejection), sleep(REPORT_WAIT_MS, undefined, { ref: false })]);
+    this.grant.lose(rejection);
+    await this.grant.report;
     return rejection;
   }
 
   async #clusterId() {
-    this.#cluster ??= await clusterIdOf(this.#grant);
-    const { cluster = this.#cluster } = this.#rules;
-    if (cluster === this.#cluster) return cluster;
-    const detail = `the lock was granted by the cluster ${this.#cluster}, but this resource belongs to ${cluster}`;
+    const granting = await clusterIdOf(this.grant);
+    const { cluster = granting } = this.#rules;
+    if (cluster === granting) return cluster;
+    const detail = `the lock was granted by the cluster ${granting}, but this resource belongs to ${cluster}`;
     throw new FenceError("WRONG_CLUSTER", detail, "Check to which cluster the holder connects.");
   }
 
-  /** @param {import("./errors.js").StaleToken} rejection */
+  /** @param {StaleToken} rejection */
   async #report({ lock, slot, presented, lowestAccepted }) {
     const { resource } = this.#rules;
-    const { sid = 0, num = 0 } = claimsOf(this.#grant.sequencer);
-    const holder = { lock, slot, token: presented, client: this.#grant.client, session: sid, number: num };
+    const { sid = 0, num = 0 } = claimsOf(this.grant.sequencer);
+    const holder = { lock, slot, token: presented, client: this.grant.client, session: sid, number: num };
     const report = JSON.stringify({ resource, stale: [{ ...holder, lowest_accepted: lowestAccepted, count: 1 }] });
     try {
-      const { error } = await this.#grant.cluster().call("report_rejections", report, { hedgeDelay: 900, timeout: REPORT_MS });
+      const { error } = await this.grant.cluster().call("report_rejections", report, { hedgeDelay: 900, timeout: REPORT_MS });
       if (error) throw error;
     } catch (error) {
       const { message } = /** @type {Error} */ (error);

@@ -4,7 +4,8 @@
 import { EventEmitter } from "node:events";
 import process from "node:process";
 import { Readable } from "node:stream";
-import { called } from "./facade.js";
+import { refusal } from "./errors.js";
+import { bindEvents, called } from "./facade.js";
 
 /** @import { Callback, MysqlConnection, MysqlOptions } from "./drivers.d.ts" */
 
@@ -14,19 +15,25 @@ export class Command extends EventEmitter {
   #connection;
 
   /** @param {MysqlOptions} options @param {Callback | undefined} callback */
-  constructor({ sql, values }, callback) {
+  constructor(options, callback) {
     super();
-    this.sql = sql;
-    this.values = values;
+    this.options = options;
+    this.sql = options.sql;
+    this.values = options.values;
     this.#callback = callback;
   }
 
-  /** @param {(command: Command) => Promise<unknown[]>} run */
-  start(run) {
+  /** @param {any[]} given The arguments of `query`. @param {(command: Command) => Promise<unknown[] | undefined>} run */
+  static start([sql, values, callback], run) {
+    if (typeof sql?.emit === "function") throw refusal("a query object of createQuery", "Pass its text and values instead.");
+    const options = typeof sql === "object" ? { ...sql, sql: sql.sql, values: sql.values } : { sql };
+    if (values !== undefined && typeof values !== "function") options.values = values;
+    if (typeof options.sql !== "string") throw new TypeError("the SQL must be a string");
+    const command = new Command(options, typeof values === "function" ? values : callback);
     /** @type {Callback} */
-    const finish = (...outcome) => process.nextTick(() => this.#finish(...outcome));
-    run(this).then((results) => finish(null, ...results), finish);
-    return this;
+    const finish = (...outcome) => process.nextTick(() => command.#finish(...outcome));
+    run(command).then((results = [{ affectedRows: 0 }]) => finish(null, ...results), finish);
+    return command.#callback ? command : bindEvents(command);
   }
 
   /**
@@ -67,7 +74,7 @@ export class Command extends EventEmitter {
     this.on("fields", (...values) => stream.emit("fields", ...values));
     this.on("error", (error) => stream.destroy(error));
     this.on("end", () => stream.push(null));
-    return stream;
+    return bindEvents(stream);
   }
 
   /** @param {Error | null} error @param {unknown[]} results */

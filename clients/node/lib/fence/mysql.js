@@ -1,56 +1,42 @@
 // @ts-check
-// Connects a fence to the drivers mysql and mysql2. sql/mysql.sql compares the tokens.
+// Connects a fence to the drivers mysql and mysql2.
 //
 // The promises of mysql2 are a layer above its callbacks. So this wraps the callbacks, and lets mysql2 add that layer again.
 
-import { Buffer } from "node:buffer";
 import { badArgument } from "../errors.js";
-import { refusal } from "./errors.js";
-import { called, deliver, facadeOf } from "./facade.js";
+import { bound, outsideBlocks } from "../scope.js";
+import { followed } from "./binding.js";
+import { bindEvents, cached, called, deliver, facadeOf, listenerMethods } from "./facade.js";
 import { Guard } from "./guard.js";
 import { Command } from "./mysql-command.js";
+import { call, connectionOf, linkTo, queryVerbatim, send } from "./mysql-link.js";
+import { protect } from "./mysql-triggers.js";
 import { classify } from "./statements.js";
+import { UNBORROWED } from "./unborrowed.js";
 
-/** @import { Callback, MysqlConnection, MysqlOptions, MysqlPool } from "./drivers.d.ts" */
-/** @import { Holder } from "./holder.js" */
-/** @typedef {"query" | "execute"} Method */
-/** @typedef {(method: Method, options: MysqlOptions, command: Command) => Promise<unknown[]>} Runner */
-/** @typedef {(sql: any, values?: unknown, callback?: Callback) => Command} StatementMethod */
-
-const FORMAT_MEMBERS = ["config", "escape", "escapeId", "format"];
-// The layer of promises needs the members with an underscore.
-const POOL_MEMBERS = [...FORMAT_MEMBERS, "_closed"];
-const CONNECTION_MEMBERS = [
-  ...[...FORMAT_MEMBERS, "threadId", "state", "ping", "pause", "resume", "unprepare"],
-  ...["_resolveNamedPlaceholders", "_statements"],
-];
+/** @import { Binding, Holds } from "./binding.js" */
+/** @import { Callback, MysqlConnection, MysqlOptions, MysqlPool, Turns } from "./drivers.d.ts" */
+/** @typedef {{ method: string, command: Command, holds: Holds }} Statement */
 
 /** @type {import("./fence.js").Driver} */
 export const mysql = {
   name: "mysql",
+  coreOf,
+  call: (db, step, key) => call(coreOf(db), step, key),
+  protect: (db, protection) => withConnection(db, (connection) => protect(connection, protection)),
 
   async install(db, sql) {
-    const core = coreOf(db);
-    const connection = core.getConnection ? await connectionOf(core) : core;
     // Only the program `mysql` understands DELIMITER. A driver needs one statement at a time.
     const statements = sql.split("DELIMITER //")[1].split(/\/\/\r?\n/).slice(0, -1);
-    try {
+    await withConnection(db, async (connection) => {
       for (const statement of statements) await send(connection, statement);
-    } finally {
-      if (connection !== core) connection.release();
-    }
+    });
   },
 
-  async call(db, step, [cluster, lock, slot, token]) {
-    // Hex means the same with each SQL mode and each `queryFormat`.
-    const name = `_utf8mb4 X'${Buffer.from(lock).toString("hex")}'`;
-    await send(coreOf(db), `CALL palisade_${step}(X'${Buffer.from(cluster).toString("hex")}', ${name}, ${slot}, ${token})`);
-  },
-
-  wrap(pool, holder) {
+  wrap(pool, binding) {
     if (typeof pool?.getConnection !== "function") throw badArgument("a fence for MySQL wraps a pool of mysql or mysql2");
-    const core = coreOf(pool);
-    return core === pool ? wrapPool(pool, holder) : wrapPool(core, holder).promise(pool.Promise);
+    const facade = wrapPool(/** @type {MysqlPool} */ (binding.pool), binding);
+    return coreOf(pool) === pool ? facade : facade.promise(pool.Promise);
   },
 };
 
@@ -59,169 +45,171 @@ function coreOf(db) {
   return db.Promise ? db.connection ?? db.pool : db;
 }
 
-/** @param {MysqlPool} pool @returns {Promise<MysqlConnection>} */
-async function connectionOf(pool) {
-  const [connection] = await called((done) => pool.getConnection(done));
-  return connection;
+/** @param {unknown} db @param {(connection: MysqlConnection) => Promise<void>} work */
+async function withConnection(db, work) {
+  const core = coreOf(db);
+  if (!core.getConnection) return await work(core);
+  const connection = await connectionOf(core);
+  await work(connection).finally(() => connection.release());
 }
 
-/** @param {MysqlConnection} connection @param {string} sql @returns {Promise<unknown[]>} */
-async function send(connection, sql) {
-  const [rows] = await called((done) => queryVerbatim(connection, { sql }, done));
-  return rows;
+/** @param {MysqlPool} pool @param {Binding} binding */
+function wrapPool(pool, binding) {
+  // Kysely recognizes a new connection by its identity.
+  const wrapperOf = cached((/** @type {MysqlConnection} */ connection) => wrapConnection(connection, binding));
+  /** @param {MysqlConnection} connection */
+  const lend = (connection) => {
+    // With a constant hold, a released connection stays released, even if the pool lends it again.
+    const wrapper = binding.isConstant ? wrapConnection(connection, binding) : wrapperOf(connection);
+    return wrapper.lend(new Guard(linkTo(pool, connection)));
+  };
+  return facadeOf(pool, {
+    ...listenerMethods(pool, (value) => typeof value?.query === "function" ? wrapperOf(value).facade : value),
+    ...methodsOf(pool, ["query", "execute"], (method, given) => {
+      const holds = binding.holds();
+      if (holds.length === 0) return callPlainly(pool, method, given);
+      return Command.start(given, (command) => followed(holds, runOnce(pool, { method, command, holds })));
+    }),
+    /** @param {Callback} [callback] */
+    getConnection(callback) {
+      if (!callback) return connectionOf(pool).then(lend);
+      const done = bound(callback);
+      outsideBlocks(() => pool.getConnection((error, connection) => error ? done(error) : done(null, lend(connection))));
+    },
+    releaseConnection: (/** @type {MysqlConnection} */ connection) => connection.release(),
+    // With a constant hold, the program may wrap the pool again for its next hold.
+    end: (/** @type {Callback=} */ done) => binding.isConstant ? void deliver(Promise.resolve(), done) : pool.end(bound(done)),
+  });
 }
 
-/**
- * Sends exactly this text. The driver would otherwise look for placeholders again, also in the values that it has inserted.
- * @param {Pick<MysqlConnection, "query"> & Partial<MysqlConnection>} connection @param {MysqlOptions} options
- * @param {Callback} [callback]
- */
-function queryVerbatim(connection, options, callback) {
-  const own = Object.getOwnPropertyDescriptor(connection, "format");
-  connection.format = (sql) => sql;
-  try {
-    return connection.query({ ...options, values: [], namedPlaceholders: false }, callback);
-  } finally {
-    if (own) Object.defineProperty(connection, "format", own);
-    else delete connection.format;
+/** @param {MysqlConnection} connection @param {Binding} binding */
+function wrapConnection(connection, binding) {
+  /** @type {Turns} */
+  let guard = UNBORROWED;
+  const statements = new OpenStatements();
+  const owner = () => guard instanceof Guard ? guard : connection;
+  /** @type {MysqlConnection} */
+  const facade = facadeOf(connection, {
+    ...listenerMethods(connection),
+    ...methodsOf(connection, ["query", "execute"], (method, given) => {
+      const holds = binding.holds();
+      if (guard.stepAside(holds)) return callPlainly(connection, method, given);
+      return Command.start(given, (command) => statements.follow(holds, run(connection, guard, { method, command, holds })));
+    }),
+    ...methodsOf(connection, ["changeUser", "reset"], (method, given) => {
+      const holds = binding.holds();
+      if (guard.stepAside(holds)) return callPlainly(connection, method, given);
+      const callback = typeof given.at(-1) === "function" ? given.pop() : undefined;
+      const perform = () => called((done) => callPlainly(connection, method, [...given, done]));
+      deliver(guard.run(holds, describe("ROLLBACK"), perform), callback, (results) => results ?? []);
+    }),
+    ...methodsOf(connection, ["ping", "statistics"], (method, given) => callPlainly(connection, method, given)),
+    ...methodsOf(connection, ["prepare"], (_, [options, callback]) => prepare(facade, connection, options, callback)),
+    release: () => void owner().release(),
+    end: (/** @type {Callback=} */ callback) => void deliver(Promise.resolve(owner().release()), callback),
+    destroy() {
+      owner().destroy();
+      statements.drop();
+    },
+  });
+  /** @param {Guard} next */
+  const lend = (next) => {
+    guard = next;
+    return facade;
+  };
+  return { facade, lend };
+}
+
+/** The driver never ends the statements of a destroyed connection. A run of `once` that waited for them would keep its lock. */
+class OpenStatements {
+  /** @type {Set<(value: void) => void>} */
+  #ends = new Set();
+
+  /** @template T @param {Holds} holds @param {Promise<T>} statement */
+  async follow(holds, statement) {
+    const ended = new Promise((resolve, reject) => {
+      this.#ends.add(resolve);
+      statement.then(resolve, reject).then(() => this.#ends.delete(resolve));
+    });
+    await followed(holds, ended);
+    return await statement;
+  }
+
+  drop() {
+    for (const end of this.#ends) end();
   }
 }
 
-/** @param {MysqlPool} pool @param {Holder} holder @returns {Pick<MysqlPool, "promise">} */
-function wrapPool(pool, holder) {
-  /** @param {{ isForOneStatement?: boolean }} [options] */
-  const borrow = async (options) => new Borrowed(pool, await connectionOf(pool), holder, options);
-  /** @type {Runner} */
-  const runOnce = async (method, options, command) => {
-    const borrowed = await borrow({ isForOneStatement: true });
-    try {
-      return await borrowed.run(method, options, command);
-    } finally {
-      await borrowed.guard.release();
-    }
-  };
-  const facade = facadeOf(pool, {
-    ...statementMethods(pool, runOnce),
-    getConnection: (/** @type {Callback=} */ callback) => deliver(borrow().then(wrapConnection), callback),
-    releaseConnection: (/** @type {MysqlConnection} */ connection) => connection.release(),
-    // The pool belongs to the program, which may wrap it again for its next hold.
-    end: (/** @type {Callback=} */ callback) => void deliver(Promise.resolve(), callback),
-    ...(pool.promise && { promise: (/** @type {PromiseConstructor=} */ Promises) => pool.promise.call(facade, Promises) }),
-  }, POOL_MEMBERS);
-  return facade;
+/**
+ * Replaces those of the methods that the driver has.
+ * @param {object} base @param {string[]} names @param {(method: string, given: any[]) => unknown} replacement
+ */
+function methodsOf(base, names, replacement) {
+  const present = names.filter((name) => name in base);
+  return Object.fromEntries(present.map((name) => [name, (/** @type {unknown[]} */ ...given) => replacement(name, given)]));
 }
 
-/** @param {Borrowed} borrowed */
-function wrapConnection(borrowed) {
-  const { connection, guard } = borrowed;
-  const methods = statementMethods(connection, (method, options, command) => borrowed.run(method, options, command));
-  /** @type {(sql: string) => (options?: object, callback?: Callback) => Command} */
-  const control = (sql) => (options, callback) =>
-    typeof options === "function" ? methods.query(sql, options) : methods.query({ ...options, sql }, callback);
-  /** @type {ReturnType<typeof statementMethods>} */
-  const facade = facadeOf(connection, {
-    ...methods,
-    beginTransaction: control("START TRANSACTION"),
-    commit: control("COMMIT"),
-    rollback: control("ROLLBACK"),
-    release: () => void guard.release(),
-    end: (/** @type {Callback=} */ callback) => void deliver(guard.release(), callback),
-    destroy: () => guard.destroy(),
-    ...(/** @type {Partial<MysqlConnection>} */ (connection).prepare && {
-      /** @type {MysqlConnection["prepare"]} */
-      prepare: (options, callback) => prepare(facade, connection, options, callback),
-    }),
-    ...(connection.promise && {
-      promise: (/** @type {PromiseConstructor=} */ Promises) => connection.promise.call(facade, Promises),
-    }),
-  }, CONNECTION_MEMBERS);
-  return facade;
-}
-
-/** Returns `query`, and `execute` if the driver has it. @param {Partial<MysqlPool | MysqlConnection>} base @param {Runner} run */
-function statementMethods(base, run) {
-  /** @type {(method: Method) => StatementMethod} */
-  const start = (method) => (sql, values, callback) => {
-    if (typeof sql?.emit === "function") throw refusal("a query object of createQuery", "Pass its text and values instead.");
-    const options = typeof sql === "object" ? { ...sql, sql: sql.sql, values: sql.values } : { sql };
-    if (values !== undefined && typeof values !== "function") options.values = values;
-    if (typeof options.sql !== "string") throw new TypeError("the SQL must be a string");
-    return new Command(options, typeof values === "function" ? /** @type {Callback} */ (values) : callback).start((command) =>
-      run(method, options, command)
-    );
-  };
-  return { query: start("query"), ...(base.execute && { execute: start("execute") }) };
+/** @param {any} base @param {string} method @param {unknown[]} given */
+function callPlainly(base, method, given) {
+  const values = given.map(bound);
+  const command = outsideBlocks(() => base[method](...values));
+  return typeof given.at(-1) === "function" ? command : bindEvents(command);
 }
 
 /**
  * The driver caches a prepared statement by its options, so `execute` finds it again.
- * @param {{ execute?: StatementMethod }} facade @param {MysqlConnection} connection @param {string | MysqlOptions} options
+ * @param {MysqlConnection} facade @param {MysqlConnection} connection @param {string | MysqlOptions} options
  * @param {Callback} callback
  */
 function prepare(facade, connection, options, callback) {
-  /** @param {Record<string, unknown>[]} results */
-  const toStatement = ([{ query, columns, parameters }]) => [{
-    query,
-    columns,
-    parameters,
-    /** @param {unknown} values @param {Callback} [done] */
-    execute: (values, done) => /** @type {StatementMethod} */ (facade.execute)(options, values, done),
+  const own = {
+    execute: (/** @type {unknown[]} */ ...given) => facade.execute(options, ...given),
     close: () => void connection.unprepare(options),
-  }];
-  deliver(called((done) => connection.prepare(options, done)), callback, toStatement);
+  };
+  deliver(called((done) => connection.prepare(options, done)), callback, ([statement]) => [facadeOf(statement, own)]);
+}
+
+/** @param {MysqlPool} pool @param {Statement} statement */
+async function runOnce(pool, statement) {
+  const connection = await connectionOf(pool);
+  const guard = new Guard(linkTo(pool, connection), { isForOneStatement: true });
+  try {
+    return await run(connection, guard, statement);
+  } finally {
+    await guard.release();
+  }
+}
+
+/** @param {MysqlConnection} connection @param {Turns} guard @param {Statement} statement */
+function run(connection, guard, { method, command, holds }) {
+  const { options } = command;
+  if (method === "execute") {
+    const copy = { ...options, values: Array.isArray(options.values) ? [...options.values] : options.values };
+    const execute = (/** @type {Callback=} */ done) => connection.execute(copy, done);
+    return guard.run(holds, describe(copy.sql), () => command.follow(connection, execute));
+  }
+  const sql = connection.format(options.sql, options.values, options.namedPlaceholders);
+  command.sql = sql;
+  const query = (/** @type {Callback=} */ done) => queryVerbatim(connection, { ...options, sql }, done);
+  return guard.run(holds, describeFormatted(connection, options.sql, sql), () => command.follow(connection, query));
+}
+
+/** @param {string} text @param {{ hasEscapes?: boolean }} [options] */
+function describe(text, options) {
+  const { kind, commits } = classify("mysql", text, options);
+  return { kind, commits, text };
 }
 
 /**
- * @param {MysqlPool} pool @param {MysqlConnection} connection @param {(error: Error) => void} onError
- * @returns {import("./guard.js").Link}
+ * Classifies the text with its values, because a value can be raw SQL.
+ * @param {MysqlConnection} connection @param {string} template @param {string} sql
  */
-function linkTo(pool, connection, onError = () => {}) {
-  connection.on("error", onError);
-  return {
-    send: (sql) => send(connection, sql),
-    share: (key) => mysql.call(connection, "share", key).then(() => true),
-    // Only a claim outside a transaction can end the sessions of earlier holders.
-    claim: (key) => mysql.call(connection, "claim", key).then(() => send(connection, "COMMIT")),
-    release(isBroken) {
-      if (isBroken) return connection.destroy();
-      connection.off("error", onError);
-      connection.release();
-    },
-    borrowAnother: async () => linkTo(pool, await connectionOf(pool)),
+function describeFormatted(connection, template, sql) {
+  const result = describe(sql);
+  if (result.kind !== "refused" || describe(template).kind === "refused") return result;
+  // The driver escapes values with backslashes. If the server reads them as escapes, "it's; here" is only a value.
+  return async () => {
+    const rows = await send(connection, String.raw`SELECT 1 FROM DUAL WHERE char_length('\\') = 1`);
+    return describe(sql, { hasEscapes: rows.length > 0 });
   };
-}
-
-/** A connection of the pool with its guard. */
-class Borrowed {
-  /**
-   * @param {MysqlPool} pool @param {MysqlConnection} connection @param {Holder} holder
-   * @param {{ isForOneStatement?: boolean }} [options]
-   */
-  constructor(pool, connection, holder, options) {
-    this.connection = connection;
-    this.guard = new Guard(holder, linkTo(pool, connection, (error) => this.guard.markBroken(error)), options);
-  }
-
-  /** @param {Method} method @param {MysqlOptions} options @param {Command} command */
-  run(method, options, command) {
-    const { connection, guard } = this;
-    if (method === "execute") {
-      const copy = { ...options, values: Array.isArray(options.values) ? [...options.values] : options.values };
-      const execute = (/** @type {Callback=} */ done) => connection.execute(copy, done);
-      return guard.run(() => classify("mysql", copy.sql), () => command.follow(connection, execute));
-    }
-    const sql = connection.format(options.sql, options.values, options.namedPlaceholders);
-    command.sql = sql;
-    const query = (/** @type {Callback=} */ done) => queryVerbatim(connection, { ...options, sql }, done);
-    return guard.run(() => this.#describe(options.sql, sql), () => command.follow(connection, query));
-  }
-
-  /** Classifies the text with its values, because a value can be raw SQL. @param {string} template @param {string} sql */
-  async #describe(template, sql) {
-    const result = classify("mysql", sql);
-    if (result.kind !== "refused" || classify("mysql", template).kind === "refused") return result;
-    // The driver escapes values with backslashes. If the server reads them as escapes, "it's; here" is only a value.
-    const rows = await send(this.connection, String.raw`SELECT 1 FROM DUAL WHERE char_length('\\') = 1`);
-    return classify("mysql", sql, { hasEscapes: rows.length > 0 });
-  }
 }

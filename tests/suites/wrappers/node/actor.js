@@ -2,6 +2,7 @@
 
 import process from "node:process";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Fence, FenceError, holdFromEnvironment, LockLost, StaleToken } from "palisade-locks";
 import { mysql } from "./mysql.js";
 import { postgres } from "./postgres.js";
@@ -13,8 +14,11 @@ const connections = new Map();
 let store;
 let driver;
 let base;
+/** The fence and the pool of an actor that wraps once. */
+let scoped;
 
-const poolOf = (hold) => hold ? wrapped.get(hold) : base;
+const poolOf = (hold) => scoped?.pool ?? (hold ? wrapped.get(hold) : base);
+const within = (hold, work) => scoped && holds.has(hold) ? scoped.fence.attach(holds.get(hold), work) : work();
 
 async function keep(label, hold) {
   holds.set(label, hold);
@@ -25,16 +29,32 @@ function plain(step) {
   return ({ connection, hold, patterns }) => Fence[store](patterns)[step](connections.get(connection), holds.get(hold));
 }
 
-async function repeat(pool, sql, end) {
-  const db = await driver.connect(pool);
-  let count = 0;
-  for (; Date.now() < end; count++) {
-    await driver.begin(db);
-    await driver.execute(db, sql);
-    await driver.commit(db);
+async function runRound(hold, { plain, sql, lone }) {
+  const random = 1 + Math.floor(Math.random() * 100_000);
+  const db = await driver.connect(plain ? base : scoped.pool);
+  try {
+    if (!lone) await driver.begin(db);
+    for (const text of sql) await driver.execute(db, text.replaceAll("{hold}", hold ?? "none").replaceAll("{random}", random));
+    if (!lone) await driver.commit(db);
+  } catch (error) {
+    if (!lone) await driver.rollback(db);
+    throw error;
+  } finally {
+    db.release();
   }
-  db.release();
-  return count;
+}
+
+async function repeat(hold, load, counts) {
+  const end = Date.now() + load.seconds * 1_000;
+  while (Date.now() < end) {
+    try {
+      await runRound(hold, load);
+      counts.transactions++;
+    } catch {
+      counts.errors++;
+      await sleep(10);
+    }
+  }
 }
 
 const actions = {
@@ -43,6 +63,13 @@ const actions = {
     driver = { mysql, postgres }[store];
     if (!driver) return { error: "unsupported", message: `the fence of Node.js doesn't support ${store}` };
     base = driver.open(address);
+    const fence = Fence[store]("*");
+    if (address.scoped) scoped = { fence, pool: fence.wrap(base) };
+  },
+  async protect({ patterns, tables, roles }) {
+    const fence = Fence[store](patterns);
+    await fence.install(base);
+    await fence.protect(base, tables, { roles });
   },
   lock: async ({ hold, name }) => keep(hold, await client.lock(name)),
   environment: ({ hold }) => keep(hold, holdFromEnvironment()),
@@ -55,7 +82,9 @@ const actions = {
       return { lost: true };
     }
   },
-  wrap: ({ hold, patterns }) => void wrapped.set(hold, Fence[store](patterns).wrap(base, holds.get(hold))),
+  wrap({ hold, patterns }) {
+    if (!scoped) wrapped.set(hold, Fence[store](patterns).wrap(base, holds.get(hold)));
+  },
   connect: async ({ connection, hold }) => void connections.set(connection, await driver.connect(poolOf(hold))),
   close: ({ connection }) => connections.get(connection).release(),
   async execute({ connection, hold, sql }) {
@@ -80,10 +109,11 @@ const actions = {
       db.release();
     }
   },
-  async bench({ hold, connections: length, seconds, sql }) {
-    const end = Date.now() + seconds * 1_000;
-    const counts = await Promise.all(Array.from({ length }, () => repeat(poolOf(hold), sql, end)));
-    return { transactions: counts.reduce((sum, count) => sum + count) };
+  async bench(load) {
+    const counts = { transactions: 0, errors: 0 };
+    const labels = Array.from({ length: load.connections }, (_, index) => load.holds[index % load.holds.length]);
+    await Promise.all(labels.map((hold) => within(hold, () => repeat(hold, load, counts))));
+    return counts;
   },
 };
 
@@ -97,7 +127,7 @@ function kindOf(error) {
 for await (const line of createInterface({ input: process.stdin })) {
   const request = JSON.parse(line);
   try {
-    console.log(JSON.stringify(await actions[request.do](request) ?? {}));
+    console.log(JSON.stringify(await within(request.hold, () => actions[request.do](request)) ?? {}));
   } catch (error) {
     console.log(JSON.stringify({ error: kindOf(error), message: error.message }));
   }

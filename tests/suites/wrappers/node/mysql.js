@@ -27,7 +27,10 @@ export const mysql = {
     events: ({ pool, insert }) => once(pool.query(insert), "end"),
     stream: ({ db, insert }) => db.query(insert).stream().toArray(),
     "query object": ({ db, insert }) => once(db.query(driver.createQuery(insert)), "end"),
-    "another user": ({ db }) => call(db, "changeUser", {}),
-    "connection from an event": ({ pool, insert }) => pool.once("acquire", (db) => db.query(insert)),
+    "another user": ({ db, insert }) => call(db, "changeUser", {}).then(() => call(db, "query", insert)),
+    async "connection from an event"({ pool, insert }) {
+      const [[db]] = await Promise.all([once(pool, "acquire"), mysql.connect(pool).then((own) => own.release())]);
+      await call(db, "query", insert);
+    },
   },
 };

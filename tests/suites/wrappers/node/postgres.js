@@ -44,13 +44,19 @@ export const postgres = {
     "queued statements": ({ db, insert }) => Promise.all(["BEGIN", insert, "COMMIT"].map((sql) => db.query(sql))),
     "queued behind a commit": ({ db, insert }) => Promise.all(["BEGIN", "COMMIT", insert].map((sql) => db.query(sql))),
     "prepared statement": ({ db, id }) => db.query({ name: "add", text: "INSERT INTO orders (id) VALUES ($1)", values: [id] }),
-    "name without a text": ({ db, id }) => db.query({ name: "add", values: [id] }),
+    async "name without a text"({ db, id }) {
+      await db.query({ name: "addAll", text: "INSERT INTO orders (id) SELECT unnest($1::int[])", values: [[]] });
+      await db.query({ name: "addAll", values: [[id]] });
+    },
     "query object": ({ db, insert }) => once(db.query(new pg.Query(insert)), "end"),
     "query object on the pool": ({ pool, insert }) => pool.query(new pg.Query(insert)),
     cursor: ({ db, insert }) => db.query(new Cursor(`${insert} RETURNING id`)).read(10),
     stream: ({ db, insert }) => db.query(new QueryStream(`${insert} RETURNING id`)).toArray(),
     copy: ({ db, id }) => copy(db, `${id}\n`),
     "transaction on the pool": ({ pool }) => pool.query("BEGIN"),
-    "client from an event": ({ pool, insert }) => pool.once("acquire", (client) => client.query(insert)),
+    async "client from an event"({ pool, insert }) {
+      const [[db]] = await Promise.all([once(pool, "acquire"), pool.connect().then((own) => own.release())]);
+      await db.query(insert);
+    },
   },
 };

@@ -1,0 +1,82 @@
+// @ts-check
+// Sends the statements of the fence itself to MySQL. sql/mysql.sql compares the tokens.
+
+import { Buffer } from "node:buffer";
+import { outsideBlocks } from "../scope.js";
+import { called } from "./facade.js";
+
+/** @import { Callback, Link, MysqlConnection, MysqlOptions, MysqlPool } from "./drivers.d.ts" */
+
+/** The flags in the status that the server sends with each result. */
+const IN_TRANSACTION = 1;
+const AUTOCOMMIT = 2;
+
+/** @param {MysqlPool} pool @param {MysqlConnection} connection @returns {Link} */
+export function linkTo(pool, connection) {
+  /** @param {Error} error */
+  const onError = (error) => link.onError?.(error);
+  connection.on("error", onError);
+  /** @type {Link} */
+  const link = {
+    commitsImplicitly: true,
+    isOnlyConnection: pool.config?.connectionLimit === 1,
+    // Asking costs a round trip. A program can keep a transaction on the pool itself only if that has one connection.
+    mayBeInTransaction: pool.config?.connectionLimit === 1,
+    send: (sql) => send(connection, sql),
+    async readState() {
+      const { serverStatus } = await send(connection, "DO 0");
+      return { isInTransaction: Boolean(serverStatus & IN_TRANSACTION), hasAutocommit: Boolean(serverStatus & AUTOCOMMIT) };
+    },
+    share: (key) => call(connection, "share", key).then(() => true),
+    beginAndShare: (key, notes) => send(connection, "START TRANSACTION").then(() => link.share(key, notes)),
+    // Only a claim outside a transaction can end the sessions of earlier holders.
+    claim: (key) => call(connection, "claim", key).then(() => send(connection, "COMMIT")),
+    claimInside: (key) => call(connection, "claim", key),
+    release(breakage) {
+      if (breakage) return outsideBlocks(() => connection.destroy());
+      connection.off("error", onError);
+      outsideBlocks(() => connection.release());
+    },
+    borrowAnother: async () => linkTo(pool, await connectionOf(pool)),
+  };
+  return link;
+}
+
+/** @param {MysqlConnection} connection @param {import("./fence.js").Step} step @param {import("./holder.js").Key} key */
+export async function call(connection, step, [cluster, lock, slot, token]) {
+  await send(connection, `CALL palisade_${step}(${hex(cluster)}, _utf8mb4 ${hex(lock)}, ${slot}, ${token})`);
+}
+
+/** Hex means the same with each SQL mode and each `queryFormat`. @param {string} text */
+export function hex(text) {
+  return `X'${Buffer.from(text).toString("hex")}'`;
+}
+
+/** @param {MysqlPool} pool @returns {Promise<MysqlConnection>} */
+export function connectionOf(pool) {
+  return new Promise((resolve, reject) => {
+    outsideBlocks(() => pool.getConnection((error, connection) => error ? reject(error) : resolve(connection)));
+  });
+}
+
+/** @param {MysqlConnection} connection @param {string} sql @returns {Promise<any>} */
+export async function send(connection, sql) {
+  const [rows] = await called((done) => queryVerbatim(connection, { sql }, done));
+  return rows;
+}
+
+/**
+ * Sends exactly this text. The driver would otherwise look for placeholders again, also in the values that it has inserted.
+ * @param {Pick<MysqlConnection, "query"> & Partial<MysqlConnection>} connection @param {MysqlOptions} options
+ * @param {Callback} [callback]
+ */
+export function queryVerbatim(connection, options, callback) {
+  const own = Object.getOwnPropertyDescriptor(connection, "format");
+  connection.format = (sql) => sql;
+  try {
+    return connection.query({ ...options, values: [], namedPlaceholders: false }, callback);
+  } finally {
+    if (own) Object.defineProperty(connection, "format", own);
+    else delete connection.format;
+  }
+}

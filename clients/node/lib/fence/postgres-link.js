@@ -1,0 +1,173 @@
+// @ts-check
+// Sends the statements of the fence itself to PostgreSQL. sql/postgres.sql compares the tokens.
+
+import { Buffer } from "node:buffer";
+import { randomBytes } from "node:crypto";
+import { outsideBlocks } from "../scope.js";
+import { refusal } from "./errors.js";
+import { cached } from "./facade.js";
+
+/** @import { Link, PgClient, PgPool } from "./drivers.d.ts" */
+/** @import { Key, Notes } from "./holder.js" */
+
+const SCHEMA = `SELECT coalesce(to_regnamespace(substring(v.prosrc, '/[*] in (.*) [*]/')), n.oid::regnamespace)::text AS name
+  FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_namespace AS n ON n.oid = f.pronamespace
+  LEFT JOIN pg_catalog.pg_proc AS v ON v.proname = 'palisade_version' AND v.pronamespace = n.oid
+  WHERE f.proname = 'palisade_claim' AND has_schema_privilege(n.oid, 'USAGE')
+    AND (pg_function_is_visible(f.oid) OR nspname ~ '^(palisade(_[0-9]+)?|public)$')
+  ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1`;
+const IS_WRITABLE = "current_setting('transaction_read_only') = 'off'";
+const HAS_ID = "pg_current_xact_id_if_assigned() IS NOT NULL";
+const IS_READ_COMMITTED = "current_setting('transaction_isolation') IN ('read committed', 'read uncommitted')";
+/** A claim also takes a transaction ID, and so does a check above READ COMMITTED. Then the locks show what was written. */
+const HAS_WRITTEN = `${HAS_ID} AND coalesce((
+  SELECT bool_or(relation::regclass::text !~ 'palisade_marks') FROM pg_catalog.pg_locks
+    WHERE pid = pg_backend_pid() AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')), ${IS_READ_COMMITTED})`;
+/** This fails outside a transaction. */
+export const REQUIRE_TRANSACTION = "SAVEPOINT palisade_check; RELEASE SAVEPOINT palisade_check";
+
+/**
+ * Returns the name of a function with its schema, because the program may change the search path.
+ * @param {PgClient} db @param {string} name @param {Notes} notes
+ */
+export async function qualified(db, name, notes) {
+  notes.schema ??= (await db.query(SCHEMA))?.rows?.[0]?.name;
+  return notes.schema ? `${notes.schema}.${name}` : name;
+}
+
+/** Follows the status of the transaction, which the server sends after each statement. pg-native doesn't show it. */
+const sessionOf = cached((/** @type {PgClient} */ client) => {
+  const session = { status: client.connection ? "unknown" : "I" };
+  client.connection?.prependListener("readyForQuery", ({ status }) => (session.status = status));
+  return session;
+});
+
+/** @param {PgPool} pool @param {PgClient} client @returns {Link} */
+export function linkTo(pool, client) {
+  /** @param {Error} error */
+  const onError = (error) => link.onError?.(error);
+  // A newer holder can end this session. Without a listener, that would end the process.
+  client.on("error", onError);
+  /** @type {Link} */
+  const link = {
+    commitsImplicitly: false,
+    isOnlyConnection: pool.options?.max === 1,
+    mayBeInTransaction: sessionOf(client).status !== "I",
+    send: (sql) => client.query(sql),
+    readState: async () => ({ isInTransaction: await isInTransaction(client), hasAutocommit: true }),
+    hasWritten: () => isTrue(client, HAS_WRITTEN),
+    share: (key, notes) => hasRow(client, shareIf(IS_WRITABLE, valuesOf(key), notes)),
+    beginAndShare: (key, notes) => beginAndShare(client, key, notes),
+    deferBegin,
+    shareIfWritten: (key, notes) => hasRow(client, shareIf(HAS_ID, valuesOf(key), notes)),
+    claim: (key, notes) => claimAlone(client, key, notes),
+    claimInside: (key, notes) => claimInside(client, key, notes),
+    checkSnapshot: (notes) => checkSnapshot(client, notes),
+    release(breakage) {
+      if (!breakage) client.off("error", onError);
+      outsideBlocks(() => client.release(breakage));
+    },
+    borrowAnother: async () => linkTo(pool, await outsideBlocks(() => pool.connect())),
+  };
+  return link;
+}
+
+/** @param {string} text */
+function deferBegin(text) {
+  if (/^BEGIN;?$/i.test(text)) return { command: "BEGIN", rowCount: null, oid: null, rows: [], fields: [] };
+}
+
+/** For each schema, the name of the prepared check, or "" if the session can't keep one. */
+const preparedIn = cached(() => /** @type {Map<string | undefined, string>} */ (new Map()));
+
+/** @param {PgClient} client @param {Key} key @param {Notes} notes @returns {Promise<boolean>} */
+async function beginAndShare(client, key, notes) {
+  const names = preparedIn(client);
+  if (!names.has(notes.schema)) names.set(notes.schema, await prepareShare(client, notes));
+  const name = names.get(notes.schema);
+  const check = name ? `EXECUTE ${name}(${valuesOf(key)})` : shareIf(IS_WRITABLE, valuesOf(key), notes);
+  try {
+    return await hasRow(client, `BEGIN; ${check}`);
+  } catch (error) {
+    if (!name || /** @type {{ code?: string }} */ (error).code !== "26000") throw error;
+    // The program has run DISCARD or DEALLOCATE.
+    names.set(notes.schema, "");
+    await client.query("ROLLBACK");
+    return await beginAndShare(client, key, notes);
+  }
+}
+
+/** @param {PgClient} client @param {Notes} notes */
+async function prepareShare(client, notes) {
+  // A pooler such as PgBouncer invents the process ID, and its next transaction may get another session.
+  if (!client.processID || !await isTrue(client, `pg_backend_pid() = ${client.processID}`)) return "";
+  const name = `palisade_${randomBytes(8).toString("hex")}`;
+  await client.query(`PREPARE ${name} AS ${shareIf(IS_WRITABLE, "$1, $2, $3, $4", notes)}`);
+  return name;
+}
+
+/** @param {string} condition @param {string} values @param {Notes} notes */
+function shareIf(condition, values, { schema }) {
+  const prefix = schema ? `${schema}.` : "";
+  return `SELECT ${prefix}palisade_share(${values}) WHERE ${condition}`;
+}
+
+/** A text without parameters can travel with BEGIN. @param {Key} key */
+function valuesOf([cluster, lock, slot, token]) {
+  return `${literal(cluster)}, ${literal(lock)}, ${Number(slot)}, ${Number(token)}`;
+}
+
+/** Hex means the same with each setting and each encoding. @param {string} text */
+function literal(text) {
+  return /^[\w./-]+$/.test(text) ? `'${text}'` : `convert_from(decode('${Buffer.from(text).toString("hex")}', 'hex'), 'UTF8')`;
+}
+
+/** @param {PgClient} client @param {string} sql */
+function hasRow(client, sql) {
+  return client.query(sql).then((result) => (Array.isArray(result) ? result.at(-1) : result).rows.length > 0);
+}
+
+/** The program may have replaced the parser of booleans. @param {PgClient} client @param {string} condition */
+function isTrue(client, condition) {
+  return hasRow(client, `SELECT 1 WHERE ${condition}`);
+}
+
+/** Asks without taking a snapshot, and after the statements that the driver still has. @param {PgClient} client */
+async function isInTransaction(client) {
+  if (!client.connection) return await client.query(REQUIRE_TRANSACTION).then(() => true, ({ code }) => code === "25P02");
+  if (!client.readyForQuery || sessionOf(client).status === "unknown") await client.query(";");
+  return sessionOf(client).status !== "I";
+}
+
+/** Returns the ID of the transaction. @param {PgClient} client @param {Key} key @param {Notes} notes */
+async function claim(client, key, notes) {
+  const name = await qualified(client, "palisade_claim", notes);
+  const { rows } = await client.query(`SELECT ${name}($1, $2, $3, $4), pg_current_xact_id()::text AS id`, key);
+  return rows[0].id;
+}
+
+/** @param {PgClient} client @param {Key} key @param {Notes} notes */
+async function claimAlone(client, key, notes) {
+  await client.query("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE");
+  notes.claimId = await claim(client, key, notes);
+  await client.query("COMMIT");
+}
+
+/** @param {PgClient} client @param {Key} key @param {Notes} notes */
+async function claimInside(client, key, notes) {
+  if (!await isTrue(client, IS_READ_COMMITTED)) throw oldSnapshot();
+  if (!await isTrue(client, IS_WRITABLE)) {
+    throw refusal("a read-only transaction, because the pool has no connection for the claim", "Begin it inside the block.");
+  }
+  await claim(client, key, notes);
+}
+
+/** @param {PgClient} client @param {Notes} notes */
+async function checkSnapshot(client, { claimId = "" }) {
+  if (!await isTrue(client, `pg_visible_in_snapshot(${literal(claimId)}, pg_current_snapshot())`)) throw oldSnapshot();
+}
+
+function oldSnapshot() {
+  const what = "a transaction whose snapshot is older than the claim, because it could miss the writes of the last holder";
+  return refusal(what, "With REPEATABLE READ or SERIALIZABLE, begin the transaction inside the block.");
+}

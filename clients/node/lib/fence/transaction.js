@@ -1,0 +1,236 @@
+// @ts-check
+// Keeps the holds of one open transaction, and checks their tokens in it.
+
+import { LockLost, PalisadeError } from "../errors.js";
+import { claimElsewhere } from "./claims.js";
+import { refusal } from "./errors.js";
+
+/** @import { Holds, Source } from "./binding.js" */
+/** @import { Link } from "./drivers.d.ts" */
+/** @import { Holder } from "./holder.js" */
+
+/**
+ * @typedef {object} Member A hold that the transaction has taken.
+ * @property {Source} source
+ * @property {Holder} holder
+ * @property {boolean} seesClaim True if the claim has committed before the snapshot of the transaction.
+ * @property {number} lastWork The position of the last work in its block, or 0.
+ * @property {boolean} [isChecked]
+ * @property {boolean} [wasChecked] True if the transaction may still have the locks of a check.
+ * @property {boolean} [wasReadOnly] True if the database has skipped a check.
+ */
+
+const READ = /^[\s(]*(SELECT|SHOW|SET|EXPLAIN|DESC|DESCRIBE|TABLE|VALUES)\b/i;
+
+export class Transaction {
+  /** Why the fence hasn't accepted this transaction. Its commit throws this error. @type {unknown} */
+  failure;
+  /** True while the server has not got BEGIN. It travels with the check, which saves a round trip. */
+  isDeferred = false;
+  #link;
+  #whenIdle;
+  /** The newest is first. @type {Member[]} */
+  #members = [];
+  #position = 0;
+  /** The position of each savepoint. @type {Map<string, number>} */
+  #savepoints = new Map();
+  #hasOnlyReads = true;
+
+  /**
+   * @param {Link} link @param {Holds} holds The holds in whose block the transaction begins.
+   * @param {(ask: () => Promise<boolean>) => Promise<boolean> | undefined} whenIdle Runs `ask` unless the connection is busy.
+   */
+  constructor(link, holds, whenIdle) {
+    this.#link = link;
+    this.#whenIdle = whenIdle;
+    this.take(holds);
+    for (const member of this.#members) member.seesClaim = member.holder.hasClaimed;
+  }
+
+  get holders() {
+    return this.#members.map(({ holder }) => holder);
+  }
+
+  /** @param {Holds} holds */
+  take(holds) {
+    const added = holds.filter(({ source, holder }) => this.#holderOf(source) !== holder);
+    for (const { source, holder } of added) {
+      const earlier = this.#holderOf(source);
+      if (!earlier || earlier.isReleased) continue;
+      throw refusal(`a statement of ${holder} in a transaction of ${earlier}`, "Commit first, or use another connection.");
+    }
+    for (const { source, holder } of added) {
+      this.#members.unshift({ source, holder, seesClaim: false, lastWork: 0 });
+      holder.grant.openWork?.add(this);
+    }
+  }
+
+  /** @param {Source} source */
+  #holderOf(source) {
+    return this.#members.find((member) => member.source === source)?.holder;
+  }
+
+  /** Begins the transaction with the check of a hold that has claimed. */
+  begin() {
+    return this.#share(this.#members[0], this.#link.beginAndShare);
+  }
+
+  /** Sends a deferred BEGIN before this statement. @param {{ kind: string }} statement */
+  async beginFor({ kind }) {
+    const [{ holder, seesClaim }] = this.#members;
+    this.isDeferred = false;
+    try {
+      await (kind === "work" && seesClaim && !holder.loss() ? this.begin() : this.#link.send("BEGIN"));
+    } catch (error) {
+      // The transaction may not have begun, so nothing may write in it.
+      this.failure = error;
+      throw error;
+    }
+  }
+
+  /** Prepares for a statement that can write. A released hold counts only in its own block. @param {Holds} holds */
+  async admit(holds, text = "") {
+    for (const member of this.#members) {
+      if (member.holder.isReleased && !includes(holds, member)) continue;
+      await member.holder.checkHold();
+      if (!this.failure && !member.isChecked) await this.#check(member);
+    }
+    if (this.failure) throw this.failure;
+    this.#noteWork(holds, text);
+  }
+
+  /** Works like `admit` if that needs no statement, and otherwise returns false. @param {Holds} holds @param {string} text */
+  admitAtOnce(holds, text) {
+    if (this.failure || holds.some(({ source, holder }) => this.#holderOf(source) !== holder)) return false;
+    if (this.#members.some(({ holder, isChecked }) => !isChecked || holder.loss())) return false;
+    this.#noteWork(holds, text);
+    return true;
+  }
+
+  /** @param {Holds} holds @param {string} text */
+  #noteWork(holds, text) {
+    for (const member of this.#members) {
+      if (includes(holds, member)) member.lastWork = ++this.#position;
+    }
+    this.#hasOnlyReads &&= READ.test(text) && !/;\s*\S/.test(text);
+  }
+
+  /** A released hold can commit, because its check still blocks the next claim. */
+  async admitCommit() {
+    if (this.failure) throw this.failure;
+    for (const member of this.#members.filter(({ holder }) => !holder.isReleased)) {
+      await member.holder.checkHold();
+      // The transaction may have written before the block.
+      if (!member.seesClaim && !member.wasChecked) await this.#check(member);
+    }
+    await this.checkLateWrites();
+  }
+
+  /** Before PostgreSQL 16, a function can write in a read-only transaction, or make it writable. */
+  async checkLateWrites() {
+    const { shareIfWritten } = this.#link;
+    for (const { holder, wasReadOnly, isChecked } of this.#members) {
+      if (shareIfWritten && wasReadOnly && !isChecked) await holder.present(shareIfWritten, { writes: true });
+    }
+  }
+
+  /** @param {Member} member */
+  async #check(member) {
+    try {
+      if (!member.seesClaim) await this.#claimLate(member);
+      await this.#share(member, this.#link.share);
+    } catch (error) {
+      if (error instanceof PalisadeError && error.code !== "REFUSED") this.failure = error;
+      throw error;
+    }
+  }
+
+  /** @param {Member} member @param {Link["share"]} share */
+  async #share(member, share) {
+    member.isChecked = await member.holder.present(share, { writes: true });
+    member.wasChecked ||= member.isChecked;
+    member.wasReadOnly ||= !member.isChecked;
+  }
+
+  /** Claims for a hold that hadn't claimed, or wasn't known, when the transaction began. @param {Member} member */
+  async #claimLate(member) {
+    const { holder } = member;
+    // A claim on another connection would wait for this transaction, and then end its session.
+    const blocksClaim = this.#members.some((other) => other.wasChecked && other.holder.hasLockOf(holder));
+    if (!holder.hasClaimed && !blocksClaim) await claimElsewhere(holder, this.#link);
+    if (holder.hasClaimed) {
+      await this.#link.checkSnapshot?.(holder.notes);
+      member.seesClaim = true;
+    } else {
+      await holder.present(this.#link.claimInside, { writes: false });
+      holder.noteClaimIn(this);
+    }
+  }
+
+  /** @param {string} text */
+  noteSavepoint(text) {
+    if (/^\s*SAVEPOINT/i.test(text)) this.#savepoints.set(savepointIn(text), ++this.#position);
+    else this.#savepoints.delete(savepointIn(text));
+  }
+
+  /** Notes a rollback to a savepoint. An unknown one counts as the start of the transaction. @param {string} text */
+  noteUndo(text) {
+    const position = this.#savepoints.get(savepointIn(text)) ?? 0;
+    for (const { holder, lastWork } of this.#members) {
+      if (lastWork > position) holder.grant.openWork?.fail(this);
+    }
+    if (!(this.failure instanceof LockLost)) this.failure = undefined;
+    this.#forgetChecks();
+  }
+
+  /** Returns the error that the program gets for a failed statement. @param {any} cause */
+  async noteError(cause) {
+    // MySQL may have rolled the transaction back. After a deadlock, it always has.
+    this.#forgetChecks();
+    if (cause?.errno === 1213) this.noteUndo("");
+    for (const holder of this.holders) {
+      const error = await holder.noteRejection(cause);
+      if (error === cause) continue;
+      this.failure = error;
+      return error;
+    }
+    return cause;
+  }
+
+  #forgetChecks() {
+    for (const member of this.#members) member.isChecked = false;
+  }
+
+  /** Returns true also if the answer is unknown. */
+  async hasWritten() {
+    const ask = this.#link.hasWritten ?? (() => Promise.resolve(!this.#hasOnlyReads));
+    return await this.#whenIdle(ask)?.catch(() => true) ?? true;
+  }
+
+  /**
+   * Resolves when the runs of `once` that have waited for this transaction have ended.
+   * @param {"committed" | "rolled back" | "unknown"} outcome
+   */
+  end(outcome) {
+    const runs = [];
+    for (const holder of this.holders) {
+      const { openWork } = holder.grant;
+      holder.noteEndOf(this);
+      if (!openWork) continue;
+      if (outcome === "unknown") openWork.isIntact = false;
+      if (outcome === "rolled back") openWork.fail(this);
+      runs.push(openWork.remove(this));
+    }
+    if (runs.length > 0) return Promise.all(runs);
+  }
+}
+
+/** @param {Holds} holds @param {Member} member */
+function includes(holds, member) {
+  return holds.some(({ holder }) => holder === member.holder);
+}
+
+/** @param {string} text */
+function savepointIn(text) {
+  return /\b(?:SAVEPOINT|TO|RELEASE)\s+(?:SAVEPOINT\s+)?([^\s;]+)/i.exec(text)?.[1] ?? text;
+}

@@ -15,7 +15,11 @@ FILES = {
         "    (%s),",
         "]",
     ),
-    "node/lib/fence/statement-rules.js": (f"// @ts-check\n// {NOTE}\n\nexport const RULES = [", "  [%s],", "];"),
+    "node/lib/fence/statement-rules.js": (
+        f"// @ts-check\n// deno-fmt-ignore-file\n// {NOTE}\n\nexport const RULES = [",
+        "  [%s],",
+        "];",
+    ),
     "go/statement_rules.go": (f"// {NOTE}\n\npackage palisade\n\nvar statementRules = []statementRule{{", "\tnewRule(%s),", "}"),
     "java/src/main/java/palisade/SqlRules.java": (
         f"package palisade;\n\n/** {NOTE} */\nfinal class SqlRules {{\n    static final SqlRule[] ALL = {{",

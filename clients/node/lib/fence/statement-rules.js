@@ -1,4 +1,5 @@
 // @ts-check
+// deno-fmt-ignore-file
 // Code generated from clients/statement-rules.txt by scripts/statement-rules.py. DO NOT EDIT.
 
 export const RULES = [

@@ -8,15 +8,13 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.sql.Connection;
+import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.Callable;
-import java.util.concurrent.Executors;
 import javax.sql.DataSource;
 
 /** Lets the scenarios control a HikariCP pool and its fence. ../README.md has the protocol. */
@@ -30,6 +28,9 @@ final class PoolActor {
     private final Map<String, Connection> connections = new HashMap<>();
     private Json address;
     private HikariDataSource pool;
+    /** Both are null unless the pool is wrapped once. */
+    private Fence scope;
+    private DataSource scoped;
 
     public static void main(String[] arguments) throws IOException {
         var actor = new PoolActor();
@@ -39,12 +40,17 @@ final class PoolActor {
         }
     }
 
+    @SuppressWarnings("try")
     private Map<String, Object> answer(Json call) {
-        try {
+        try (Block block = attach(call.text("hold"))) {
             return perform(call);
         } catch (Exception error) {
             return Map.of("error", classify(error), "message", error.toString());
         }
+    }
+
+    private Block attach(String label) throws SQLException {
+        return scope != null && holds.containsKey(label) ? scope.attach(holds.get(label)) : null;
     }
 
     /** Spring wraps the errors of JDBC. */
@@ -67,6 +73,10 @@ final class PoolActor {
             case "open" -> {
                 address = call;
                 pool = newPool();
+                if (isSet(call, "scoped")) {
+                    scope = fenceFor("*");
+                    scoped = scope.wrap(pool);
+                }
                 yield DONE;
             }
             case "lock" -> keep(label, client.lock(call.text("name"), LockOptions.defaults().lockDelay(Duration.ZERO)));
@@ -77,8 +87,10 @@ final class PoolActor {
             }
             case "lost" -> Map.of("lost", !held.isHeld());
             case "wrap" -> {
-                fences.put(label, fenceOf(call));
-                wrapped.put(label, fences.get(label).wrap(pool, held));
+                if (scope == null) {
+                    fences.put(label, fenceOf(call));
+                    wrapped.put(label, fences.get(label).wrap(pool, held));
+                }
                 yield DONE;
             }
             case "connect" -> {
@@ -91,7 +103,7 @@ final class PoolActor {
                 waysOf(call).list(address.text("store")).get(call.text("way")).write((int) call.number("id"));
                 yield DONE;
             }
-            case "bench" -> Map.of("transactions", bench(call));
+            case "bench" -> new Bench(isSet(call, "plain") ? pool : scoped, call, this::attach).run();
             default -> {
                 control(call, connections.get(call.text("connection")), held);
                 yield DONE;
@@ -103,15 +115,27 @@ final class PoolActor {
         switch (call.text("do")) {
             case "close" -> db.close();
             case "begin" -> {
-                db.setReadOnly(Boolean.TRUE.equals(call.fields().get("read_only")));
+                db.setReadOnly(isSet(call, "read_only"));
                 db.setAutoCommit(false);
             }
             case "commit", "rollback" -> end(db, call.text("do").equals("commit"));
+            case "protect" -> protect(call);
             case "claim" -> fenceOf(call).claim(db, held);
             case "share" -> fenceOf(call).share(db, held);
             case "admit" -> fenceOf(call).admit(db, held);
             default -> throw new AssertionError("unknown command " + call);
         }
+    }
+
+    private void protect(Json call) throws SQLException {
+        try (Connection db = pool.getConnection()) {
+            fenceOf(call).install(db);
+            fenceOf(call).protect(db, call.list("tables", String.class), call.list("roles", String.class));
+        }
+    }
+
+    static boolean isSet(Json call, String flag) {
+        return Boolean.TRUE.equals(call.fields().get(flag));
     }
 
     private static void end(Connection db, boolean commits) throws SQLException {
@@ -128,7 +152,7 @@ final class PoolActor {
         String server = "//" + address.text("host") + ":" + address.number("port") + "/" + address.text("database");
         var created = new HikariDataSource();
         created.setJdbcUrl(switch (address.text("store")) {
-            case "postgres" -> "jdbc:postgresql:" + server + "?prepareThreshold=0&sslmode=disable";
+            case "postgres" -> postgresUrl("jdbc:postgresql:" + server + "?sslmode=disable");
             case "mysql" -> "jdbc:mariadb:" + server + "?allowMultiQueries=true";
             default -> "jdbc:sqlite:" + address.text("database") + "?busy_timeout=30000";
         });
@@ -138,13 +162,26 @@ final class PoolActor {
         return created;
     }
 
+    /** Turns named statements off only behind PgBouncer, as an application would. */
+    private String postgresUrl(String url) {
+        String unprepared = url + "&prepareThreshold=0";
+        try (Connection db = DriverManager.getConnection(unprepared, address.text("user"), "")) {
+            return String.valueOf(address.number("port")).equals(Store.queryText(db, "SHOW port")) ? url : unprepared;
+        } catch (SQLException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
     private Map<String, Object> keep(String label, Held held) throws InterruptedException {
         holds.put(label, held);
         return Map.of("token", held.token(), "cluster", held.clusterId());
     }
 
     private Fence fenceOf(Json call) {
-        String[] patterns = call.list("patterns", String.class).toArray(String[]::new);
+        return fenceFor(call.list("patterns", String.class).toArray(String[]::new));
+    }
+
+    private Fence fenceFor(String... patterns) {
         return switch (address.text("store")) {
             case "postgres" -> Fence.postgres(patterns);
             case "mysql" -> Fence.mysql(patterns);
@@ -153,12 +190,16 @@ final class PoolActor {
     }
 
     private DataSource poolOf(Json call) {
+        if (scoped != null) {
+            return scoped;
+        }
         return call.has("hold") ? wrapped.get(call.text("hold")) : pool;
     }
 
     private Ways waysOf(Json call) {
         String label = call.text("hold");
-        return new Ways(poolOf(call), this::newPool, other -> fences.get(label).wrap(other, holds.get(label)));
+        Ways.Wrapper wrapper = scope != null ? scope::wrap : other -> fences.get(label).wrap(other, holds.get(label));
+        return new Ways(poolOf(call), this::newPool, wrapper);
     }
 
     private List<String> execute(Json call) throws SQLException {
@@ -170,7 +211,7 @@ final class PoolActor {
         }
     }
 
-    private static List<String> execute(Connection db, String sql) throws SQLException {
+    static List<String> execute(Connection db, String sql) throws SQLException {
         var values = new ArrayList<String>();
         try (var statement = db.createStatement()) {
             var rows = statement.execute(sql) ? statement.getResultSet() : null;
@@ -179,35 +220,5 @@ final class PoolActor {
             }
         }
         return values;
-    }
-
-    private long bench(Json call) throws Exception {
-        int count = (int) call.number("connections");
-        double seconds = ((Number) call.fields().get("seconds")).doubleValue();
-        long end = System.nanoTime() + (long) (seconds * 1e9);
-        Callable<Long> worker = () -> repeat(poolOf(call), call.text("sql"), end);
-        var threads = Executors.newFixedThreadPool(count);
-        try {
-            long total = 0;
-            for (var result : threads.invokeAll(Collections.nCopies(count, worker))) {
-                total += result.get();
-            }
-            return total;
-        } finally {
-            threads.shutdown();
-        }
-    }
-
-    private static long repeat(DataSource source, String sql, long endNanos) throws SQLException {
-        long transactions = 0;
-        try (Connection db = source.getConnection()) {
-            db.setAutoCommit(false);
-            while (System.nanoTime() - endNanos < 0) {
-                execute(db, sql);
-                db.commit();
-                transactions++;
-            }
-        }
-        return transactions;
     }
 }

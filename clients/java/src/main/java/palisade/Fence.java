@@ -4,15 +4,18 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 import javax.sql.DataSource;
 
 /**
  * Makes a database reject the writes of a holder once a newer holder has used it. A fence is immutable, so threads can share it.
  *
  * <pre>{@code
- * try (Lock lock = palisade.lock("orders")) {
- *     DataSource db = Fence.postgres("orders").wrap(pool, lock);
- *     new JdbcTemplate(db).update("UPDATE orders SET state = 'sent'");
+ * Fence fence = Fence.postgres("orders");
+ * JdbcTemplate jdbc = new JdbcTemplate(fence.wrap(pool));
+ *
+ * try (Lock lock = palisade.lock("orders"); Block block = fence.attach(lock)) {
+ *     jdbc.update("UPDATE orders SET state = 'sent'");
  * }
  * }</pre>
  *
@@ -20,7 +23,9 @@ import javax.sql.DataSource;
  * known to be lost, each check throws {@link LockLostException} before it reaches the database.
  */
 public final class Fence {
-    private final Store store;
+    final Store store;
+    /** Is equal for all fences of the same locks. */
+    final Set<String> key;
     private final List<String> patterns;
     /** Is empty if each holder brings the ID of its cluster. */
     private final String cluster;
@@ -35,6 +40,7 @@ public final class Fence {
         this.capacity = capacity;
         this.allowsSharedWriters = allowsSharedWriters;
         this.resource = resource;
+        key = Set.copyOf(patterns);
     }
 
     /** Returns a fence for PostgreSQL 13 or newer. Each pattern is the name of a lock or of a group of shards, or {@code prefix/*}. */
@@ -88,19 +94,59 @@ public final class Fence {
         store.install(db, schema());
     }
 
+    /** Protects tables against all roles, as {@link #protect(Connection, List, List)} does. */
+    public void protect(Connection db, String... tables) throws SQLException {
+        protect(db, List.of(tables), List.of());
+    }
+
     /**
-     * Returns a view of the pool that checks the token in each transaction. It claims before its first statement, and puts a lone
-     * statement into a transaction. It refuses what it can't check. The pool itself stays unfenced, and can serve other holds.
+     * Makes tables refuse each write without a current token of this fence's locks. Call it in a migration, after {@link #install}.
+     * Repeating it is harmless. Unless you have set {@link #cluster}, it asks the cluster of {@link Palisade#connect} for its ID.
+     *
+     * <p>MySQL needs a fence with the whole name of one lock, has no roles, and commits. SQLite can't protect tables.
+     *
+     * @param roles the roles that need a token; if there are none, all do
+     */
+    public void protect(Connection db, List<String> tables, List<String> roles) throws SQLException {
+        var rule = new Store.Rule(cluster.isEmpty() ? askForCluster() : cluster, key.stream().sorted().toList(), roles);
+        store.protect(db, tables, rule);
+    }
+
+    /**
+     * Returns the data source for your whole application. Inside a block of {@link #attach}, it checks the token in each transaction,
+     * puts a lone statement into a transaction, and refuses what it can't check. Outside, it behaves as the pool does.
+     *
+     * <p>The result is {@link java.io.Closeable}, and closes the pool.
+     */
+    public DataSource wrap(DataSource pool) {
+        return FencedDataSource.of(Objects.requireNonNull(pool, "pool"), this, null);
+    }
+
+    /**
+     * Returns a view of the pool that always uses this hold, in all threads. The pool itself stays unfenced, and can serve other holds.
      *
      * @throws FenceException if the fence doesn't accept this lock
      */
     public DataSource wrap(DataSource pool, Held held) throws SQLException {
-        return new FencedDataSource(Objects.requireNonNull(pool, "pool"), bind(held, true));
+        return FencedDataSource.of(Objects.requireNonNull(pool, "pool"), this, bind(held, true));
+    }
+
+    /**
+     * Fences the calling thread's statements with this hold, until the block is closed. This applies to each pool that is
+     * {@linkplain #wrap(DataSource) wrapped} for this lock and kind of database. Each other thread needs its own block.
+     *
+     * @throws FenceException if the fence doesn't accept this lock
+     */
+    public Block attach(Held held) throws SQLException {
+        guardOf(held, this);
+        return new Block(this, held);
     }
 
     /** Raises the high-water mark to the token, so that earlier holders can't write. Commit this before you read. */
     public void claim(Connection db, Held held) throws SQLException {
-        bind(held, false).call(db, Store.Check.CLAIM);
+        Guard guard = bind(held, false);
+        guard.requireHeld();
+        guard.call(db, Store.Check.CLAIM);
     }
 
     /** Checks the token at the start of a transaction. It needs an earlier {@link #claim}, and fails outside a transaction. */
@@ -113,8 +159,30 @@ public final class Fence {
         checkInTransaction(db, held, Store.Check.ADMIT);
     }
 
+    boolean covers(Block block) {
+        return block.fence == this || block.fence.store.dialect == store.dialect && accepts(block.held);
+    }
+
+    /** Returns the guard for the writes of a hold. It stays the same for each {@code user}. */
+    Guard guardOf(Held held, Object user) throws SQLException {
+        Guard known = held.guards.get(user);
+        if (known != null) {
+            return known;
+        }
+        Guard created = bind(held, true);
+        return held.guards.computeIfAbsent(user, absent -> created);
+    }
+
+    static boolean isPattern(String lock) {
+        return lock.equals("*") || lock.endsWith("/*");
+    }
+
+    private boolean accepts(Held held) {
+        return patterns.stream().anyMatch(pattern -> matches(pattern, held));
+    }
+
     private void checkInTransaction(Connection db, Held held, Store.Check check) throws SQLException {
-        Guard guard = bind(held, true);
+        Guard guard = guardOf(held, this);
         guard.requireHeld();
         store.requireTransaction(db);
         guard.call(db, check);
@@ -129,7 +197,7 @@ public final class Fence {
     }
 
     private Guard bind(Held held, boolean writes) throws SQLException {
-        if (patterns.stream().noneMatch(pattern -> matches(pattern, held))) {
+        if (!accepts(held)) {
             String message = held.name() + " does not protect this resource; acquire " + String.join(" or ", patterns);
             throw FenceException.outOfScope("WRONG_LOCK", message);
         }
@@ -156,9 +224,25 @@ public final class Fence {
             }
             return granting;
         } catch (InterruptedException interrupted) {
-            Thread.currentThread().interrupt();
-            throw FenceException.undecided("the thread was interrupted while it asked for the cluster ID", interrupted);
+            throw keepInterrupt(interrupted);
         }
+    }
+
+    private static String askForCluster() throws SQLException {
+        try (Palisade client = Palisade.connect()) {
+            String id = client.clusterId();
+            if (!isClusterId(id)) {
+                throw FenceException.undecided("the cluster has sent the invalid ID " + id, null);
+            }
+            return id;
+        } catch (InterruptedException interrupted) {
+            throw keepInterrupt(interrupted);
+        }
+    }
+
+    private static FenceException keepInterrupt(InterruptedException interrupted) {
+        Thread.currentThread().interrupt();
+        return FenceException.undecided("the thread was interrupted while it asked for the cluster ID", interrupted);
     }
 
     private static boolean isClusterId(String text) {
@@ -166,7 +250,7 @@ public final class Fence {
     }
 
     private static boolean matches(String pattern, Held held) {
-        if (pattern.equals("*") || pattern.endsWith("/*")) {
+        if (isPattern(pattern)) {
             return held.name().startsWith(pattern.substring(0, pattern.length() - 1));
         }
         return held.name().equals(pattern) || held.isShard() && held.name().equals(pattern + "/shards");

@@ -1,20 +1,51 @@
 package palisade;
 
+import java.io.Closeable;
+import java.io.IOException;
 import java.io.PrintWriter;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
+import java.util.Arrays;
 import java.util.logging.Logger;
 import javax.sql.DataSource;
 
 /** The view of a pool that {@link Fence#wrap} returns. */
-final class FencedDataSource implements DataSource {
+final class FencedDataSource implements DataSource, Closeable {
     private final DataSource pool;
-    private final Guard guard;
+    private final Scope scope;
 
-    FencedDataSource(DataSource pool, Guard guard) {
+    private FencedDataSource(DataSource pool, Scope scope) {
         this.pool = pool;
-        this.guard = guard;
+        this.scope = scope;
+    }
+
+    /** Two fences share one wrapper. Otherwise the inner one would take the claims of the outer one for work. */
+    static DataSource of(DataSource pool, Fence fence, Guard constant) {
+        if (pool instanceof FencedDataSource wrapped) {
+            return new FencedDataSource(wrapped.pool, new Scope(fence, constant, wrapped.scope));
+        }
+        return new FencedDataSource(pool, new Scope(fence, constant, null));
+    }
+
+    /** Spring closes its bean through this method. The view for one hold doesn't own the pool. */
+    @Override
+    public void close() throws IOException {
+        if (scope.constant != null) {
+            return;
+        }
+        try {
+            if (pool instanceof AutoCloseable closeable) {
+                closeable.close();
+            } else if (Arrays.stream(pool.getClass().getMethods()).anyMatch(method -> method.getName().equals("close"))) {
+                // Tomcat's pool has the method without the interface.
+                Proxies.call(pool, "close");
+            }
+        } catch (IOException | RuntimeException error) {
+            throw error;
+        } catch (Exception error) {
+            throw new IOException(error);
+        }
     }
 
     /** Also succeeds with a lost lock. Spring takes a connection to translate an error, and a failure would hide the rejection. */
@@ -30,12 +61,15 @@ final class FencedDataSource implements DataSource {
 
     @Override
     public <T> T unwrap(Class<T> type) throws SQLException {
-        return FencedObject.unwrap(this, type);
+        if (type.isInstance(this) || scope.hasHolds()) {
+            return FencedObject.cast(this, type);
+        }
+        return type.isInstance(pool) ? type.cast(pool) : pool.unwrap(type);
     }
 
     @Override
-    public boolean isWrapperFor(Class<?> type) {
-        return type.isInstance(this);
+    public boolean isWrapperFor(Class<?> type) throws SQLException {
+        return type.isInstance(this) || !scope.hasHolds() && (type.isInstance(pool) || pool.isWrapperFor(type));
     }
 
     @Override
@@ -63,12 +97,7 @@ final class FencedDataSource implements DataSource {
         return pool.getParentLogger();
     }
 
-    private Connection fence(Connection db) throws SQLException {
-        try {
-            return FencedObject.wrap(db, new Transactions(db, pool, guard));
-        } catch (SQLException | RuntimeException error) {
-            db.close();
-            throw error;
-        }
+    private Connection fence(Connection db) {
+        return FencedObject.wrap(db, new Gate(db, pool, scope));
     }
 }

@@ -2,11 +2,17 @@ package palisade;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import javax.sql.DataSource;
 
-/** Checks the token of one hold in one database, and handles its rejection. Threads can share it. */
+/** Checks the token of one hold in the databases of one pool, and handles its rejection. Threads can share it. */
 final class Guard {
     /** A drill tests the store, so the late write must reach it. */
     private static final boolean IS_DRILL = "first".equals(System.getenv("PALISADE_DRILL"));
@@ -14,17 +20,31 @@ final class Guard {
     private static final long PROBE_MILLIS_MAX = 5_000;
 
     final Store store;
+    final Held held;
+    /** Names the high-water mark, which all holds of a lock and slot share. */
+    final String markName;
     private final Store.Grant grant;
     private final String resource;
-    private final Held held;
     private final ReentrantLock claiming = new ReentrantLock();
-    private volatile boolean hasClaimed;
+    /** The addresses of the databases that have committed the claim. */
+    private final Set<String> claimed = ConcurrentHashMap.newKeySet();
+    private final Map<String, Store.Home> homes = new ConcurrentHashMap<>();
+    /** The open transactions that contain a claim. Each other claim waits for them. */
+    private final Map<Connection, Thread> claimsInside = Collections.synchronizedMap(new IdentityHashMap<>());
+    /** A rejection that the application hasn't got yet. */
+    private final AtomicReference<StaleTokenException> unthrown = new AtomicReference<>();
 
     Guard(Store store, String cluster, String resource, Held held) {
         this.store = store;
         this.resource = resource;
         this.held = held;
         grant = new Store.Grant(cluster, held.name(), held.slot(), held.token());
+        markName = cluster + "/" + held.slot() + "/" + held.name();
+    }
+
+    /** A hold from the environment can have several objects. */
+    boolean isSameHold(Guard other) {
+        return grant.token() == other.grant.token() && markName.equals(other.markName);
     }
 
     void requireHeld() {
@@ -33,11 +53,30 @@ final class Guard {
         }
     }
 
+    /** Works like {@link #requireHeld}, but accepts a lock that was released in good order. */
+    void requireNotLost() throws StaleTokenException {
+        StaleTokenException rejection = unthrown.getAndSet(null);
+        if (rejection != null) {
+            throw rejection;
+        }
+        if (!held.isReleased()) {
+            requireHeld();
+        }
+    }
+
+    boolean hasOlderSnapshot(Connection db) throws SQLException {
+        try {
+            return store.hasOlderSnapshot(db, homeOf(db), grant);
+        } catch (SQLException error) {
+            throw store.explain(error);
+        }
+    }
+
     /** Returns false if the check was skipped, because the transaction is read-only. */
     boolean call(Connection db, Store.Check check) throws SQLException {
-        requireHeld();
+        requireNotLost();
         try {
-            return store.check(db, check, grant);
+            return store.check(db, homeOf(db), check, grant);
         } catch (SQLException error) {
             SQLException translated = recognize(db, error);
             throw translated == error ? store.explain(error) : translated;
@@ -66,7 +105,7 @@ final class Guard {
         try (Connection db = pool.getConnection()) {
             db.setAutoCommit(false);
             try {
-                store.check(db, Store.Check.SHARE, grant);
+                store.check(db, homeOf(db), Store.Check.SHARE, grant);
                 return 0;
             } catch (SQLException error) {
                 return store.findHigherMark(db, error, grant);
@@ -86,19 +125,76 @@ final class Guard {
         return stale;
     }
 
-    /** Claims unless that has succeeded before. The application must not have sent a statement on this connection. */
+    private Store.Home homeOf(Connection db) throws SQLException {
+        String address = store.addressOf(db);
+        Store.Home home = homes.get(address);
+        // The program may install the SQL later.
+        if (home == null || home == Store.Home.UNKNOWN) {
+            home = store.findHome(db);
+            homes.put(address, home);
+        }
+        return home;
+    }
+
+    /** A routing data source may send read-only transactions to a standby, which can't claim. */
+    boolean hasClaimed(Connection db) throws SQLException {
+        return claimed.contains(store.addressOf(db)) || !claimed.isEmpty() && db.isReadOnly();
+    }
+
+    /** Claims unless that has succeeded before. The transaction of this connection must not have had a statement. */
     void claimOnce(Connection db) throws SQLException {
-        if (hasClaimed) {
+        if (hasClaimed(db)) {
             return;
         }
+        refuseDeadlock();
         claiming.lock();
         try {
-            if (!hasClaimed) {
+            if (!hasClaimed(db)) {
                 claimAlone(db);
-                hasClaimed = true;
+                claimed.add(store.addressOf(db));
             }
         } finally {
             claiming.unlock();
+        }
+    }
+
+    /** Works like {@link #claimOnce}, but leaves a failure to the next work. */
+    void claimQuietly(Connection db) {
+        try {
+            requireHeld();
+            claimOnce(db);
+        } catch (StaleTokenException rejection) {
+            unthrown.set(rejection);
+        } catch (SQLException | LockLostException error) {
+            // The next work tries again.
+        }
+    }
+
+    /** Claims on another connection to the same database, and returns false if there is none. */
+    boolean claimBeside(Connection db, DataSource pool) throws SQLException {
+        refuseDeadlock();
+        try (Connection spare = SpareConnection.borrow(pool, db)) {
+            if (spare != null && store.addressOf(spare).equals(store.addressOf(db))) {
+                claimOnce(spare);
+            }
+        }
+        return hasClaimed(db);
+    }
+
+    void claimInside(Connection db) throws SQLException {
+        if (call(db, Store.Check.CLAIM_INSIDE)) {
+            claimsInside.put(db, Thread.currentThread());
+        }
+    }
+
+    void endClaimInside(Connection db) {
+        claimsInside.remove(db);
+    }
+
+    private void refuseDeadlock() throws FenceException {
+        if (claimsInside.containsValue(Thread.currentThread())) {
+            throw FenceException.refused("a second connection while this thread has claimed " + held.name()
+                    + " in an open transaction; end that transaction first, or begin it inside the block");
         }
     }
 
@@ -121,11 +217,5 @@ final class Guard {
             db.setReadOnly(isReadOnly);
         }
         db.setAutoCommit(isAutoCommit);
-    }
-
-    /** In a try-with-resources statement, its failure doesn't hide an earlier one. */
-    private interface Cleanup extends AutoCloseable {
-        @Override
-        void close() throws SQLException;
     }
 }

@@ -3,11 +3,19 @@ package palisade;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.util.Base64;
+import java.util.Collections;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
+import java.util.WeakHashMap;
+import java.util.concurrent.ConcurrentHashMap;
 
 /** A lock that this program holds: either a {@link Lock}, or a lock of the {@code palisade} command that has started the program. */
 public abstract sealed class Held permits Lock, InheritedLock {
+    /** Has a guard for each wrapped pool and each fence that uses this hold, so that a further block doesn't claim again. */
+    final Map<Object, Guard> guards = Collections.synchronizedMap(new WeakHashMap<>());
+    /** Has an element for each open transaction that carries this hold. */
+    final Set<Commit> commits = ConcurrentHashMap.newKeySet();
     private volatile String clusterId;
 
     Held() {}
@@ -62,6 +70,11 @@ public abstract sealed class Held permits Lock, InheritedLock {
     }
 
     boolean isShard() {
+        return false;
+    }
+
+    /** Returns whether the program has released the lock while it was still held. */
+    boolean isReleased() {
         return false;
     }
 

@@ -117,6 +117,13 @@ public final class Lock extends Held implements AutoCloseable {
     }
 
     @Override
+    boolean isReleased() {
+        synchronized (session) {
+            return hold.isClosed && hold.lostReason == null && acquisition.released.getNow(null) == null;
+        }
+    }
+
+    @Override
     void lose(String reason) {
         synchronized (session) {
             if (isHeld()) {

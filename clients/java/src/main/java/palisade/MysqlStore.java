@@ -3,12 +3,14 @@ package palisade;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /** Calls the procedures of mysql.sql. They roll the transaction back when they fail. */
 final class MysqlStore extends Store {
     private static final int NO_TABLE = 1146;
     private static final int NO_PROCEDURE = 1305;
+    private static final int NO_SAVEPOINT = 1305;
 
     private final AtomicBoolean hasLookedForGaps = new AtomicBoolean();
 
@@ -17,15 +19,50 @@ final class MysqlStore extends Store {
     }
 
     @Override
-    boolean check(Connection db, Check check, Grant grant) throws SQLException {
+    boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException {
         try {
-            execute(db, "CALL " + check.routine + grant.arguments("CONVERT(x'" + grant.lockInHex() + "' USING utf8mb4)"));
+            execute(db, "CALL " + check.routine + grant.arguments("CONVERT(x'" + hex(grant.lock()) + "' USING utf8mb4)"));
             return true;
         } catch (SQLException error) {
             if (error.getErrorCode() == NO_PROCEDURE) {
                 execute(db, "ROLLBACK");
             }
             throw error;
+        }
+    }
+
+    @Override
+    String addressOf(Connection db) throws SQLException {
+        return super.addressOf(db) + " " + db.getCatalog();
+    }
+
+    @Override
+    State stateOf(Connection db) throws SQLException {
+        try {
+            if (db.getAutoCommit()) {
+                trySavepoint(db);
+            }
+            return State.OPEN;
+        } catch (SQLException error) {
+            if (error.getErrorCode() != NO_SAVEPOINT) {
+                throw error;
+            }
+            return State.IDLE;
+        }
+    }
+
+    @Override
+    void protect(Connection db, List<String> tables, Rule rule) throws SQLException {
+        if (rule.locks().size() > 1 || Fence.isPattern(rule.locks().get(0))) {
+            throw new IllegalArgumentException("the triggers of MySQL need the whole name of one lock, but this fence has " + rule.locks());
+        }
+        if (!rule.roles().isEmpty()) {
+            throw new IllegalArgumentException("the triggers of MySQL apply to all users; remove the roles");
+        }
+        for (String table : tables) {
+            for (String event : List.of("insert", "update", "delete")) {
+                new MysqlTrigger(db, table, event).set(rule.cluster(), rule.locks().get(0));
+            }
         }
     }
 

@@ -1,23 +1,25 @@
 package palisade;
 
+import java.lang.System.Logger.Level;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
 /** Runs a job under a held lock, unless the lock's checkpoint has its key. */
 final class Once {
-    /** The revisions count within one hold. They keep a delayed copy of the first request from overwriting the second. */
-    private static final int RESERVE_REVISION = 1;
-    private static final int RECORD_REVISION = 2;
     /** The time for which a finished job tries to save its record. It is the same in all clients. */
     private static final long RECORD_MILLIS_MAX = 300_000;
 
+    private final JobLock shared;
     private final Lock lock;
     private final String key;
     private final Wait wait;
     private boolean hasStarted;
+    private boolean isPending;
 
-    Once(Lock lock, String key, Wait wait) {
-        this.lock = lock;
+    Once(JobLock shared, String key, Wait wait) {
+        this.shared = shared;
+        lock = shared.lock;
         this.key = key;
         this.wait = wait;
     }
@@ -27,23 +29,20 @@ final class Once {
         try {
             return run(job);
         } finally {
-            try {
-                lock.close(hasStarted ? Palisade.CALL_MILLIS_MAX : Math.min(Palisade.CALL_MILLIS_MAX, wait.millisToCleanUp()));
-            } catch (LockLostException lost) {
-                // Either the key is recorded, so the loss does no harm, or `run` has thrown already.
+            if (!isPending) {
+                shared.leave(key, hasStarted ? Palisade.CALL_MILLIS_MAX : Math.min(Palisade.CALL_MILLIS_MAX, wait.millisToCleanUp()));
             }
         }
     }
 
     private <E extends Exception> boolean run(Job<E> job) throws E, InterruptedException {
         String checkpoint = read();
-        OnceRecord done = OnceRecord.parse(lock.name(), checkpoint);
-        if (done.keys().contains(key)) {
+        if (shared.isDone(key, checkpoint)) {
             return false;
         }
         if (checkpoint.isEmpty()) {
             // If the cluster has no room for another checkpoint, fail before the job runs. Afterwards, each machine would repeat it.
-            save("[]", RESERVE_REVISION, millisToPrepare());
+            save("[]", JobLock.RESERVE_REVISION, millisToPrepare());
         }
         lock.check();
         hasStarted = true;
@@ -53,8 +52,37 @@ final class Once {
         if (Thread.interrupted()) {
             throw new InterruptedException(lock.name() + " was interrupted, so its run for " + key + " is not recorded");
         }
-        record(done.writeWith(key));
+        CompletableFuture<Boolean> work = awaitCommits();
+        if (work.getNow(false)) {
+            shared.record(key, this::record);
+        } else {
+            isPending = true;
+            shared.keepForThread();
+            work.thenAccept(this::finishPending);
+        }
         return true;
+    }
+
+    /** Returns whether all open transactions commit in which the job has written. */
+    private CompletableFuture<Boolean> awaitCommits() {
+        var all = CompletableFuture.completedFuture(true);
+        for (Commit commit : List.copyOf(lock.commits)) {
+            all = all.thenCombine(commit.await(lock), Boolean::logicalAnd);
+        }
+        return all;
+    }
+
+    /** Runs inside the application's commit. That has succeeded, so it must not throw. */
+    private void finishPending(boolean hasCommitted) {
+        try {
+            if (hasCommitted) {
+                shared.record(key, this::record);
+            }
+        } catch (PalisadeException error) {
+            Background.log(Level.WARNING, error.getMessage());
+        } finally {
+            shared.leave(key, Palisade.CALL_MILLIS_MAX);
+        }
     }
 
     private String read() throws InterruptedException {
@@ -70,11 +98,11 @@ final class Once {
     }
 
     /** The job is done, so an interrupt doesn't stop this. */
-    private void record(String checkpoint) {
+    private void record(String checkpoint, int revision) {
         var outcome = new CompletableFuture<PalisadeException>();
         lock.session.nodes.threads.execute(() -> {
             try {
-                save(checkpoint, RECORD_REVISION, RECORD_MILLIS_MAX);
+                save(checkpoint, revision, RECORD_MILLIS_MAX);
                 outcome.complete(null);
             } catch (PalisadeException error) {
                 outcome.complete(error);

@@ -37,6 +37,7 @@ public final class Palisade implements AutoCloseable {
     /** Stands for a wait without a timeout. It is half of the maximum, so that adding to it can't overflow. */
     private static final long FOREVER_MILLIS = Long.MAX_VALUE / 2;
 
+    private final List<String> endpoints;
     private final Nodes nodes;
     private final long ttlMillis;
     private final String clientName;
@@ -50,8 +51,11 @@ public final class Palisade implements AutoCloseable {
     private volatile boolean isClosed;
 
     private Palisade(Builder builder) {
-        Context context = Context.find(builder.context, builder.endpoints, System.getenv());
-        nodes = new Nodes(context, builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints);
+        // A test must not reach the cluster that the application's settings name.
+        boolean isTest = !System.getenv().getOrDefault("PALISADE_TEST_CLUSTER", "").isEmpty();
+        Context context = isTest ? Context.ofTest(System.getenv()) : Context.find(builder.context, builder.endpoints, System.getenv());
+        endpoints = isTest || builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints;
+        nodes = new Nodes(context, endpoints);
         ttlMillis = builder.ttl.toMillis();
         clientName = builder.clientName.isEmpty() ? findHostName() + ":" + ProcessHandle.current().pid() : builder.clientName;
     }
@@ -78,6 +82,7 @@ public final class Palisade implements AutoCloseable {
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
      */
     public Lock lock(String name, LockOptions options) throws InterruptedException {
+        JobLock.refuseOwn(endpoints, name);
         return prepare(name, FOREVER_MILLIS, options).run(this::send).orElseThrow();
     }
 
@@ -100,6 +105,9 @@ public final class Palisade implements AutoCloseable {
      * @throws PalisadeException if no node can be reached, or if the cluster refuses the request
      */
     public Optional<Lock> tryLock(String name, Duration timeout, LockOptions options) throws InterruptedException {
+        if (toMillis(timeout) > 0) {
+            JobLock.refuseOwn(endpoints, name);
+        }
         return prepare(name, toMillis(timeout), options).run(this::send);
     }
 
@@ -118,6 +126,10 @@ public final class Palisade implements AutoCloseable {
      * at least the last 32 keys, and shares them with {@code palisade lock --once}.
      *
      * <p>A run isn't recorded if the job throws, if its thread is interrupted, or if the lock is lost. The next caller then repeats it.
+     * The job must wait for the futures that it starts.
+     *
+     * <p>If the job has written in a fenced transaction that is still open, the lock stays held until that ends. Only a commit records
+     * the run. Meanwhile, this thread skips the same key, and runs other keys under the same hold.
      *
      * @param key names the run, such as its scheduled time; it has at most 100 bytes
      * @param timeout limits the time until the job starts, also while no node is reachable
@@ -133,9 +145,16 @@ public final class Palisade implements AutoCloseable {
             throw PalisadeException.badArgument("`once` needs an exclusive lock with one slot; remove `shared` and `capacity`");
         }
         Wait wait = prepare(name, toMillis(timeout), OnceRecord.labeled(options, key));
+        JobLock pending = JobLock.findOwn(endpoints, name);
+        if (pending != null && pending.has(key)) {
+            return false;
+        }
+        if (pending != null && pending.join(key)) {
+            return new Once(pending, key, wait).runAndRelease(job);
+        }
         Lock lock = wait.run(toMillis(timeout) < FOREVER_MILLIS ? this::sendJob : this::send)
                 .orElseThrow(() -> new PalisadeException("WAIT_TIMED_OUT", name + " was not free in time", ""));
-        return new Once(lock, key, wait).runAndRelease(job);
+        return new Once(new JobLock(endpoints, lock, key), key, wait).runAndRelease(job);
     }
 
     /**
@@ -291,6 +310,7 @@ public final class Palisade implements AutoCloseable {
          * <p>The client uses the first of these that exists: {@link #context}, {@code PALISADE_CONTEXT}, {@link #endpoints},
          * {@code PALISADE_ENDPOINTS}, the selected context, and {@code 127.0.0.1:7170}. If you set {@link #endpoints} and
          * also name a context, the client connects to these endpoints with the TLS settings and the credential of the context.
+         * Under {@code palisade dev -- COMMAND}, it always uses the private cluster of that command.
          *
          * @throws PalisadeException if the context is missing or invalid
          */

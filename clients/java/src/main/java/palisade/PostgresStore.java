@@ -2,44 +2,138 @@ package palisade;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** Calls the functions of postgres.sql. */
 final class PostgresStore extends Store {
+    static final String FAILED_TRANSACTION = "25P02";
     private static final String NO_TRANSACTION = "25P01";
     private static final String NO_FUNCTION = "42883";
     private static final String NO_TABLE = "42P01";
+    private static final String NO_SCHEMA = "3F000";
+
+    /** Returns the quoted schema of the functions, also if the search path lacks it. */
+    private static final String FIND_SCHEMA = """
+            SELECT coalesce(to_regnamespace(substring(v.prosrc, '/[*] in (.*) [*]/')), n.oid::regnamespace)::text, pg_backend_pid()
+            FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_namespace AS n ON n.oid = f.pronamespace
+                LEFT JOIN pg_catalog.pg_proc AS v ON v.proname = 'palisade_version' AND v.pronamespace = n.oid
+            WHERE f.proname = 'palisade_claim' AND has_schema_privilege(n.oid, 'USAGE')
+                AND (pg_function_is_visible(f.oid) OR nspname ~ '^(palisade(_[0-9]+)?|public)$')
+            ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1""";
+    /** A transaction ID alone proves nothing, because a claim or a check can have taken it. */
+    private static final String FIND_WRITE = """
+            SELECT 1 FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation
+            WHERE pg_current_xact_id_if_assigned() IS NOT NULL AND pid = pg_backend_pid() AND locktype = 'relation'
+                AND mode ~ 'Exclusive' AND coalesce(relname, '') !~ '^palisade_' LIMIT 1""";
+    private static final String FIND_OLDER_SNAPSHOT = """
+            SELECT 1 FROM (VALUES %s) AS hold (cluster, lock, slot, token)
+            WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND NOT EXISTS (
+                SELECT FROM %spalisade_marks AS m
+                WHERE m.cluster = hold.cluster AND m.lock = hold.lock AND m.slot = hold.slot AND mark >= token)""";
 
     PostgresStore() {
         super(Dialect.POSTGRES);
     }
 
     @Override
-    boolean check(Connection db, Check check, Grant grant) throws SQLException {
-        String call = check.routine + grant.arguments("convert_from(decode('" + grant.lockInHex() + "', 'hex'), 'UTF8')");
+    String addressOf(Connection db) throws SQLException {
+        return super.addressOf(db) + " " + db.getMetaData().getUserName();
+    }
+
+    @Override
+    Home findHome(Connection db) throws SQLException {
+        try (var statement = db.createStatement(); var row = statement.executeQuery(FIND_SCHEMA)) {
+            // A pooler makes up the process ID that it tells the driver.
+            return row.next() ? new Home(row.getString(1) + ".", row.getString(2).equals(askDriver(db, "getBackendPID"))) : Home.UNKNOWN;
+        }
+    }
+
+    @Override
+    boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException {
+        String call = "SELECT " + home.prefix() + check.routine;
         String condition = switch (check) {
             case SHARE_UNLESS_READ_ONLY -> " WHERE current_setting('transaction_read_only') = 'off'";
             case SHARE_IF_WRITTEN -> " WHERE pg_current_xact_id_if_assigned() IS NOT NULL";
-            case CLAIM, SHARE, ADMIT -> "";
+            case CLAIM, CLAIM_INSIDE, SHARE, ADMIT -> "";
         };
-        return queryText(db, "SELECT " + call + condition) != null;
+        if (!home.canPrepare()) {
+            return queryText(db, call + grant.arguments(text(grant.lock())) + condition) != null;
+        }
+        try (var statement = db.prepareStatement(call + "(?::text, ?::text, ?, ?)" + condition)) {
+            statement.setString(1, grant.cluster());
+            statement.setString(2, grant.lock());
+            statement.setLong(3, grant.slot());
+            statement.setLong(4, grant.token());
+            return statement.executeQuery().next();
+        }
+    }
+
+    @Override
+    boolean hasOlderSnapshot(Connection db, Home home, Grant grant) throws SQLException {
+        return queryText(db, FIND_OLDER_SNAPSHOT.formatted(grant.arguments(text(grant.lock())), home.prefix())) != null;
+    }
+
+    @Override
+    boolean hasQueryWritten(Connection db) throws SQLException {
+        return queryText(db, FIND_WRITE) != null;
+    }
+
+    @Override
+    State stateOf(Connection db) throws SQLException {
+        String known = askDriver(db, "getTransactionState");
+        if (known != null) {
+            return State.valueOf(known);
+        }
+        // JDBC doesn't know of a transaction that began with SQL. A savepoint is possible only inside one.
+        try {
+            trySavepoint(db);
+            return State.OPEN;
+        } catch (SQLException error) {
+            return switch (String.valueOf(error.getSQLState())) {
+                case NO_TRANSACTION -> State.IDLE;
+                case FAILED_TRANSACTION -> State.FAILED;
+                default -> throw error;
+            };
+        }
     }
 
     @Override
     void requireTransaction(Connection db) throws SQLException {
-        if (!db.getAutoCommit()) {
-            return;
+        if (db.getAutoCommit() && stateOf(db) == State.IDLE) {
+            throw FenceException.noTransaction();
         }
-        // JDBC doesn't know of a transaction that began with SQL. A savepoint is possible only inside one.
-        try {
-            execute(db, "SAVEPOINT palisade");
-        } catch (SQLException error) {
-            throw NO_TRANSACTION.equals(error.getSQLState()) ? FenceException.noTransaction() : error;
-        }
-        execute(db, "RELEASE SAVEPOINT palisade");
     }
 
     @Override
     boolean isMissingSql(SQLException error) {
-        return NO_FUNCTION.equals(error.getSQLState()) || NO_TABLE.equals(error.getSQLState());
+        return List.of(NO_FUNCTION, NO_TABLE, NO_SCHEMA).contains(String.valueOf(error.getSQLState()));
+    }
+
+    @Override
+    void protect(Connection db, List<String> tables, Rule rule) throws SQLException {
+        Stream<String> groups = rule.locks().stream().filter(lock -> !Fence.isPattern(lock)).map(lock -> lock + "/shards");
+        List<String> locks = Stream.concat(rule.locks().stream(), groups).toList();
+        String arguments = String.join(", ", texts(tables), text(rule.cluster()), texts(locks), texts(rule.roles()));
+        execute(db, "SELECT " + findHome(db).prefix() + "palisade_fence_tables(" + arguments + ")");
+    }
+
+    /** Calls a getter of pgJDBC's connection, without a round trip. Returns null for other drivers. */
+    private static String askDriver(Connection db, String getter) {
+        try {
+            Class<?> type = Class.forName(Proxies.PG_CONNECTION, false, db.unwrap(Connection.class).getClass().getClassLoader());
+            return type.getMethod(getter).invoke(db.unwrap(type)).toString();
+        } catch (ReflectiveOperationException | SQLException otherDriver) {
+            return null;
+        }
+    }
+
+    private static String text(String value) {
+        return "convert_from(decode('" + hex(value) + "', 'hex'), 'UTF8')";
+    }
+
+    private static String texts(List<String> values) {
+        return values.stream().map(PostgresStore::text).collect(Collectors.joining(", ", "ARRAY[", "]::text[]"));
     }
 }

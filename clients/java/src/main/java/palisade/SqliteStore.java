@@ -2,7 +2,9 @@ package palisade;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.SQLFeatureNotSupportedException;
 import java.sql.Statement;
+import java.util.List;
 
 /** Inserts into the view of sqlite.sql. SQLite has one writer at a time, so all kinds of checks are the same. */
 final class SqliteStore extends Store {
@@ -15,15 +17,16 @@ final class SqliteStore extends Store {
     }
 
     @Override
-    boolean check(Connection db, Check check, Grant grant) throws SQLException {
-        if (check == Check.SHARE_UNLESS_READ_ONLY && "1".equals(queryText(db, "PRAGMA query_only"))) {
+    boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException {
+        boolean canSkip = check == Check.SHARE_UNLESS_READ_ONLY || check == Check.CLAIM_INSIDE;
+        if (canSkip && "1".equals(queryText(db, "PRAGMA query_only"))) {
             return false;
         }
         // This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
         execute(db, "UPDATE palisade_marks SET mark = mark WHERE FALSE");
         // The wrapper has claimed, so its later checks don't change the mark.
         if (check != Check.SHARE_UNLESS_READ_ONLY) {
-            requireDurable(db);
+            requireDurable(db, check);
         }
         execute(db, "INSERT INTO palisade_admit (cluster, lock, slot, token) VALUES " + grant.arguments(quote(grant.lock())));
         return true;
@@ -31,12 +34,25 @@ final class SqliteStore extends Store {
 
     @Override
     void requireTransaction(Connection db) throws SQLException {
-        if (reopen(db)) {
-            if (db.getAutoCommit()) {
-                execute(db, "ROLLBACK");
-            }
+        if (stateOf(db) == State.IDLE) {
             throw FenceException.noTransaction();
         }
+    }
+
+    @Override
+    State stateOf(Connection db) throws SQLException {
+        if (!reopen(db)) {
+            return State.OPEN;
+        }
+        if (db.getAutoCommit()) {
+            execute(db, "ROLLBACK");
+        }
+        return State.IDLE;
+    }
+
+    @Override
+    void protect(Connection db, List<String> tables, Rule rule) throws SQLException {
+        throw new SQLFeatureNotSupportedException("SQLite cannot protect tables; write only through the wrapped pool", "0A000");
     }
 
     /** The driver doesn't notice when SQL or an error ends a transaction. Each later statement would then commit by itself. */
@@ -90,7 +106,7 @@ final class SqliteStore extends Store {
         }
     }
 
-    private static void requireDurable(Connection db) throws SQLException {
+    private static void requireDurable(Connection db, Check check) throws SQLException {
         int synchronous = Integer.parseInt(queryText(db, "PRAGMA synchronous"));
         if (synchronous < FULL) {
             throw notDurable("PRAGMA synchronous is below FULL");
@@ -105,7 +121,10 @@ final class SqliteStore extends Store {
         }
         // In the mode DELETE, a transaction commits by deleting its journal, and only EXTRA flushes that. FULL does flush a truncated
         // journal. Until its first write, a transaction can still change the mode.
-        if (mode.equals("delete") && synchronous < EXTRA && !queryText(db, "PRAGMA journal_mode = TRUNCATE").equals("truncate")) {
+        boolean isFlushed =
+                !mode.equals("delete") || synchronous >= EXTRA || queryText(db, "PRAGMA journal_mode = TRUNCATE").equals("truncate");
+        // A claim inside a transaction counts only for it, and a crash could only undo both together.
+        if (!isFlushed && check != Check.CLAIM_INSIDE) {
             throw notDurable("PRAGMA synchronous is not EXTRA, and the transaction has already written");
         }
     }

@@ -9,22 +9,21 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.HexFormat;
+import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/**
- * Calls the SQL of the fence in one kind of database. That SQL compares the tokens.
- *
- * <p>The calls have literals instead of parameters. A driver would turn them into named statements, which PgBouncer can't follow.
- */
+/** Calls the SQL of the fence in one kind of database. That SQL compares the tokens. */
 abstract class Store {
     private static final Pattern STALE = Pattern.compile("stale token (\\d{1,16})\\b.*(?:lowest accepted is|the row has) (\\d{1,16})");
     private static final Set<String> FENCE_STATES = Set.of("PF400", "PF410", "PF425", "PF428", "PF500");
 
     enum Check {
         CLAIM("palisade_claim"),
+        /** It commits or rolls back together with a transaction of the application. */
+        CLAIM_INSIDE("palisade_claim"),
         SHARE("palisade_share"),
         SHARE_UNLESS_READ_ONLY("palisade_share"),
         SHARE_IF_WRITTEN("palisade_share"),
@@ -43,11 +42,23 @@ abstract class Store {
         String arguments(String lockLiteral) {
             return "('" + cluster + "', " + lockLiteral + ", " + slot + ", " + token + ")";
         }
-
-        String lockInHex() {
-            return HexFormat.of().formatHex(lock.getBytes(UTF_8));
-        }
     }
+
+    /** The state of a connection's transaction, with the names that pgJDBC uses. */
+    enum State { IDLE, OPEN, FAILED }
+
+    /**
+     * Says how to call the SQL in one database.
+     *
+     * @param prefix the quoted schema and a dot, or nothing
+     * @param canPrepare false if a pooler may be in between, which might not follow the driver's named statements
+     */
+    record Home(String prefix, boolean canPrepare) {
+        static final Home UNKNOWN = new Home("", false);
+    }
+
+    /** Says who may write to a protected table. If there are roles, only these need a token. */
+    record Rule(String cluster, List<String> locks, List<String> roles) {}
 
     final Dialect dialect;
 
@@ -56,11 +67,35 @@ abstract class Store {
     }
 
     /** Returns false if the check was skipped, because the transaction is read-only. */
-    abstract boolean check(Connection db, Check check, Grant grant) throws SQLException;
+    abstract boolean check(Connection db, Home home, Check check, Grant grant) throws SQLException;
 
     abstract void requireTransaction(Connection db) throws SQLException;
 
     abstract boolean isMissingSql(SQLException error);
+
+    /** Without autocommit, the result may be OPEN although the transaction is still empty. */
+    abstract State stateOf(Connection db) throws SQLException;
+
+    abstract void protect(Connection db, List<String> tables, Rule rule) throws SQLException;
+
+    /** Tells the databases behind a routing data source apart, without a round trip. */
+    String addressOf(Connection db) throws SQLException {
+        return String.valueOf(db.getMetaData().getURL());
+    }
+
+    Home findHome(Connection db) throws SQLException {
+        return Home.UNKNOWN;
+    }
+
+    /** Returns whether the transaction is known to read from a snapshot that lacks the claim. */
+    boolean hasOlderSnapshot(Connection db, Home home, Grant grant) throws SQLException {
+        return false;
+    }
+
+    /** Returns whether the transaction is known to have written, although its statements look like reads. */
+    boolean hasQueryWritten(Connection db) throws SQLException {
+        return false;
+    }
 
     void install(Connection db, String schema) throws SQLException {
         execute(db, schema);
@@ -97,6 +132,16 @@ abstract class Store {
         try (Statement statement = db.createStatement()) {
             statement.execute(sql);
         }
+    }
+
+    /** Fails outside a transaction. */
+    static void trySavepoint(Connection db) throws SQLException {
+        execute(db, "SAVEPOINT palisade");
+        execute(db, "RELEASE SAVEPOINT palisade");
+    }
+
+    static String hex(String text) {
+        return HexFormat.of().formatHex(text.getBytes(UTF_8));
     }
 
     /** Returns the first column of the first row, or null if there is no row. */

@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 
 /** Another JVM with the class path of the tests. */
 final class Child implements AutoCloseable {
@@ -14,11 +15,17 @@ final class Child implements AutoCloseable {
     private final BufferedReader output;
 
     Child(Class<?> main, String... options) throws IOException {
+        this(main, Map.of(), options);
+    }
+
+    Child(Class<?> main, Map<String, String> variables, String... options) throws IOException {
         var command = new ArrayList<>(List.of(Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                 "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", System.getProperty("java.class.path")));
         command.addAll(List.of(options));
         command.add(main.getName());
-        process = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        var builder = new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT);
+        builder.environment().putAll(variables);
+        process = builder.start();
         output = process.inputReader();
     }
 

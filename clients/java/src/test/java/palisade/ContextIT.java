@@ -6,11 +6,12 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
 import org.junit.Rule;
 import org.junit.Test;
 import org.junit.rules.TemporaryFolder;
 
-/** Checks that a running client keeps using TLS if its context file is replaced by one without an authority. */
+/** Checks which context a client uses. */
 public class ContextIT {
     @Rule
     public final TemporaryFolder folder = new TemporaryFolder();
@@ -21,5 +22,18 @@ public class ContextIT {
         var nodes = new Nodes(Context.read(file), List.of("a:1"));
         Files.writeString(file, "{\"endpoints\": [\"a:1\"]}");
         assertTrue(nodes.reloadTls().context().usesTls());
+    }
+
+    @Test
+    public void testClusterOverridesTheProgramsSettings() throws Exception {
+        try (var child = new Child(Configured.class, Map.of("PALISADE_TEST_CLUSTER", "1")); Palisade client = Palisade.connect()) {
+            child.expect(client.clusterId());
+        }
+    }
+
+    static final class Configured {
+        public static void main(String[] arguments) throws InterruptedException {
+            System.out.println(Palisade.builder().context("./missing.json").endpoints("127.0.0.1:0").connect().clusterId());
+        }
     }
 }

@@ -101,6 +101,21 @@ public class FenceTest {
     }
 
     @Test
+    @SuppressWarnings("try")
+    public void releaseOfTheOutermostSavepointEndsTheCheck() throws Exception {
+        try (Connection db = fence.wrap(pool).getConnection()) {
+            Store.execute(db, "SAVEPOINT a");
+            try (Block block = fence.attach(hold(5))) {
+                Store.execute(db, "INSERT INTO orders VALUES (1)");
+                Store.execute(db, "RELEASE a");
+                claim(hold(6));
+                assertFails("STALE", () -> Store.execute(db, "DELETE FROM orders"));
+            }
+        }
+        assertEquals("1", read("SELECT count(*) FROM orders"));
+    }
+
+    @Test
     public void noObjectLeadsToTheDriver() throws Exception {
         try (Connection db = connect(hold(5))) {
             assertSame(db, db.createStatement().executeQuery("SELECT 1").getStatement().getConnection());

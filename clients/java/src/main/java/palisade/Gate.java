@@ -1,0 +1,274 @@
+package palisade;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Map;
+import java.util.concurrent.locks.ReentrantLock;
+import javax.sql.DataSource;
+
+/**
+ * Decides what each call of one borrowed connection needs: a hold, a claim, a check, or a transaction of its own.
+ *
+ * <p>{@link Transaction} has the state. Callers go through {@link #exclusively}. Methods without a result return null.
+ */
+final class Gate {
+    /** A call of the driver. */
+    interface Action {
+        Object run() throws SQLException;
+    }
+
+    private static final String INVALID_TERMINATION = "2D000";
+
+    final Dialect dialect;
+    final Commit commit;
+    final Transaction current;
+    private final Connection db;
+    private final Store store;
+    private final Scope scope;
+    private final Checks checks;
+    private final ReentrantLock mutex = new ReentrantLock();
+    private volatile boolean isClosed;
+
+    Gate(Connection db, DataSource pool, Scope scope) {
+        this.db = db;
+        this.scope = scope;
+        store = scope.fence.store;
+        dialect = store.dialect;
+        commit = new Commit(db, store, mutex);
+        checks = new Checks(db, pool, commit);
+        current = new Transaction(db, store, checks, commit);
+    }
+
+    /** Keeps another thread from committing between a check and its statement. */
+    Object exclusively(Action action) throws SQLException {
+        mutex.lock();
+        try {
+            return action.run();
+        } finally {
+            mutex.unlock();
+        }
+    }
+
+    boolean carriesHold() {
+        return !checks.isEmpty();
+    }
+
+    /** Returns whether a call may go straight to the driver. After the close, the driver's connection may serve someone else. */
+    boolean isPlain() {
+        return checks.isEmpty() && !isClosed && !scope.hasHolds();
+    }
+
+    boolean isAutoCommit() throws SQLException {
+        return carriesHold() ? current.isAutoCommit() : db.getAutoCommit();
+    }
+
+    Object setAutoCommit(boolean isOn) throws SQLException {
+        prepare();
+        if (isOn != current.isAutoCommit()) {
+            current.setAutoCommit(isOn);
+            takeHoldsIfOpen();
+        }
+        return null;
+    }
+
+    /** Runs a call that can't write. */
+    Object pass(Action action) throws SQLException {
+        return carriesHold() ? current.pass(action) : action.run();
+    }
+
+    /** Runs {@code commit} or {@code rollback} of the connection. Drivers disagree on whether these end a BEGIN. */
+    Object end(SqlKind kind, Action action) throws SQLException {
+        prepare();
+        return finish(kind, current.hasBegun() ? () -> sql(kind.name()) : action);
+    }
+
+    Object undo(Object savepoint, Action action) throws SQLException {
+        prepare();
+        checks.forget();
+        Object result = pass(action);
+        commit.noteUndo(savepoint);
+        return result;
+    }
+
+    /** Each database of MySQL has its own high-water marks. */
+    Object changeDatabase(Action action) throws SQLException {
+        prepare();
+        if (current.isUsed()) {
+            throw FenceException.refused("another database in this transaction; end it first");
+        }
+        return pass(action);
+    }
+
+    /** Runs work that has no text. */
+    Object write(Action action) throws SQLException {
+        return run(SqlKind.WORK, "", action);
+    }
+
+    Object run(SqlKind kind, String text, Action action) throws SQLException {
+        prepare();
+        try {
+            return switch (kind) {
+                case COMMIT, COMMIT_AND_CHAIN, ROLLBACK, ROLLBACK_AND_CHAIN -> endBySql(kind, action);
+                case BEGIN -> begin(action);
+                case SETTING -> control(action);
+                case SAVEPOINT -> savepoint(action);
+                case MAINTENANCE -> maintain(text, action);
+                case WORK -> work(text, action);
+                case UNDO, REFUSED -> throw new IllegalArgumentException(kind.name());
+            };
+        } finally {
+            if (!current.isOpen()) {
+                checks.clear();
+            }
+        }
+    }
+
+    /** The drivers of MySQL continue a batch after a deadlock, which has rolled back the transaction and its check. */
+    Object runBatch(Action action) throws SQLException {
+        if (dialect != Dialect.MYSQL) {
+            return write(action);
+        }
+        return write(() -> {
+            db.setAutoCommit(false);
+            try {
+                return action.run();
+            } catch (SQLException error) {
+                if (!Store.isDisconnection(error)) {
+                    checks.forget();
+                    current.check();
+                }
+                throw error;
+            }
+        });
+    }
+
+    /** Runs a call that may end a result, and then commits the lone statement that has produced it. */
+    Object finishResult(Action action) throws SQLException {
+        Object result = pass(action);
+        current.commitIfDue();
+        return result;
+    }
+
+    Object abort(Action action) throws SQLException {
+        action.run();
+        return carriesHold() ? exclusively(current::abandon) : null;
+    }
+
+    Object close() throws SQLException {
+        if (carriesHold()) {
+            return exclusively(this::closeWithHold);
+        }
+        isClosed = true;
+        db.close();
+        return null;
+    }
+
+    private Object closeWithHold() throws SQLException {
+        try (db) {
+            current.close();
+        } finally {
+            isClosed = true;
+            current.abandon();
+        }
+        return null;
+    }
+
+    private void prepare() throws SQLException {
+        if (isClosed) {
+            throw new SQLException("the connection is closed", "08003");
+        }
+        current.catchUp();
+    }
+
+    private void takeHoldsIfOpen() throws SQLException {
+        if (current.isOpen() && !carriesHold()) {
+            checks.take(scope.holds(), current.isUsed());
+        }
+    }
+
+    private Object finish(SqlKind kind, Action action) throws SQLException {
+        if (current.isUsed() && (kind == SqlKind.COMMIT || kind == SqlKind.COMMIT_AND_CHAIN)) {
+            takeHoldsIfOpen();
+        }
+        return current.finish(kind, action);
+    }
+
+    private Object endBySql(SqlKind kind, Action action) throws SQLException {
+        Object result = finish(kind, action);
+        if (!current.isAutoCommit()) {
+            store.reopen(db);
+        }
+        if (current.isUsed()) {
+            takeHoldsIfOpen();
+        }
+        return result;
+    }
+
+    private Object begin(Action action) throws SQLException {
+        // In MySQL, BEGIN commits the open transaction.
+        Action begin = dialect == Dialect.MYSQL && current.isUsed() ? () -> finish(SqlKind.COMMIT_AND_CHAIN, action) : action;
+        Object result = control(begin);
+        current.noteBegin();
+        takeHoldsIfOpen();
+        return result;
+    }
+
+    private Object savepoint(Action action) throws SQLException {
+        if (!current.isOpen()) {
+            throw FenceException.refused("a savepoint outside a transaction; begin one first");
+        }
+        Object result = control(action);
+        current.noteSavepoint();
+        return result;
+    }
+
+    /** Runs a statement that can't write. It also works after a loss, because frameworks don't expect a failure before the work. */
+    private Object control(Action action) throws SQLException {
+        Map<Object, Guard> holds = scope.holds();
+        checks.take(holds, current.isUsed());
+        if (!current.isUsed()) {
+            holds.values().forEach(guard -> guard.claimQuietly(db));
+        }
+        current.noteUse();
+        return current.pass(action);
+    }
+
+    private Object maintain(String text, Action action) throws SQLException {
+        if (!current.isOpen()) {
+            work(text, () -> null);
+            current.catchUp();
+            return action.run();
+        }
+        if (dialect == Dialect.MYSQL) {
+            throw FenceException.refused("this SQL in a transaction, because it would commit; turn autocommit on first");
+        }
+        return work(text, action);
+    }
+
+    private Object work(String text, Action action) throws SQLException {
+        Map<Object, Guard> holds = scope.holds();
+        checks.take(holds, current.isUsed());
+        current.prepareWork(holds.values());
+        if (current.isOpen()) {
+            commit.noteWork(text);
+            return current.work(action);
+        }
+        try {
+            Object result = current.workAlone(action);
+            if (current.isOpen()) {
+                commit.noteWork(text);
+            }
+            return result;
+        } catch (SQLException error) {
+            if (!INVALID_TERMINATION.equals(error.getSQLState())) {
+                throw error;
+            }
+            throw FenceException.refused("a procedure that commits; commit each batch from your program, or call it outside the block");
+        }
+    }
+
+    private Object sql(String text) throws SQLException {
+        Store.execute(db, text);
+        return null;
+    }
+}

@@ -1,0 +1,74 @@
+package palisade;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.HexFormat;
+import java.util.Map;
+import java.util.Optional;
+import java.util.TreeMap;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** The trigger that protects a table against one kind of write. It has the same name and body in all clients. */
+record MysqlTrigger(Connection db, String table, String event) {
+    private static final int TRIGGER_EXISTS = 1359;
+    private static final String LIST = "SELECT CAST(trigger_name AS char), CAST(action_statement AS char) "
+            + "FROM information_schema.triggers WHERE event_object_schema = database() AND event_object_table = ?";
+
+    /** Creates the new trigger before it drops earlier ones. Otherwise a stale write could pass in between. */
+    void set(String cluster, String lock) throws SQLException {
+        String literal = "X'" + Store.hex(lock) + "'";
+        Map<String, String> earlier = listBodies();
+        // MySQL shows a body without the character set of its literal.
+        Optional<String> kept = earlier.keySet().stream()
+                .filter(name -> earlier.get(name).contains("('" + cluster + "',") && earlier.get(name).contains(literal))
+                .findFirst();
+        if (kept.isPresent()) {
+            earlier.remove(kept.get());
+        } else {
+            create("CALL palisade_require('" + cluster + "', _utf8mb4 " + literal + ")");
+        }
+        for (String name : earlier.keySet()) {
+            Store.execute(db, "DROP TRIGGER IF EXISTS " + name);
+        }
+    }
+
+    /** Sorts by name, so that all workers keep the same trigger. */
+    private Map<String, String> listBodies() throws SQLException {
+        var bodies = new TreeMap<String, String>();
+        try (var statement = db.prepareStatement(LIST)) {
+            statement.setString(1, table);
+            var rows = statement.executeQuery();
+            while (rows.next()) {
+                bodies.put(rows.getString(1), rows.getString(2));
+            }
+        }
+        bodies.keySet().removeIf(name -> !name.matches("palisade_" + event + "_[0-9a-f]{16}"));
+        return bodies;
+    }
+
+    private void create(String body) throws SQLException {
+        String start = "CREATE TRIGGER palisade_" + event + "_";
+        String definition = " BEFORE " + event + " ON `" + table.replace("`", "``") + "` FOR EACH ROW " + body;
+        try {
+            Store.execute(db, start + hashTable() + definition);
+        } catch (SQLException error) {
+            if (error.getErrorCode() != TRIGGER_EXISTS) {
+                throw error;
+            }
+            // The name belongs to the trigger for another lock, or to a table that has been renamed.
+            Store.execute(db, start + HexFormat.of().toHexDigits(ThreadLocalRandom.current().nextLong()) + definition);
+        }
+    }
+
+    private String hashTable() {
+        try {
+            return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(table.getBytes(UTF_8)), 0, 8);
+        } catch (NoSuchAlgorithmException impossible) {
+            throw new IllegalStateException(impossible);
+        }
+    }
+}

@@ -117,7 +117,7 @@ final class FencedObject implements InvocationHandler {
         if (arguments.length == 0 && (name.equals("commit") || name.equals("rollback"))) {
             gate.current.noteUnseenEnd();
         }
-        boolean needsProxy = method.getReturnType().isInterface() && canWriteLater(result, method);
+        boolean needsProxy = result != null && method.getReturnType() != Object.class && canWriteLater(result, method);
         return needsProxy ? wrapResult(result, method, arguments) : result;
     }
 
@@ -328,6 +328,6 @@ final class FencedObject implements InvocationHandler {
                 arguments[index] = fenced.target;
             }
         }
-        return Proxies.reflect(() -> method.invoke(target, arguments));
+        return Proxies.invoke(target, method, arguments);
     }
 }

@@ -1,7 +1,9 @@
 package palisade;
 
+import java.lang.reflect.Constructor;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.SQLException;
 import java.util.Arrays;
@@ -21,10 +23,18 @@ final class Proxies {
             "org.postgresql.PGConnection", "org.postgresql.PGStatement", "org.postgresql.PGResultSetMetaData",
             PG_CONNECTION, PG_EXECUTOR, PG_COPY + "CopyIn", PG_COPY + "CopyOut", PG_COPY + "CopyDual");
 
-    private static final ClassValue<Class<?>[]> INTERFACES = new ClassValue<>() {
+    /** Has the constructor of the proxy for each class of a driver, or null. Looking it up for each statement would be slow. */
+    private static final ClassValue<Constructor<?>> CONSTRUCTORS = new ClassValue<>() {
         @Override
-        protected Class<?>[] computeValue(Class<?> type) {
-            return fencedInterfaces(type).distinct().toArray(Class<?>[]::new);
+        protected Constructor<?> computeValue(Class<?> type) {
+            Class<?>[] interfaces = fencedInterfaces(type).distinct().toArray(Class<?>[]::new);
+            if (interfaces.length == 0) {
+                return null;
+            }
+            Object sample = Proxy.newProxyInstance(type.getClassLoader(), interfaces, (self, method, arguments) -> null);
+            Constructor<?> constructor = sample.getClass().getConstructors()[0];
+            constructor.trySetAccessible();
+            return constructor;
         }
     };
 
@@ -39,11 +49,26 @@ final class Proxies {
     }
 
     static boolean needsProxy(Object target) {
-        return INTERFACES.get(target.getClass()).length > 0;
+        return CONSTRUCTORS.get(target.getClass()) != null;
     }
 
     static Object create(Object target, InvocationHandler handler) {
-        return Proxy.newProxyInstance(target.getClass().getClassLoader(), INTERFACES.get(target.getClass()), handler);
+        try {
+            return CONSTRUCTORS.get(target.getClass()).newInstance(handler);
+        } catch (ReflectiveOperationException inaccessible) {
+            // A named module of a driver may not export its interfaces.
+            Class<?> type = CONSTRUCTORS.get(target.getClass()).getDeclaringClass();
+            return Proxy.newProxyInstance(type.getClassLoader(), type.getInterfaces(), handler);
+        }
+    }
+
+    @SuppressWarnings("deprecation")
+    static Object invoke(Object target, Method method, Object[] arguments) throws SQLException {
+        // Otherwise each call would search the stack for its caller.
+        if (!method.isAccessible()) {
+            method.trySetAccessible();
+        }
+        return reflect(() -> method.invoke(target, arguments));
     }
 
     /** Calls a public method without arguments. */

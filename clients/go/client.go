@@ -54,6 +54,8 @@ type Client struct {
 	ttl     time.Duration
 	name    string
 	reads   chan struct{}
+	// endpoints are those at the start. They show whether two clients have the same cluster.
+	endpoints []string
 
 	mutex sync.Mutex
 	// session is the latest session, or nil.
@@ -76,7 +78,10 @@ func Connect(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax)}, nil
+	return &Client{
+		cluster: newCluster(settings), ttl: config.TTL, name: config.ClientName, reads: make(chan struct{}, readsMax),
+		endpoints: settings.endpoints,
+	}, nil
 }
 
 // CloseIdleConnections closes the connections that no call uses now. Locks stay held, and the client stays usable.
@@ -135,6 +140,9 @@ func (c *Client) acquire(ctx context.Context, request lockRequest, options []Opt
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	if run := c.ownPendingRun(request.Lock); run != nil && request.Wait {
+		return nil, run.stillPending()
 	}
 	holdMax, err := request.holdMax()
 	if err != nil {

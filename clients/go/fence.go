@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"sort"
 	"strings"
 )
 
-// ErrRefused matches the error for a statement that a wrapped pool can't check. The statement wasn't sent.
+// ErrRefused matches the error for a statement that a wrapped pool can't check. The statement had no effect.
 var ErrRefused = errors.New("palisade: the fence cannot check this statement")
 
 var clusterIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
@@ -60,10 +61,12 @@ func MySQLFence(pattern string, more ...string) *Fence { return newFence(mysql, 
 func SQLiteFence(pattern string, more ...string) *Fence { return newFence(sqlite, pattern, more) }
 
 func newFence(s store, pattern string, more []string) *Fence {
-	return &Fence{Resource: string(s), store: s, patterns: append([]string{pattern}, more...)}
+	patterns := append([]string{pattern}, more...)
+	sort.Strings(patterns)
+	return &Fence{Resource: string(s), store: s, patterns: patterns}
 }
 
-// An Execer is a [*sql.Tx], a [*sql.Conn], or the result of [PgxExecer].
+// An Execer is a [*sql.DB], a [*sql.Tx], a [*sql.Conn], or the result of [PgxExecer].
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
@@ -71,6 +74,10 @@ type Execer interface {
 // Claim raises the high-water mark to the token, so that earlier holders can't write. Call it before you read. Pass a [*sql.DB],
 // or commit afterwards.
 func (f *Fence) Claim(ctx context.Context, db Execer, hold Hold) error {
+	if err := requireHeld(hold); err != nil {
+		return err
+	}
+	ctx = outsideBlocks(ctx)
 	g, err := f.newGuard(ctx, hold)
 	if err != nil {
 		return err
@@ -81,10 +88,10 @@ func (f *Fence) Claim(ctx context.Context, db Execer, hold Hold) error {
 			return err
 		}
 		defer conn.Close()
-		return g.claimAndCommit(ctx, conn)
+		return g.claimAndCommit(ctx, pooledLink{conn})
 	}
 	if conn, isConn := db.(*sql.Conn); isConn && f.store == sqlite && f.store.requireTransaction(ctx, db) != nil {
-		return g.claimAndCommit(ctx, conn)
+		return g.claimAndCommit(ctx, pooledLink{conn})
 	}
 	return g.callDurably(ctx, db, "claim")
 }
@@ -100,6 +107,10 @@ func (f *Fence) Admit(ctx context.Context, tx Execer, hold Hold) error {
 }
 
 func (f *Fence) checkInTransaction(ctx context.Context, tx Execer, hold Hold, function string) error {
+	if err := requireHeld(hold); err != nil {
+		return err
+	}
+	ctx = outsideBlocks(ctx)
 	g, err := f.newGuard(ctx, hold)
 	if err != nil {
 		return err
@@ -124,11 +135,8 @@ func requireHeld(hold Hold) error {
 	return hold.Err()
 }
 
-// newGuard checks everything about a hold that doesn't need the database.
+// newGuard checks that a hold fits the fence.
 func (f *Fence) newGuard(ctx context.Context, hold Hold) (*guard, error) {
-	if err := requireHeld(hold); err != nil {
-		return nil, err
-	}
 	g := &guard{fence: *f, hold: hold, holdFacts: hold.facts()}
 	if err := f.checkScope(g.holdFacts); err != nil {
 		return nil, err
@@ -145,12 +153,17 @@ func (f *Fence) newGuard(ctx context.Context, hold Hold) (*guard, error) {
 	return g, nil
 }
 
+func (f *Fence) checkCluster() error {
+	if f.Cluster != "" && !clusterIDPattern.MatchString(f.Cluster) {
+		return badArgument("the cluster ID must be 32 hex digits in lower case, but is %q", f.Cluster)
+	}
+	return nil
+}
+
 func (f *Fence) checkScope(held holdFacts) error {
 	switch {
 	case f.store == "":
 		return badArgument("the fence has no store; create it with PostgresFence, MySQLFence or SQLiteFence")
-	case f.Cluster != "" && !clusterIDPattern.MatchString(f.Cluster):
-		return badArgument("the cluster ID must be 32 hex digits in lower case, but is %q", f.Cluster)
 	case !f.accepts(held.Lock):
 		advice := "Acquire " + strings.Join(f.patterns, " or ") + "."
 		return &Error{Name: "WRONG_LOCK", Detail: held.Lock + " does not protect this database", Advice: advice}
@@ -158,13 +171,14 @@ func (f *Fence) checkScope(held holdFacts) error {
 		detail := fmt.Sprintf("slot %d of %s does not exist here, because the capacity is %d", held.Slot, held.Lock, f.Capacity)
 		return &Error{Name: "WRONG_SLOT", Detail: detail, Advice: "Increase the capacity of the fence first."}
 	}
-	return nil
+	return f.checkCluster()
 }
+
+func isPrefixPattern(pattern string) bool { return pattern == "*" || strings.HasSuffix(pattern, "/*") }
 
 func (f *Fence) accepts(lock string) bool {
 	for _, pattern := range f.patterns {
-		isPrefix := pattern == "*" || strings.HasSuffix(pattern, "/*")
-		if lock == pattern || lock == pattern+"/shards" || isPrefix && strings.HasPrefix(lock, strings.TrimSuffix(pattern, "*")) {
+		if lock == pattern || lock == pattern+"/shards" || isPrefixPattern(pattern) && strings.HasPrefix(lock, strings.TrimSuffix(pattern, "*")) {
 			return true
 		}
 	}
@@ -183,5 +197,5 @@ func noTransaction() error {
 func refuse(what string) error { return fmt.Errorf("%w: %s", ErrRefused, what) }
 
 func refuseText() error {
-	return refuse("it could end the transaction unnoticed; send one statement at a time, and run migrations on the unwrapped pool")
+	return refuse("it could end the transaction unnoticed; send one statement at a time, and run migrations without a hold")
 }

@@ -209,3 +209,22 @@ func TestEnvironmentNamesItsLocks(t *testing.T) {
 	_, err = FromEnvironment()
 	expect(t, "the error without a token", nameOf(err), "BAD_ARGUMENT")
 }
+
+func TestStatementOutsideABlockIsSentAlone(t *testing.T) {
+	base := &recorder{}
+	db := sql.OpenDB(MySQLFence("orders").Wrap(base))
+	must(t, execAll(context.Background(), db, "TRUNCATE t", "UPDATE t"))
+	expect(t, "the statements", base.take(), "TRUNCATE UPDATE")
+}
+
+func TestOnlyPlainReadsCannotWrite(t *testing.T) {
+	for text, want := range map[string]bool{
+		"SELECT count(*) FROM t WHERE a IN (1) FOR UPDATE": false,
+		"SELECT 'DELETE'":                    false,
+		"SELECT bill()":                      true,
+		"SELECT 1; TRUNCATE t":               true,
+		"WITH d AS (DELETE FROM t) SELECT 1": true,
+	} {
+		expect(t, text, postgres.mayWrite(text), want)
+	}
+}

@@ -10,8 +10,9 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
+
+	"palisade.example/palisade/internal/bridge"
 )
 
 // reportWait limits how long a rejected call waits for its report. Without this wait, the program might exit before the report.
@@ -30,6 +31,17 @@ type guard struct {
 	// arguments are the cluster, lock, slot and token as SQL. With parameters, some drivers would prepare a named statement, which
 	// PgBouncer can lose.
 	arguments string
+	// prefix is the value of schemaPrefix, or nil if it is unknown.
+	prefix *string
+}
+
+func (g *guard) findSchema(ctx context.Context, conn bridge.Link) error {
+	if g.fence.store != postgres {
+		return nil
+	}
+	prefix, err := conn.QueryText(ctx, "SELECT "+schemaPrefix)
+	g.prefix = &prefix
+	return err
 }
 
 func (g *guard) requireWriter() error {
@@ -39,9 +51,9 @@ func (g *guard) requireWriter() error {
 	return nil
 }
 
-// call runs claim, share or admit. The condition is only for PostgreSQL, and can be empty.
+// call runs claim, share or admit. The condition can be empty. Otherwise it needs PostgreSQL and findSchema.
 func (g *guard) call(ctx context.Context, db Execer, function, condition string) (sql.Result, error) {
-	result, err := db.ExecContext(ctx, g.fence.store.call(function, g.arguments)+condition)
+	result, err := db.ExecContext(ctx, g.fence.store.call(g.prefix, function, g.arguments)+condition)
 	if err != nil {
 		return nil, g.translate(ctx, db, err)
 	}
@@ -80,7 +92,7 @@ func (g *guard) checkLateWrite(ctx context.Context, tx Execer) error {
 }
 
 // claimAndCommit claims on a connection that has no open transaction.
-func (g *guard) claimAndCommit(ctx context.Context, conn *sql.Conn) (err error) {
+func (g *guard) claimAndCommit(ctx context.Context, conn bridge.Link) (err error) {
 	s := g.fence.store
 	if s == sqlite {
 		restore, err := strengthenSQLite(ctx, conn)
@@ -90,8 +102,13 @@ func (g *guard) claimAndCommit(ctx context.Context, conn *sql.Conn) (err error) 
 		defer restore()
 	}
 	// MySQL's claim can end the sessions of earlier holders only outside a transaction.
-	if s != mysql {
-		err = s.begin(ctx, conn, sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	if s == postgres {
+		err = execAll(ctx, conn, "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE")
+	} else if s == sqlite {
+		err = execAll(ctx, conn, "BEGIN")
+	}
+	if err == nil {
+		err = g.findSchema(ctx, conn)
 	}
 	if err == nil {
 		err = g.callDurably(ctx, conn, "claim")
@@ -131,7 +148,9 @@ func (g *guard) lowestAccepted(ctx context.Context, db Execer, detail string) in
 	} else if g.fence.store == sqlite {
 		// If this fails, the lower bound stays.
 		query := "SELECT mark FROM palisade_marks WHERE (cluster, lock, slot, " + strconv.FormatInt(g.Token, 10) + ") = (" + g.arguments + ")"
-		_ = scanRow(ctx, db, query, &lowest)
+		if mark, err := queryText(ctx, db, query); err == nil {
+			lowest, _ = strconv.ParseInt(mark, 10, 64)
+		}
 	}
 	return lowest
 }
@@ -173,41 +192,3 @@ func (g *guard) report(lowest int64) error {
 }
 
 func isStale(err error) bool { return errors.As(err, new(*StaleTokenError)) }
-
-// A claimer claims once for all connections of a wrapped pool.
-type claimer struct {
-	fence Fence
-	hold  Hold
-	// turn is a mutex whose wait can be canceled.
-	turn    chan struct{}
-	claimed atomic.Pointer[guard]
-}
-
-func newClaimer(fence *Fence, hold Hold) *claimer {
-	return &claimer{fence: *fence, hold: hold, turn: make(chan struct{}, 1)}
-}
-
-// guard returns the guard of the hold. It calls claim, unless an earlier call has succeeded.
-func (c *claimer) guard(ctx context.Context, claim func(*guard) error) (*guard, error) {
-	if g := c.claimed.Load(); g != nil {
-		return g, nil
-	}
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	if g := c.claimed.Load(); g != nil {
-		return g, nil
-	}
-	g, err := c.fence.newGuard(ctx, c.hold)
-	if err != nil {
-		return nil, err
-	}
-	if err := claim(g); err != nil {
-		return nil, err
-	}
-	c.claimed.Store(g)
-	return g, nil
-}

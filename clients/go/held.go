@@ -20,6 +20,7 @@ type Hold interface {
 	// Err returns nil while the lock is held.
 	Err() error
 	facts() holdFacts
+	state() *holdState
 	// lose marks the hold as lost after a rejection.
 	lose(*StaleTokenError)
 }
@@ -86,6 +87,8 @@ func (l *Lock) facts() holdFacts {
 	}
 }
 
+func (l *Lock) state() *holdState { return &l.fenced }
+
 // lose lets the lock expire. If the session has other locks, it would be renewed with them forever, so it is released instead.
 func (l *Lock) lose(stale *StaleTokenError) {
 	s := l.session
@@ -105,6 +108,8 @@ func (l *Lock) lose(stale *StaleTokenError) {
 
 func (r *Run) facts() holdFacts { return r.lock.facts() }
 
+func (r *Run) state() *holdState { return r.lock.state() }
+
 func (r *Run) lose(stale *StaleTokenError) { r.lock.lose(stale) }
 
 // An InheritedLock is a lock that `palisade lock` or `palisade shards` holds for this process. It is safe for concurrent use.
@@ -113,6 +118,7 @@ type InheritedLock struct {
 	// file exists as long as the lock is held. It can be empty.
 	file      string
 	rejection atomic.Pointer[StaleTokenError]
+	fenced    holdState
 }
 
 // FromEnvironment returns the lock under which this process runs. If it runs under several, name the one that you need.
@@ -195,5 +201,7 @@ func (l *InheritedLock) Err() error {
 }
 
 func (l *InheritedLock) facts() holdFacts { return l.held }
+
+func (l *InheritedLock) state() *holdState { return &l.fenced }
 
 func (l *InheritedLock) lose(stale *StaleTokenError) { l.rejection.Store(stale) }

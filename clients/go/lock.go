@@ -19,6 +19,7 @@ type Lock struct {
 	unlocking   sync.Once
 	// isReliedOn is set once the caller has a value with which it can work on without the Lock.
 	isReliedOn atomic.Bool
+	fenced     holdState
 }
 
 // newLock returns the caller's handle. The session doesn't point to it, so it can become garbage.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"strings"
 	"time"
 	"unicode"
@@ -28,8 +29,9 @@ const (
 
 // A Run is one attempt of a job in [Client.Once]. It holds the job's lock.
 type Run struct {
-	lock *Lock
-	key  string
+	client *Client
+	lock   *Lock
+	key    string
 }
 
 // Token returns the fencing token of this attempt.
@@ -50,16 +52,28 @@ func (r *Run) IdempotencyKey() string { return r.lock.Name() + ":" + r.key }
 // The context of job ends with ctx, or when the lock is lost. The key is recorded only if job returns nil before that. Otherwise
 // the next caller repeats the job. If the cluster is unreachable after the job, Once tries for up to 5 min to record the key, but
 // only for 10 s after the end of ctx. The options are [HoldMax], [LockDelay] and [Metadata].
+//
+// If job has written in a transaction of a wrapped pool that is still open, Once returns, but keeps the lock. The commit then records
+// the key and unlocks, and a rollback only unlocks. Until then, this goroutine skips the same key, and can't wait for this lock.
 func (c *Client) Once(ctx context.Context, name, key string, job func(context.Context, *Run) error, options ...Option) (ran bool, err error) {
 	if err := checkOnce(key, options); err != nil {
 		return false, err
+	}
+	if run := c.ownPendingRun(name); run != nil && run.key == key {
+		return false, nil
 	}
 	_, hasDeadline := ctx.Deadline()
 	lock, err := c.acquire(ctx, lockRequest{Lock: name, Wait: true, isPatient: hasDeadline}, append(options[:len(options):len(options)], labeled(key)))
 	if err != nil {
 		return false, err
 	}
-	defer lock.unlockWithin(ctx)
+	lock.fenced.work = &openWork{}
+	isPending := false
+	defer func() {
+		if !isPending {
+			lock.unlockWithin(ctx)
+		}
+	}()
 	held, cancel := context.WithCancel(ctx)
 	defer cancel()
 	held = lock.Context(held)
@@ -70,17 +84,45 @@ func (c *Client) Once(ctx context.Context, name, key string, job func(context.Co
 	if err != nil || contains(keys, key) {
 		return false, err
 	}
-	if err := job(held, &Run{lock, key}); err != nil {
+	run := &Run{c, lock, key}
+	if err := job(held, run); err != nil {
 		return true, err
 	}
 	// A job that was told to stop may return nil with its work half done.
 	if stop := interruption(ctx, lock); stop != nil {
 		return true, stop
 	}
-	if err := c.saveRecord(ctx, lock, withKey(keys, key)); err != nil {
-		return true, fmt.Errorf("palisade: could not record that %s has run for %q, so it may run again: %w", name, key, err)
+	if isPending = run.recordAtCommit(keys); isPending {
+		return true, nil
 	}
-	return true, nil
+	return true, run.record(ctx, keys)
+}
+
+func (r *Run) record(ctx context.Context, earlier []string) error {
+	if err := r.client.saveRecord(ctx, r.lock, withKey(earlier, r.key)); err != nil {
+		return fmt.Errorf("palisade: could not record that %s has run for %q, so it may run again: %w", r.lock.Name(), r.key, err)
+	}
+	return nil
+}
+
+// recordAtCommit returns false if the run has no open transaction to wait for.
+func (r *Run) recordAtCommit(earlier []string) bool {
+	pendingRuns.Store(r, goroutineID())
+	isPending := r.state().work.postpone(func(hasCommitted bool) {
+		defer pendingRuns.Delete(r)
+		defer r.lock.Unlock()
+		if !hasCommitted {
+			return
+		}
+		// An error from Commit would tell the program that its work is undone.
+		if err := r.record(context.Background(), earlier); err != nil {
+			log.Print(err)
+		}
+	})
+	if !isPending {
+		pendingRuns.Delete(r)
+	}
+	return isPending
 }
 
 // labeled adds the line to the metadata from which the cluster learns the key of a run, if it fits.

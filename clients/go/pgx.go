@@ -43,37 +43,59 @@ func (f execerFunc) ExecContext(ctx context.Context, text string, args ...any) (
 
 // A PgxPool is a pool of pgx that is wrapped for one hold. It is safe for concurrent use. For Query, begin a transaction.
 type PgxPool[Tag pgxTag, Rows any, Row pgxRow] struct {
-	claimer *claimer
+	binding *binding
 	begin   func(context.Context) (pgxTx[Tag, Rows, Row], error)
 }
 
 // WrapPgx is like [Fence.Connector], for a pool or connection of pgx:
 //
 //	db := palisade.WrapPgx[pgconn.CommandTag, pgx.Rows, pgx.Row](fence, pool.Begin, lock)
+//
+// The packages pgxv4 and pgxv5 wrap a pool once for all holds, and have the types of pgx.
 func WrapPgx[Tag pgxTag, Rows any, Row pgxRow, Tx pgxTx[Tag, Rows, Row]](
 	fence *Fence, begin func(context.Context) (Tx, error), hold Hold,
 ) *PgxPool[Tag, Rows, Row] {
-	return &PgxPool[Tag, Rows, Row]{newClaimer(fence, hold), func(ctx context.Context) (pgxTx[Tag, Rows, Row], error) { return begin(ctx) }}
+	return &PgxPool[Tag, Rows, Row]{bindConstant(*fence, hold), func(ctx context.Context) (pgxTx[Tag, Rows, Row], error) { return begin(ctx) }}
 }
 
 // Begin starts a transaction. For another isolation level, run SET TRANSACTION first.
 func (p *PgxPool[Tag, Rows, Row]) Begin(ctx context.Context) (*PgxTx[Tag, Rows, Row], error) {
-	if p.claimer.fence.store != postgres {
+	if p.binding.fence.store != postgres {
 		return nil, badArgument("WrapPgx needs a PostgresFence")
 	}
-	if err := requireHeld(p.claimer.hold); err != nil {
-		return nil, err
-	}
-	g, err := p.claimer.guard(ctx, func(g *guard) error { return p.claim(ctx, g) })
-	if err != nil {
-		return nil, err
+	u := &use{binding: p.binding, hold: p.binding.constant}
+	// The first work and the commit report a failed claim.
+	rejection := requireHeld(u.hold)
+	if rejection == nil {
+		rejection = u.claimWith(ctx, func(g *guard) error { return p.claim(ctx, g) })
 	}
 	base, err := p.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &PgxTx[Tag, Rows, Row]{base: base, guard: g}, nil
+	return &PgxTx[Tag, Rows, Row]{base: base, gate: &gate{
+		wrapping: wrapping{store: postgres, bindings: []*binding{p.binding}},
+		link:     p.linkTo(base),
+		tx:       transactionState{isOpen: true, uses: []*use{u}, rejection: rejection},
+	}}, nil
 }
+
+type pgxLink struct {
+	Execer
+	queryRow func(context.Context, string) pgxRow
+}
+
+func (p *PgxPool[Tag, Rows, Row]) linkTo(tx pgxTx[Tag, Rows, Row]) pgxLink {
+	return pgxLink{PgxExecer(tx.Exec), func(ctx context.Context, text string) pgxRow { return tx.QueryRow(ctx, text) }}
+}
+
+func (l pgxLink) QueryText(ctx context.Context, text string) (value string, err error) {
+	err = l.queryRow(ctx, text).Scan(&value)
+	return value, err
+}
+
+// Discard has nothing to do, because pgx closes a connection whose rollback has failed.
+func (pgxLink) Discard() {}
 
 func (p *PgxPool[Tag, Rows, Row]) claim(ctx context.Context, g *guard) error {
 	tx, err := p.begin(ctx)
@@ -84,6 +106,9 @@ func (p *PgxPool[Tag, Rows, Row]) claim(ctx context.Context, g *guard) error {
 	if _, err := tx.Exec(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE"); err != nil {
 		return err
 	}
+	if err := g.findSchema(ctx, p.linkTo(tx)); err != nil {
+		return err
+	}
 	if err := g.callDurably(ctx, PgxExecer(tx.Exec), "claim"); err != nil {
 		return err
 	}
@@ -92,7 +117,7 @@ func (p *PgxPool[Tag, Rows, Row]) claim(ctx context.Context, g *guard) error {
 
 // alone runs one statement in a transaction of its own.
 func (p *PgxPool[Tag, Rows, Row]) alone(ctx context.Context, text string, run func(*PgxTx[Tag, Rows, Row]) error) error {
-	if kind := postgres.classify(text); kind != workKind && kind != settingKind {
+	if kind := postgres.classify(text); kind != workKind && kind != settingKind && kind != maintenanceKind {
 		return refuseText()
 	}
 	tx, err := p.Begin(ctx)
@@ -101,7 +126,7 @@ func (p *PgxPool[Tag, Rows, Row]) alone(ctx context.Context, text string, run fu
 	}
 	defer tx.Rollback(ctx)
 	if err := run(tx); err != nil {
-		return err
+		return explainLone(err)
 	}
 	return tx.Commit(ctx)
 }
@@ -110,6 +135,14 @@ func (p *PgxPool[Tag, Rows, Row]) alone(ctx context.Context, text string, run fu
 func (p *PgxPool[Tag, Rows, Row]) Exec(ctx context.Context, text string, args ...any) (tag Tag, err error) {
 	err = p.alone(ctx, text, func(tx *PgxTx[Tag, Rows, Row]) (err error) {
 		tag, err = tx.Exec(ctx, text, args...)
+		const needsNoTransaction = "25001"
+		if sqlState(err) != needsNoTransaction || postgres.classify(text) != maintenanceKind {
+			return err
+		}
+		// The token is checked. This wrapper gets a connection only with a transaction, so it has to end that.
+		if _, err = tx.base.Exec(ctx, "ROLLBACK"); err == nil {
+			tag, err = tx.base.Exec(ctx, text, args...)
+		}
 		return err
 	})
 	return tag, err
@@ -131,61 +164,64 @@ func rowOf[Row any](scan scanFunc) Row { return any(scan).(Row) }
 
 // A PgxTx is a transaction that checks the token before its first work. Its methods are like those of pgx.Tx. To nest, use SAVEPOINT.
 type PgxTx[Tag pgxTag, Rows any, Row pgxRow] struct {
-	base      pgxTx[Tag, Rows, Row]
-	guard     *guard
-	isChecked bool
-	// wasReadOnly is set once PostgreSQL has skipped a check.
-	wasReadOnly bool
-	rejection   error
+	base pgxTx[Tag, Rows, Row]
+	// gate is nil after the end of the transaction. pgx then has its own error for each call.
+	gate *gate
 }
 
 // prepare needn't know of errors: after one, PostgreSQL accepts only a rollback.
-func (t *PgxTx[Tag, Rows, Row]) prepare(ctx context.Context, kind statementKind) error {
-	switch kind {
-	case settingKind, savepointKind:
+func (t *PgxTx[Tag, Rows, Row]) prepare(ctx context.Context, text string) error {
+	if t.gate == nil {
 		return nil
-	case undoKind:
-		t.isChecked = false
-		return nil
-	case workKind:
-		return t.check(ctx)
 	}
-	return refuse("it could end the transaction unnoticed; send one statement at a time, and call Commit or Rollback")
+	kind := postgres.classify(text)
+	if kind == beginKind || kind == endKind || kind == chainKind {
+		return refuse("it could end the transaction unnoticed; call Commit or Rollback")
+	}
+	return leaveAtOnce(t.gate.enter(ctx, statement{text, kind}))
 }
 
-func (t *PgxTx[Tag, Rows, Row]) check(ctx context.Context) (err error) {
-	if t.rejection != nil {
-		return t.rejection
-	}
-	if err = requireHeld(t.guard.hold); err != nil || t.isChecked {
+func leaveAtOnce(leave func(error) error, err error) error {
+	if err != nil {
 		return err
 	}
-	if t.isChecked, err = t.guard.check(ctx, PgxExecer(t.base.Exec)); isStale(err) {
-		t.rejection = err
-	}
-	t.wasReadOnly = t.wasReadOnly || err == nil && !t.isChecked
-	return err
+	return leave(nil)
+}
+
+// A failedContext has ended with a given error. With it, pgx sends nothing, and returns rows that carry this error.
+type failedContext struct {
+	context.Context
+	err error
+}
+
+func (c failedContext) Err() error { return c.err }
+
+func (t *PgxTx[Tag, Rows, Row]) failedRows(err error) Rows {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	rows, _ := t.base.Query(failedContext{ended, err}, "SELECT WHERE false")
+	return rows
 }
 
 // Exec runs a statement.
 func (t *PgxTx[Tag, Rows, Row]) Exec(ctx context.Context, text string, args ...any) (none Tag, _ error) {
-	if err := t.prepare(ctx, postgres.classify(text)); err != nil {
+	if err := t.prepare(ctx, text); err != nil {
 		return none, err
 	}
 	return t.base.Exec(ctx, text, args...)
 }
 
-// Query runs a query. Unlike pgx, it can return nil rows with an error.
-func (t *PgxTx[Tag, Rows, Row]) Query(ctx context.Context, text string, args ...any) (none Rows, _ error) {
-	if err := t.prepare(ctx, postgres.classify(text)); err != nil {
-		return none, err
+// Query runs a query. As in pgx, the rows also carry its error.
+func (t *PgxTx[Tag, Rows, Row]) Query(ctx context.Context, text string, args ...any) (Rows, error) {
+	if err := t.prepare(ctx, text); err != nil {
+		return t.failedRows(err), err
 	}
 	return t.base.Query(ctx, text, args...)
 }
 
 // QueryRow runs a query. Scan returns its error.
 func (t *PgxTx[Tag, Rows, Row]) QueryRow(ctx context.Context, text string, args ...any) Row {
-	if err := t.prepare(ctx, postgres.classify(text)); err != nil {
+	if err := t.prepare(ctx, text); err != nil {
 		return rowOf[Row](func(...any) error { return err })
 	}
 	return t.base.QueryRow(ctx, text, args...)
@@ -193,7 +229,7 @@ func (t *PgxTx[Tag, Rows, Row]) QueryRow(ctx context.Context, text string, args 
 
 // CopyFrom copies the rows of a pgx.CopyFromSource into a table.
 func (t *PgxTx[Tag, Rows, Row]) CopyFrom(ctx context.Context, table, columns []string, source PgxCopySource) (int64, error) {
-	if err := t.check(ctx); err != nil {
+	if err := t.prepare(ctx, unknownWork); err != nil {
 		return 0, err
 	}
 	results := callByName(t.base, "CopyFrom", ctx, table, columns, source)
@@ -218,19 +254,25 @@ type PgxBatchResults[Tag, Rows, Row any] interface {
 
 // SendBatch sends a *pgx.Batch. Unlike pgx, it also returns an error. It refuses a batch that controls the transaction.
 func (t *PgxTx[Tag, Rows, Row]) SendBatch(ctx context.Context, batch interface{ Len() int }) (PgxBatchResults[Tag, Rows, Row], error) {
-	texts := batchTexts(batch)
-	if len(texts) != batch.Len() {
-		return nil, refuse("the statements of this batch are unreadable; send them one at a time")
-	}
-	for _, text := range texts {
-		if combine(workKind, postgres.classify(text)) == refusedKind {
-			return nil, refuseText()
+	if t.gate != nil {
+		if err := leaveAtOnce(t.gate.EnterBatch(ctx, batch)); err != nil {
+			return failedBatch[Tag, Rows, Row]{t, err}, err
 		}
 	}
-	if err := t.check(ctx); err != nil {
-		return nil, err
-	}
 	return callByName(t.base, "SendBatch", ctx, batch)[0].Interface().(PgxBatchResults[Tag, Rows, Row]), nil
+}
+
+type failedBatch[Tag pgxTag, Rows any, Row pgxRow] struct {
+	tx  *PgxTx[Tag, Rows, Row]
+	err error
+}
+
+func (b failedBatch[Tag, Rows, Row]) Exec() (none Tag, _ error) { return none, b.err }
+func (b failedBatch[Tag, Rows, Row]) Query() (Rows, error)      { return b.tx.failedRows(b.err), b.err }
+func (b failedBatch[Tag, Rows, Row]) Close() error              { return b.err }
+
+func (b failedBatch[Tag, Rows, Row]) QueryRow() Row {
+	return rowOf[Row](func(...any) error { return b.err })
 }
 
 // batchTexts reads the statements of a batch. The names of its fields depend on the version of pgx.
@@ -262,16 +304,19 @@ func callByName(receiver any, method string, arguments ...any) []reflect.Value {
 
 // Commit commits. After a rejection, it rolls back and returns that rejection.
 func (t *PgxTx[Tag, Rows, Row]) Commit(ctx context.Context) error {
-	err := t.rejection
-	if err == nil && t.wasReadOnly && !t.isChecked {
-		err = t.guard.checkLateWrite(ctx, PgxExecer(t.base.Exec))
+	g := t.gate
+	if g == nil {
+		return t.base.Commit(ctx)
 	}
-	if err != nil {
-		_ = t.base.Rollback(ctx)
-		return err
-	}
-	return t.base.Commit(ctx)
+	t.gate = nil
+	return g.Commit(ctx, func() error { return t.base.Commit(ctx) }, func() error { return t.base.Rollback(ctx) })
 }
 
 // Rollback rolls back. You can defer it.
-func (t *PgxTx[Tag, Rows, Row]) Rollback(ctx context.Context) error { return t.base.Rollback(ctx) }
+func (t *PgxTx[Tag, Rows, Row]) Rollback(ctx context.Context) error {
+	if t.gate != nil {
+		defer t.gate.Forget()
+		t.gate = nil
+	}
+	return t.base.Rollback(ctx)
+}

@@ -1,238 +1,234 @@
-// This file follows the transactions of one borrowed connection, and checks the token before their first work. Start with prepare.
+// This file gives an open transaction its holds, and checks their tokens before its work and its commit.
 
 package palisade
 
 import (
 	"context"
-	"database/sql"
-	"database/sql/driver"
 	"errors"
-	"fmt"
 )
 
 // transactionState is what the wrapper knows about a transaction. The zero value means that none is open.
 type transactionState struct {
 	isOpen bool
 	// isLone is set if the wrapper has begun the transaction for one statement.
-	isLone    bool
-	isChecked bool
+	isLone bool
+	// hasWorked is set once the transaction may have a snapshot. claimsAtSnapshot is claimCount at that time.
+	hasWorked        bool
+	claimsAtSnapshot int64
+	// hasFailed is set after an error. The database may have rolled back.
+	hasFailed bool
+	// rejection is an error that forbids further work, and the commit.
+	rejection error
+	// uses has at most one hold for each fence. replaced has the released holds from which these have taken over.
+	uses, replaced []*use
+	writes         []*openWrite
+}
+
+// A use is the part of one hold in one transaction.
+type use struct {
+	binding *binding
+	hold    Hold
+	// guard is nil until the transaction can rely on a claim.
+	guard            *guard
+	hasClaimedInside bool
+	isChecked        bool
 	// wasReadOnly is set once PostgreSQL has skipped a check.
 	wasReadOnly bool
-	// hasFailed is set after an error, until the next check. The database may have rolled back.
-	hasFailed bool
-	// rejection is the error of a check that found the token stale.
-	rejection error
+	// hasLockedMark is set once a check has succeeded.
+	hasLockedMark bool
 }
 
-// A fencedConn borrows a connection of the base pool from its first use until it is closed. database/sql serializes its calls.
-type fencedConn struct {
-	*connector
-	// base and guard are nil until the first use.
-	base  *sql.Conn
-	guard *guard
-	tx    transactionState
-	// openQueries counts the queries whose rows haven't ended.
-	openQueries int
+func (t *transactionState) noteWork() {
+	if t.isOpen && !t.hasWorked {
+		t.hasWorked = true
+		t.claimsAtSnapshot = claimCount.Load()
+	}
 }
 
-var errBusy = refuse("the connection still has open rows; close them first")
-
-// isBusy reports whether open rows block the connection. Only SQLite can run statements meanwhile, but they can't commit alone.
-func (c *fencedConn) isBusy() bool { return c.tx.isLone || c.openQueries > 0 && c.store != sqlite }
-
-// start borrows a connection if necessary, and runs its first step. A pool can have dead connections, which this skips.
-func (c *fencedConn) start(ctx context.Context, step func() error) error {
-	if c.isBusy() {
-		return errBusy
-	}
-	if c.base != nil {
-		return step()
-	}
-	for spare := -1; ; spare-- {
-		err := c.borrow(ctx)
-		if err == nil {
-			err = step()
+func (t *transactionState) hasEarlierHold(u *use) bool {
+	for _, earlier := range t.replaced {
+		if earlier.hasLockedMark && isSameLock(earlier.hold, u.hold) {
+			return true
 		}
-		if !errors.Is(err, driver.ErrBadConn) || spare == 0 {
+	}
+	return false
+}
+
+// forgetChecks is for the moments when the database may have undone them.
+func (t *transactionState) forgetChecks() {
+	for _, u := range t.uses {
+		u.isChecked = false
+		if u.hasClaimedInside {
+			u.guard = nil
+		}
+	}
+}
+
+// start gives a new transaction the holds of the caller, because its statements may come without a context.
+func (g *gate) start(ctx context.Context) {
+	g.tx.isOpen = true
+	g.tx.rejection = g.bind(ctx)
+	for _, u := range g.tx.uses {
+		if err := requireHeld(u.hold); err != nil {
+			g.tx.rejection = err
+		}
+	}
+}
+
+// bind gives the transaction the holds of the caller.
+func (g *gate) bind(ctx context.Context) error {
+	for _, b := range g.bindings {
+		if hold := b.holdOf(ctx); hold != nil {
+			if err := g.bindHold(ctx, b, hold); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (g *gate) bindHold(ctx context.Context, b *binding, hold Hold) error {
+	for index, earlier := range g.tx.uses {
+		switch {
+		case earlier.binding != b:
+			continue
+		case isSameHold(earlier.hold, hold):
+			return nil
+		case !isReleased(earlier.hold):
+			return refuse("its transaction belongs to another hold, of " + earlier.hold.facts().Lock + "; end that transaction first")
+		}
+		if err := g.checkLateWrite(ctx, earlier); err != nil {
 			return err
 		}
-		if c.Close(); spare < 0 {
-			spare = c.pool.Stats().Idle + 2
-		}
+		g.tx.replaced = append(g.tx.replaced, earlier)
+		g.tx.uses[index] = &use{binding: b, hold: hold}
+		return nil
 	}
-}
-
-func (c *fencedConn) borrow(ctx context.Context) error {
-	base, err := c.pool.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	c.guard, err = c.claimer.guard(ctx, func(g *guard) error { return g.claimAndCommit(ctx, base) })
-	if err != nil {
-		_ = base.Close()
-		return err
-	}
-	c.base = base
+	g.tx.uses = append(g.tx.uses, &use{binding: b, hold: hold})
 	return nil
 }
 
-// Close gives the connection back to the base pool, without a transaction.
-func (c *fencedConn) Close() error {
-	if c.base != nil {
-		c.abort()
-		// This only fails if the base pool has discarded the connection already.
-		_ = c.base.Close()
-		c.base = nil
+// admit makes the open transaction ready for the caller's work.
+func (g *gate) admit(ctx context.Context) error {
+	if g.tx.rejection != nil {
+		return g.tx.rejection
 	}
-	return nil
-}
-
-func (c *fencedConn) abort() {
-	if c.tx.isOpen {
-		rollBack(c.base)
-	}
-	c.tx = transactionState{}
-}
-
-func (c *fencedConn) begin(ctx context.Context, options sql.TxOptions) error {
-	if c.tx.isOpen {
-		return refuse("the connection already has an open transaction")
-	}
-	return c.start(ctx, func() error {
-		c.tx.isOpen = true
-		err := c.store.begin(ctx, c.base, options)
-		if err != nil {
-			c.abort()
-		}
-		return err
-	})
-}
-
-// prepare makes the connection ready for a statement. If it succeeds, the caller runs the statement, and then calls finish.
-func (c *fencedConn) prepare(ctx context.Context, text string) (statementKind, error) {
-	kind := c.store.classify(text)
-	switch {
-	case kind == refusedKind:
-		return kind, refuseText()
-	case c.isBusy():
-		return kind, errBusy
-	case kind == savepointKind && !c.tx.isOpen:
-		return kind, refuse("a savepoint needs an open transaction")
-	case (kind == endKind || kind == chainKind) && c.tx.isOpen:
-		if c.store.isCommit(text) {
-			return kind, c.prepareCommit(ctx)
-		}
-		return kind, nil
-	case (kind == undoKind || kind == savepointKind) && c.tx.isOpen:
-		return kind, c.requireOpen(ctx)
-	case kind == endKind && c.base != nil:
-		return kind, nil
-	}
-	if err := requireHeld(c.claimer.hold); err != nil {
-		return kind, err
-	}
-	if kind == workKind {
-		return kind, c.prepareWork(ctx)
-	}
-	return kind, c.start(ctx, func() error { return nil })
-}
-
-func (c *fencedConn) prepareWork(ctx context.Context) error {
-	if c.tx.isOpen {
-		return c.check(ctx)
-	}
-	if err := c.begin(ctx, sql.TxOptions{}); err != nil {
+	if err := g.bind(ctx); err != nil {
 		return err
 	}
-	c.tx.isLone = true
-	err := c.check(ctx)
-	if err != nil {
-		c.abort()
+	for _, u := range g.tx.uses {
+		// After a release, only callers outside the block go on.
+		if err := requireHeld(u.hold); err != nil && (!errors.Is(err, ErrUnlocked) || u.binding.holdOf(ctx) != nil) {
+			return err
+		}
+	}
+	return g.checkAll(ctx)
+}
+
+func (g *gate) checkAll(ctx context.Context) error {
+	err := g.requireOpen(ctx)
+	// All claims come before the first check, which takes the snapshot.
+	for _, u := range g.tx.uses {
+		if err == nil && u.guard == nil {
+			err = g.claimLate(ctx, u)
+		}
+	}
+	for _, u := range g.tx.uses {
+		if err == nil && !u.isChecked {
+			err = g.check(ctx, u)
+		}
+	}
+	if isStale(err) {
+		g.tx.rejection = err
+	}
+	if err != nil && !errors.Is(err, ErrRefused) {
+		g.noteFailure()
 	}
 	return err
 }
 
-// prepareCommit keeps a commit from succeeding after the database has rolled back, or with an unchecked write.
-func (c *fencedConn) prepareCommit(ctx context.Context) error {
-	err := c.tx.rejection
-	if err == nil && c.tx.hasFailed {
-		err = c.check(ctx)
+func (g *gate) check(ctx context.Context, u *use) (err error) {
+	g.tx.noteWork()
+	if u.isChecked, err = u.guard.check(ctx, g.link); err != nil {
+		return err
 	}
-	if err == nil && c.tx.wasReadOnly && !c.tx.isChecked {
-		err = c.guard.checkLateWrite(ctx, c.base)
+	g.tx.hasFailed = false
+	u.wasReadOnly = u.wasReadOnly || !u.isChecked
+	u.hasLockedMark = u.hasLockedMark || u.isChecked
+	return nil
+}
+
+// noteFailure keeps the checks in PostgreSQL, which accepts only a rollback after an error of its own.
+func (g *gate) noteFailure() {
+	g.tx.hasFailed = g.tx.isOpen
+	if g.store != postgres {
+		g.tx.forgetChecks()
 	}
-	if err != nil {
-		c.abort()
-	}
-	return withoutRetry(err)
 }
 
 // requireOpen fails if SQLite has rolled back after an error. Its check would pass outside a transaction too.
-func (c *fencedConn) requireOpen(ctx context.Context) error {
-	if c.store == sqlite && c.tx.hasFailed {
-		return c.store.requireTransaction(ctx, c.base)
+func (g *gate) requireOpen(ctx context.Context) error {
+	if g.store == sqlite && g.tx.hasFailed {
+		return g.store.requireTransaction(ctx, g.link)
 	}
 	return nil
 }
 
-func (c *fencedConn) check(ctx context.Context) (err error) {
-	if c.tx.rejection != nil || c.tx.isChecked {
-		return c.tx.rejection
+func (g *gate) checkLateWrite(ctx context.Context, u *use) error {
+	if u.wasReadOnly && !u.isChecked && u.guard != nil {
+		return u.guard.checkLateWrite(ctx, g.link)
 	}
-	if err = c.requireOpen(ctx); err != nil {
-		return err
-	}
-	c.tx.isChecked, err = c.guard.check(ctx, c.base)
-	c.tx.hasFailed = err != nil
-	c.tx.wasReadOnly = c.tx.wasReadOnly || err == nil && !c.tx.isChecked
-	if isStale(err) {
-		c.tx.rejection = err
-	}
-	return err
+	return nil
 }
 
-// finish records the outcome of a statement, and ends the transaction of a lone one. It returns the error for the caller.
-func (c *fencedConn) finish(ctx context.Context, kind statementKind, err error) error {
-	switch {
-	case c.tx.isLone && err == nil:
-		return c.finish(ctx, endKind, c.commitLone(ctx))
-	case err != nil && (kind == endKind || kind == chainKind), err != nil && kind == beginKind && !c.tx.isOpen:
-		// Now it is unknown whether a transaction is open.
-		c.tx.isOpen = true
-		c.abort()
-		if kind != beginKind {
-			return withoutRetry(err)
+// prepareCommit keeps a commit from succeeding after a loss, after the database has rolled back, or with an unchecked write.
+func (g *gate) prepareCommit(ctx context.Context) error {
+	if g.tx.rejection != nil || len(g.tx.uses) == 0 {
+		return g.tx.rejection
+	}
+	for _, u := range g.tx.uses {
+		// The caller of a lone statement may have its result already, and ignore the error of Close.
+		if err := requireHeld(u.hold); errors.Is(err, ErrLost) && !g.tx.isLone {
+			return err
 		}
-	case c.tx.isLone:
-		c.abort()
-	case err != nil:
-		c.tx.isChecked = false
-		c.tx.hasFailed = c.tx.isOpen
-	case kind == endKind:
-		c.tx = transactionState{}
-	case kind == chainKind:
-		c.tx = transactionState{isOpen: true}
-	case kind == beginKind:
-		c.tx = transactionState{isOpen: true, wasReadOnly: c.tx.wasReadOnly, rejection: c.tx.rejection}
-	case kind == undoKind:
-		c.tx.isChecked = false
-		c.tx.hasFailed = false
+		if err := g.checkLateWrite(ctx, u); err != nil {
+			return err
+		}
 	}
-	return err
+	if !g.tx.hasFailed {
+		return nil
+	}
+	g.tx.forgetChecks()
+	return g.checkAll(ctx)
 }
 
-func (c *fencedConn) commitLone(ctx context.Context) error {
-	c.tx.isLone = false
-	if err := c.prepareCommit(ctx); err != nil {
+// Commit ends a transaction that the driver has begun.
+func (g *gate) Commit(ctx context.Context, commit, rollback func() error) error {
+	// The drivers of PostgreSQL have their own error for the commit of a failed transaction.
+	g.tx.hasFailed = g.tx.hasFailed && g.store != postgres
+	if err := g.prepareCommit(ctx); err != nil {
+		_ = rollback()
+		g.Forget()
 		return err
 	}
-	return execAll(ctx, c.base, "COMMIT")
+	err := commit()
+	g.end(err == nil)
+	g.isUnsure = g.isUnsure || err != nil
+	return err
 }
 
-// withoutRetry hides driver.ErrBadConn. database/sql would repeat the statement, although its commit may have succeeded.
-func withoutRetry(err error) error {
-	if errors.Is(err, driver.ErrBadConn) {
-		return fmt.Errorf("the connection broke during the commit, which may have succeeded: %v", err)
+// Forget is called after the driver has rolled back, or has closed the connection.
+func (g *gate) Forget() { g.end(false) }
+
+func (g *gate) abort() {
+	rollBack(g.link)
+	g.Forget()
+}
+
+func (g *gate) end(hasCommitted bool) {
+	writes := g.tx.writes
+	g.tx = transactionState{}
+	for _, write := range writes {
+		write.work.settle(hasCommitted && !write.isUndone)
 	}
-	return err
 }

@@ -1,6 +1,9 @@
 """What only the wrapper for Go does: it installs the SQL, passes on rows, and checks the settings of SQLite."""
 
+import subprocess
+
 import pytest
+from actors import built
 from program import Program, insert
 
 STORES = ["postgres", "mysql", "sqlite"]
@@ -21,7 +24,7 @@ def test_install_creates_the_marks_and_keeps_them(fresh, start, kind):
         for statement in (f"DROP DATABASE {name}", f"CREATE DATABASE {name}", f"USE {name}"):
             fresh.sql(statement)
     else:
-        fresh.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+        fresh.sql("DROP SCHEMA public, palisade CASCADE; CREATE SCHEMA public")
     program = Program(start("go"), fresh)
     hold = program.lock()
     assert "Fence.Install" in program.actor.ask("execute", hold=hold.label, sql="SELECT 1")["message"]
@@ -74,3 +77,49 @@ def test_sqlite_must_keep_the_mark_in_a_crash(fresh, start, options, wrapped, pl
     assert db.fails("claim", hold=hold.label, patterns=hold.patterns) == wrapped
     db.begin()
     assert db.fails("admit", hold=hold.label, patterns=hold.patterns) == plain
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_drivers_keep_their_features(fresh, cluster):
+    subprocess.run([built("go") / "drivers", "-test.timeout=2m"], env=cluster.environment | fresh.variables, check=True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "begin"), [("postgres", "BEGIN; SELECT 1"), ("mysql", "SET autocommit = 0"), ("sqlite", "SAVEPOINT a")]
+)
+def test_block_finds_a_hidden_transaction(fresh, start, begin):
+    program = Program(start("go"), fresh, scoped=True)
+    db = program.connect()
+    db.execute(begin, insert(1))
+    db.within(program.lock()).execute(insert(2), "ROLLBACK")
+    assert fresh.ids() == []
+
+
+@pytest.mark.parametrize(("kind", "end"), [("postgres", "SELECT 1; COMMIT"), ("mysql", "TRUNCATE orders"), ("sqlite", "COMMIT")])
+def test_block_finds_a_hidden_commit(fresh, start, end):
+    program = Program(start("go"), fresh, scoped=True)
+    db = program.connect()
+    db.execute("BEGIN", end)
+    db.within(program.lock()).execute(insert(1))
+    db.within(program.lock()).execute(insert(2))
+    assert fresh.ids() == [1, 2]
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_outermost_release_ends_the_check(fresh, start):
+    hold = Program(start("go"), fresh, scoped=True).lock()
+    db = hold.connect()
+    db.execute("SAVEPOINT a", insert(1), "RELEASE a")
+    hold.overtake()
+    assert db.attempt(insert(2)) == "stale"
+    assert fresh.ids() == [1]
+
+
+@pytest.mark.parametrize("kind", ["mysql"])
+def test_protect_replaces_the_triggers_of_another_lock(fresh, start):
+    program = Program(start("go"), fresh, scoped=True)
+    hold = program.lock()
+    for name in ("other", hold.name, hold.name):
+        program.actor.do("protect", patterns=[name], tables=["orders"], roles=[])
+    hold.execute(insert(1))
+    assert len(fresh.sql("SHOW TRIGGERS")) == 3

@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync/atomic"
-	"time"
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v4/stdlib"
@@ -19,13 +17,25 @@ import (
 )
 
 type request struct {
-	Do, Store, Host, User, Database, Hold, Name, Connection, SQL, Way string
+	Do, Store, Host, User, Database, Hold, Name, Connection, Way string
+	SQL                                                          texts
+	Scoped, Plain, Lone                                          bool
 	// Options are appended to the address of a SQLite database.
-	Options                     string
-	Port, Size, ID, Connections int
-	Seconds                     float64
-	Patterns                    []string
-	ReadOnly                    bool `json:"read_only"`
+	Options                        string
+	Port, Size, ID, Connections    int
+	Seconds                        float64
+	Patterns, Tables, Roles, Holds []string
+	ReadOnly                       bool `json:"read_only"`
+}
+
+// texts are one text or a list.
+type texts []string
+
+func (t *texts) UnmarshalJSON(data []byte) error {
+	if data[0] == '"' {
+		data = []byte("[" + string(data) + "]")
+	}
+	return json.Unmarshal(data, (*[]string)(t))
 }
 
 type answer map[string]any
@@ -70,6 +80,9 @@ var (
 	// store and address are those of the base pool.
 	store, address string
 	pool           *sql.DB
+	// scopedFence and scopedPool are nil unless the pool is wrapped once.
+	scopedFence *palisade.Fence
+	scopedPool  *sql.DB
 )
 
 // A failure is a panic that ends one request.
@@ -130,6 +143,8 @@ func perform(r request, result answer) {
 		open(r)
 	case "install":
 		check(newFence([]string{"*"}).Install(ctx, pool))
+	case "protect":
+		check(newFence(r.Patterns).Protect(ctx, poolOf(nil), r.Tables, r.Roles...))
 	case "lock":
 		keep(r.Hold, must(client.Lock(ctx, r.Name)), result)
 	case "environment":
@@ -142,19 +157,19 @@ func perform(r request, result answer) {
 		h.fence = newFence(r.Patterns)
 		h.db = sql.OpenDB(h.fence.Connector(pool, h.Hold))
 	case "connect":
-		connections[r.Connection] = &connection{Conn: must(poolOf(h).Conn(ctx))}
+		connections[r.Connection] = &connection{Conn: must(poolOf(h).Conn(blockOf(h)))}
 	case "execute":
 		if c != nil {
-			result["rows"] = firstColumn(c.current(), r.SQL)
+			result["rows"] = firstColumn(blockOf(h), c.current(), r.SQL[0])
 		} else {
-			result["rows"] = firstColumn(poolOf(h), r.SQL)
+			result["rows"] = firstColumn(blockOf(h), poolOf(h), r.SQL[0])
 		}
 	case "ways":
 		result["ways"] = namesOfWays()
 	case "write":
 		ways()[r.Way](h, r.ID)
 	case "bench":
-		result["transactions"] = bench(poolOf(h), r)
+		result["transactions"], result["errors"] = bench(r)
 	default:
 		performOn(c, h, r)
 	}
@@ -166,7 +181,7 @@ func performOn(c *connection, h *hold, r request) {
 		_ = c.end((*sql.Tx).Rollback)
 		check(c.Close())
 	case "begin":
-		c.tx = must(c.BeginTx(ctx, &sql.TxOptions{ReadOnly: r.ReadOnly}))
+		c.tx = must(c.BeginTx(blockOf(h), &sql.TxOptions{ReadOnly: r.ReadOnly}))
 	case "commit":
 		check(c.end((*sql.Tx).Commit))
 	case "rollback":
@@ -194,9 +209,17 @@ func open(r request) {
 		driver = "sqlite3"
 		address = r.Database + "?_busy_timeout=30000" + r.Options
 	}
-	pool = must(sql.Open(driver, address))
-	pool.SetMaxOpenConns(r.Size)
-	pool.SetMaxIdleConns(r.Size)
+	pool = withSize(must(sql.Open(driver, address)), r.Size)
+	if r.Scoped {
+		scopedFence = newFence([]string{"*"})
+		scopedPool = withSize(must(scopedFence.Open(driver, address)), r.Size)
+	}
+}
+
+func withSize(db *sql.DB, size int) *sql.DB {
+	db.SetMaxOpenConns(size)
+	db.SetMaxIdleConns(size)
+	return db
 }
 
 func keep[Lock interface {
@@ -215,7 +238,17 @@ func newFence(patterns []string) *palisade.Fence {
 	return constructors[store](patterns[0], patterns[1:]...)
 }
 
+func blockOf(h *hold) context.Context {
+	if h == nil || scopedFence == nil {
+		return ctx
+	}
+	return scopedFence.Attach(ctx, h.Hold)
+}
+
 func poolOf(h *hold) *sql.DB {
+	if scopedPool != nil {
+		return scopedPool
+	}
 	if h == nil {
 		return pool
 	}
@@ -223,7 +256,7 @@ func poolOf(h *hold) *sql.DB {
 }
 
 // firstColumn joins all result sets.
-func firstColumn(db querier, text string) []string {
+func firstColumn(ctx context.Context, db querier, text string) []string {
 	rows := must(db.QueryContext(ctx, text))
 	defer rows.Close()
 	found := []string{}
@@ -236,25 +269,6 @@ func firstColumn(db querier, text string) []string {
 		found = append(found, row[0].(*sql.NullString).String)
 	}
 	return must(found, rows.Err())
-}
-
-func bench(db *sql.DB, r request) int64 {
-	var transactions atomic.Int64
-	end := time.Now().Add(time.Duration(r.Seconds * float64(time.Second)))
-	done := make(chan struct{})
-	for worker := 0; worker < r.Connections; worker++ {
-		go func() {
-			for time.Now().Before(end) {
-				inTransaction(db, nil, func(tx *sql.Tx) { must(tx.Exec(r.SQL)) })
-				transactions.Add(1)
-			}
-			done <- struct{}{}
-		}()
-	}
-	for worker := 0; worker < r.Connections; worker++ {
-		<-done
-	}
-	return transactions.Load()
 }
 
 func inTransaction(db *sql.DB, options *sql.TxOptions, work func(*sql.Tx)) {

@@ -45,14 +45,14 @@ func ways() map[string]way {
 			conn := must(h.db.Conn(ctx))
 			defer conn.Close()
 			check(conn.Raw(func(raw any) error {
-				_, err := raw.(driver.ExecerContext).ExecContext(ctx, insertion(), []driver.NamedValue{{Ordinal: 1, Value: id}})
+				_, err := raw.(driver.ExecerContext).ExecContext(ctx, insertion(), []driver.NamedValue{{Ordinal: 1, Value: int64(id)}})
 				return err
 			}))
 		},
 		"driver": func(h *hold, id int) {
 			conn := must(h.db.Driver().Open(address))
 			defer conn.Close()
-			must(must(conn.Prepare(insertion())).Exec([]driver.Value{id}))
+			must(must(conn.Prepare(insertion())).Exec([]driver.Value{int64(id)}))
 		},
 		"GORM": func(h *hold, id int) {
 			dialect := map[string]string{"postgres": "postgres", "mysql": "mysql", "sqlite": "sqlite3"}[store]

@@ -1,0 +1,181 @@
+// This file claims once for each hold and wrapped pool, and chooses the connection for that claim.
+
+package palisade
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"palisade.example/palisade/internal/bridge"
+)
+
+// spareWait limits the wait for a second connection. The caller may have the only one of its pool.
+const spareWait = time.Second
+
+var errNoSpare = errors.New("no other connection is free")
+
+// claimCount counts the claims of this process. It shows whether a snapshot is older than a claim.
+var claimCount atomic.Int64
+
+type poolClaim struct {
+	// turn is a mutex whose wait can be canceled.
+	turn chan struct{}
+	// number is the claim's place in claimCount, or 0 until it has committed.
+	number atomic.Int64
+	// guard is set before number. It lacks its hold, because a holdState must not point to that.
+	guard guard
+}
+
+func newClaim() *poolClaim { return &poolClaim{turn: make(chan struct{}, 1)} }
+
+// claimWith sets the guard of the use. It calls commit, unless the hold has claimed in this pool.
+func (u *use) claimWith(ctx context.Context, commit func(*guard) error) error {
+	c := u.binding.claimOf(u.hold)
+	if c.number.Load() == 0 {
+		if err := c.run(ctx, u, commit); err != nil {
+			return err
+		}
+	}
+	claimed := c.guard
+	claimed.hold = u.hold
+	u.guard = &claimed
+	return nil
+}
+
+func (c *poolClaim) run(ctx context.Context, u *use, commit func(*guard) error) error {
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if c.number.Load() != 0 {
+		return nil
+	}
+	g, err := u.binding.fence.newGuard(ctx, u.hold)
+	if err != nil {
+		return err
+	}
+	if err := commit(g); err != nil {
+		return err
+	}
+	c.guard = *g
+	c.guard.hold = nil
+	c.number.Store(claimCount.Add(1))
+	return nil
+}
+
+// claimHere claims for the holds of the caller, on a connection without a transaction.
+func (g *gate) claimHere(ctx context.Context) error {
+	for _, b := range g.bindings {
+		u := use{binding: b, hold: b.holdOf(ctx)}
+		if u.hold == nil {
+			continue
+		}
+		if err := requireHeld(u.hold); err != nil {
+			return err
+		}
+		if err := u.claimWith(ctx, func(held *guard) error { return held.claimAndCommit(ctx, g.link) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// claimLate claims while a transaction is open. It prefers another connection, because a rollback would undo the claim.
+func (g *gate) claimLate(ctx context.Context, u *use) error {
+	if g.tx.hasEarlierHold(u) {
+		// A claim on another connection would end this session.
+		return g.claimInside(ctx, u)
+	}
+	c := u.binding.claimOf(u.hold)
+	if g.store == sqlite && c.number.Load() == 0 {
+		return g.claimInside(ctx, u)
+	}
+	if number := c.number.Load(); g.tx.hasWorked && (number == 0 || number > g.tx.claimsAtSnapshot) {
+		if err := g.requireFreshReads(ctx); err != nil {
+			return err
+		}
+	}
+	err := u.claimWith(ctx, func(held *guard) error { return g.claimElsewhere(ctx, held) })
+	if err != errNoSpare {
+		return err
+	}
+	// The claim itself takes a snapshot before it waits for the last holder.
+	if err := g.requireFreshReads(ctx); err != nil {
+		return err
+	}
+	return g.claimInside(ctx, u)
+}
+
+func (g *gate) requireFreshReads(ctx context.Context) error {
+	if g.store != postgres {
+		return nil
+	}
+	level, err := g.link.QueryText(ctx, "SHOW transaction_isolation")
+	if level == "repeatable read" || level == "serializable" {
+		return refuse("the snapshot of this " + level + " transaction is older than the claim, so it could miss the last holder's " +
+			"writes; begin the transaction with the context from Attach")
+	}
+	return err
+}
+
+func (g *gate) claimInside(ctx context.Context, u *use) error {
+	held, err := u.binding.fence.newGuard(ctx, u.hold)
+	if err != nil {
+		return err
+	}
+	if err := held.findSchema(ctx, g.link); err != nil {
+		return err
+	}
+	if _, err := held.call(ctx, g.link, "claim", ""); err != nil {
+		return err
+	}
+	u.guard = held
+	u.hasClaimedInside = true
+	return nil
+}
+
+func (g *gate) claimElsewhere(ctx context.Context, held *guard) error {
+	if g.spare == nil {
+		return errNoSpare
+	}
+	waiting, cancel := context.WithTimeout(outsideBlocks(ctx), spareWait)
+	defer cancel()
+	offers := make(chan spareLink)
+	// Some drivers ignore the context while they connect.
+	go offerSpare(waiting, g.spare, offers)
+	select {
+	case other, exists := <-offers:
+		if exists {
+			defer other.release()
+			return held.claimAndCommit(ctx, other.Link)
+		}
+	case <-waiting.Done():
+	}
+	return errNoSpare
+}
+
+type spareLink struct {
+	bridge.Link
+	release func()
+}
+
+func offerSpare(ctx context.Context, spare bridge.Spare, offers chan<- spareLink) {
+	defer close(offers)
+	link, release, err := spare(ctx)
+	if err != nil {
+		return
+	}
+	// PgBouncer accepts a client although it has no free connection to the server.
+	if execAll(ctx, link, "SELECT 1") == nil {
+		select {
+		case offers <- spareLink{link, release}:
+			return
+		case <-ctx.Done():
+		}
+	}
+	release()
+}

@@ -1,0 +1,40 @@
+// Package bridge lets the wrappers for pgx use the rules of package palisade, without making these rules public.
+package bridge
+
+import (
+	"context"
+	"database/sql"
+)
+
+// A Link runs the fence's own SQL on one connection.
+type Link interface {
+	ExecContext(ctx context.Context, text string, args ...any) (sql.Result, error)
+	// QueryText returns the only value of a query.
+	QueryText(ctx context.Context, text string) (string, error)
+	// Discard keeps the pool from using the connection again.
+	Discard()
+}
+
+// A Spare gets another connection to the same database.
+type Spare func(context.Context) (_ Link, release func(), _ error)
+
+// A Leave takes the outcome of a statement, and returns the error for its caller. Call it exactly once.
+type Leave func(error) error
+
+// A Gate sees each statement of one connection.
+type Gate interface {
+	Enter(ctx context.Context, text string) (Leave, error)
+	EnterBatch(ctx context.Context, batch interface{ Len() int }) (Leave, error)
+	Expose(ctx context.Context)
+	Commit(ctx context.Context, commit, rollback func() error) error
+	Forget()
+}
+
+// A Pool has the fences of one wrapped pool.
+type Pool interface {
+	IsInBlock(context.Context) bool
+	NewGate(Link) Gate
+}
+
+// NewPool is set by package palisade. The fences are a []*palisade.Fence.
+var NewPool func(fences any, spare Spare) Pool

@@ -854,6 +854,11 @@ BEGIN
         passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), true);
         RETURN NEW;
     END;
+    IF pg_catalog.strpos(pg_catalog.current_setting('palisade.accepted', true),
+        pg_catalog.textcat(key, pg_catalog.textcat(pg_catalog.current_setting('palisade.shared', true), ';@home@;')))::boolean THEN
+        passed := pg_catalog.set_config('palisade.passed', pg_catalog.textcat(passed, key), true);
+        RETURN NEW;
+    END IF;
     passed := @home@.palisade_check_write(TG_RELID, TG_TABLE_NAME, TG_LEVEL, TG_OP, TG_ARGV[0]);
     RETURN coalesce(NEW, OLD);
 END
@@ -877,10 +882,24 @@ BEGIN
             RETURN passed;
         END IF;
         PERFORM @home@.palisade_check_rule(name::text, rule::jsonb);
-    ELSIF current_setting('palisade.hold') <> '' AND (strpos(current_setting('palisade.tried', true), key) > 0) IS NOT TRUE THEN
+    ELSIF current_setting('palisade.hold') = '' THEN
+        PERFORM @home@.palisade_note_accepted(rule::jsonb, key);
+    ELSIF (strpos(current_setting('palisade.tried', true), key) > 0) IS NOT TRUE THEN
         PERFORM @home@.palisade_prepare_shortcut(rule::jsonb, key);
     END IF;
     RETURN set_config('palisade.passed', passed || key, true);
+END
+$$;
+
+-- Notes for the session that a rule accepts the one hold of this transaction. A later transaction that has checked the same hold then
+-- passes at once. The list keeps only its newest entries.
+CREATE OR REPLACE FUNCTION @home@.palisade_note_accepted(rule jsonb, rule_key text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM set_config('palisade.accepted',
+            left(concat(rule_key, shared, ';@home@;', current_setting('palisade.accepted', true)), 2000), false)
+        FROM current_setting('palisade.shared', true) AS shared, @home@.palisade_holds(shared)
+        WHERE strpos(shared, ',') = 0 AND split_part(shared, ':', 5) = '@home@'
+            AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock);
 END
 $$;
 

@@ -2,7 +2,7 @@
 
 import pytest
 from common import CLUSTER, LOCK, NEW, OLD, hold
-from postgres_common import INSERT, claim, outcome, protect, set_up, value
+from postgres_common import INSERT, call, claim, outcome, protect, set_up, value
 
 from palisade_locks.fence import PostgresFence
 
@@ -135,3 +135,16 @@ def test_repeated_installation_and_protection_lock_no_table(connect):
     PostgresFence.install(admin)
     protect(admin, "orders", "parts", "Part 1")
     assert outcome(job, "COMMIT") is None
+
+
+def test_accepted_hold_opens_no_other_transaction_or_rule(connect):
+    db = set_up(connect)
+    db.execute("CREATE TABLE bills (id int)")
+    protect(db, "bills", lock="bills")
+    claim(db, OLD, "bills")
+    share = call("palisade_share", OLD)
+    for _ in range(2):
+        db.execute(f"{share}; {INSERT}")
+    assert value(db, "SHOW palisade.accepted").count(hold(OLD)) == 1
+    for text in (INSERT, f"{share}; DELETE FROM bills", f"{call('palisade_share', OLD, 'bills')}; {INSERT}"):
+        assert outcome(db, text) == "PF428"

@@ -91,12 +91,12 @@ public class OnceTest extends Fixture {
     }
 
     @Test
-    public void readDelaysNothing() throws Exception {
+    public void runWaitsForTheWritesThatAnOrmHasNotSentYet() throws Exception {
         var transaction = manager.getTransaction(null);
         jdbc.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ");
         run("a", "SELECT count(*) FROM orders");
-        assertRecorded("a", true);
-        manager.commit(transaction);
+        manager.rollback(transaction);
+        assertRecorded("a", false);
     }
 
     private boolean run(String key, String sql) throws Exception {

@@ -9,15 +9,9 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
-import java.util.regex.Pattern;
 
 /** Tells the runs of {@link Once} whether the open transaction of a connection has committed their work. */
 final class Commit {
-    private static final Set<String> READS = Set.of("SELECT", "WITH", "VALUES", "TABLE", "SHOW", "EXPLAIN", "DESCRIBE", "DESC", "(");
-    private static final Set<String> WRITES = Set.of("INSERT", "DELETE", "INTO", "SET");
-    /** Spares most writes the lexer. */
-    private static final Pattern PLAIN_WRITE = Pattern.compile("(?i)\\s*(INSERT|UPDATE|DELETE)");
-
     private record Waiter(Held held, CompletableFuture<Boolean> hasCommitted, Set<Object> laterSavepoints) {}
 
     private final Connection db;
@@ -26,7 +20,6 @@ final class Commit {
     private final ReentrantLock mutex;
     private final List<Waiter> waiters = new ArrayList<>();
     private boolean hasWorked;
-    private boolean hasWritten;
 
     Commit(Connection db, Store store, ReentrantLock mutex) {
         this.db = db;
@@ -34,11 +27,11 @@ final class Commit {
         this.mutex = mutex;
     }
 
-    /** Returns whether the work of the hold commits. The result is true at once if the transaction has only read. */
+    /** Returns whether the work of the hold commits. Reads count too, because an ORM sends its writes just before the commit. */
     CompletableFuture<Boolean> await(Held held) {
         mutex.lock();
         try {
-            if (!held.commits.contains(this) || !mayHaveWritten()) {
+            if (!held.commits.contains(this) || !hasWorked) {
                 return CompletableFuture.completedFuture(true);
             }
             var waiter = new Waiter(held, new CompletableFuture<>(), new HashSet<>());
@@ -53,11 +46,8 @@ final class Commit {
         return waiters.stream().anyMatch(waiter -> waiter.held() == held);
     }
 
-    /** An empty text stands for a write through a method of the driver. */
-    void noteWork(String text) {
+    void noteWork() {
         hasWorked = true;
-        hasWritten = hasWritten || text.isEmpty() || PLAIN_WRITE.matcher(text).lookingAt()
-                || !SqlLexer.outlines(text, store.dialect, "").stream().allMatch(Commit::isRead);
     }
 
     void noteSavepoint(Object savepoint) {
@@ -80,7 +70,6 @@ final class Commit {
 
     void end(boolean hasCommitted) {
         hasWorked = false;
-        hasWritten = false;
         tell(hasCommitted, waiter -> true);
     }
 
@@ -90,18 +79,5 @@ final class Commit {
             waiters.removeIf(isAffected);
             affected.forEach(waiter -> waiter.hasCommitted().complete(hasCommitted));
         }
-    }
-
-    private boolean mayHaveWritten() {
-        try {
-            return hasWritten || hasWorked && store.hasQueryWritten(db);
-        } catch (SQLException unknown) {
-            return true;
-        }
-    }
-
-    private static boolean isRead(String outline) {
-        List<String> tokens = List.of(outline.split(" "));
-        return READS.contains(tokens.get(0)) && tokens.stream().noneMatch(WRITES::contains);
     }
 }

@@ -190,7 +190,7 @@ final class FencedObject implements InvocationHandler {
                 if (gate.isAutoCommit()) {
                     throw FenceException.refused("a savepoint in autocommit mode; turn autocommit off first");
                 }
-                Object savepoint = gate.run(SqlKind.SAVEPOINT, "", action);
+                Object savepoint = gate.run(SqlKind.SAVEPOINT, action);
                 gate.commit.noteSavepoint(savepoint);
                 yield savepoint;
             }
@@ -239,7 +239,7 @@ final class FencedObject implements InvocationHandler {
         if (kind == SqlKind.UNDO) {
             return gate.undo(savepointIn(text), action);
         }
-        Object result = gate.run(kind, text, action);
+        Object result = gate.run(kind, action);
         if (kind == SqlKind.SAVEPOINT) {
             gate.commit.noteSavepoint(savepointIn(text));
         }

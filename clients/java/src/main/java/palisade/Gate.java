@@ -99,12 +99,11 @@ final class Gate {
         return pass(action);
     }
 
-    /** Runs work that has no text. */
     Object write(Action action) throws SQLException {
-        return run(SqlKind.WORK, "", action);
+        return run(SqlKind.WORK, action);
     }
 
-    Object run(SqlKind kind, String text, Action action) throws SQLException {
+    Object run(SqlKind kind, Action action) throws SQLException {
         prepare();
         try {
             return switch (kind) {
@@ -112,8 +111,8 @@ final class Gate {
                 case BEGIN -> begin(action);
                 case SETTING -> control(action);
                 case SAVEPOINT -> savepoint(action);
-                case MAINTENANCE -> maintain(text, action);
-                case WORK -> work(text, action);
+                case MAINTENANCE -> maintain(action);
+                case WORK -> work(action);
                 case UNDO, REFUSED -> throw new IllegalArgumentException(kind.name());
             };
         } finally {
@@ -233,30 +232,30 @@ final class Gate {
         return current.pass(action);
     }
 
-    private Object maintain(String text, Action action) throws SQLException {
+    private Object maintain(Action action) throws SQLException {
         if (!current.isOpen()) {
-            work(text, () -> null);
+            work(() -> null);
             current.catchUp();
             return action.run();
         }
         if (dialect == Dialect.MYSQL) {
             throw FenceException.refused("this SQL in a transaction, because it would commit; turn autocommit on first");
         }
-        return work(text, action);
+        return work(action);
     }
 
-    private Object work(String text, Action action) throws SQLException {
+    private Object work(Action action) throws SQLException {
         Map<Object, Guard> holds = scope.holds();
         checks.take(holds, current.isUsed());
         current.prepareWork(holds.values());
         if (current.isOpen()) {
-            commit.noteWork(text);
+            commit.noteWork();
             return current.work(action);
         }
         try {
             Object result = current.workAlone(action);
             if (current.isOpen()) {
-                commit.noteWork(text);
+                commit.noteWork();
             }
             return result;
         } catch (SQLException error) {

@@ -63,7 +63,7 @@ final class Once {
         return true;
     }
 
-    /** Returns whether all open transactions commit in which the job has written. */
+    /** Returns whether all open transactions commit that the job has used. */
     private CompletableFuture<Boolean> awaitCommits() {
         var all = CompletableFuture.completedFuture(true);
         for (Commit commit : List.copyOf(lock.commits)) {

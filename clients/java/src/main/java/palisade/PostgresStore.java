@@ -22,11 +22,6 @@ final class PostgresStore extends Store {
             WHERE f.proname = 'palisade_claim' AND has_schema_privilege(n.oid, 'USAGE')
                 AND (pg_function_is_visible(f.oid) OR nspname ~ '^(palisade(_[0-9]+)?|public)$')
             ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1""";
-    /** A transaction ID alone proves nothing, because a claim or a check can have taken it. */
-    private static final String FIND_WRITE = """
-            SELECT 1 FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation
-            WHERE pg_current_xact_id_if_assigned() IS NOT NULL AND pid = pg_backend_pid() AND locktype = 'relation'
-                AND mode ~ 'Exclusive' AND coalesce(relname, '') !~ '^palisade_' LIMIT 1""";
     private static final String FIND_OLDER_SNAPSHOT = """
             SELECT 1 FROM (VALUES %s) AS hold (cluster, lock, slot, token)
             WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND NOT EXISTS (
@@ -73,11 +68,6 @@ final class PostgresStore extends Store {
     @Override
     boolean hasOlderSnapshot(Connection db, Home home, Grant grant) throws SQLException {
         return queryText(db, FIND_OLDER_SNAPSHOT.formatted(grant.arguments(text(grant.lock())), home.prefix())) != null;
-    }
-
-    @Override
-    boolean hasQueryWritten(Connection db) throws SQLException {
-        return queryText(db, FIND_WRITE) != null;
     }
 
     @Override

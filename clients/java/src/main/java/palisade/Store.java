@@ -92,11 +92,6 @@ abstract class Store {
         return false;
     }
 
-    /** Returns whether the transaction is known to have written, although its statements look like reads. */
-    boolean hasQueryWritten(Connection db) throws SQLException {
-        return false;
-    }
-
     void install(Connection db, String schema) throws SQLException {
         execute(db, schema);
     }

@@ -28,11 +28,9 @@ type settings struct {
 
 // findSettings looks for the cluster in the order of docs/use/contexts.md.
 func findSettings(config Config) (*settings, error) {
-	if os.Getenv("PALISADE_TEST_CLUSTER") != "" {
+	if private := os.Getenv("PALISADE_TEST_CLUSTER"); private != "" {
 		// A test must not reach the cluster that the program names.
-		if config = (Config{Context: os.Getenv("PALISADE_CONTEXT")}); config.Context == "" {
-			return nil, badContext("PALISADE_TEST_CLUSTER is set, but PALISADE_CONTEXT is not")
-		}
+		config = Config{Context: private}
 	}
 	named, endpoints := config.Context, append([]string(nil), config.Endpoints...)
 	if named == "" {

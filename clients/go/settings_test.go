@@ -60,12 +60,9 @@ func TestInvalidContextIsExplainedWithoutItsToken(t *testing.T) {
 func TestTestClusterReplacesThatOfTheProgram(t *testing.T) {
 	private := filepath.Join(t.TempDir(), "private.json")
 	must(t, os.WriteFile(private, []byte(`{"endpoints": ["127.0.0.1:1"]}`), 0o600))
-	t.Setenv("PALISADE_TEST_CLUSTER", "1")
-	t.Setenv("PALISADE_CONTEXT", private)
+	t.Setenv("PALISADE_TEST_CLUSTER", private)
+	t.Setenv("PALISADE_CONTEXT", "production")
 	found, err := findSettings(Config{Context: "production", Endpoints: []string{"127.0.0.1:2"}})
 	must(t, err)
 	expect(t, "the endpoint", found.endpoints[0], "127.0.0.1:1")
-	t.Setenv("PALISADE_CONTEXT", "")
-	_, err = findSettings(Config{})
-	expect(t, "the error without a context", nameOf(err), "BAD_CONTEXT")
 }

@@ -18,9 +18,8 @@ const TEXT_FIELDS = ["authority", "server_name", "token", "token_file", "certifi
 export function findSettings({ context, endpoints }, environment = process.env) {
   if (environment.PALISADE_TEST_CLUSTER) {
     // A test must never reach the cluster that the program names.
-    context = environment.PALISADE_CONTEXT;
+    context = environment.PALISADE_TEST_CLUSTER;
     endpoints = undefined;
-    if (!context) throw badContext("PALISADE_TEST_CLUSTER is set, but PALISADE_CONTEXT is missing");
   }
   context ||= environment.PALISADE_CONTEXT;
   if (!context) endpoints ??= listItems(environment.PALISADE_ENDPOINTS ?? "");

@@ -26,10 +26,9 @@ test("the cluster is found in the documented order", (t) => {
   finds({}, "variable:1");
   finds({ context: join(folder, "argument.json") }, "argument:1");
   finds({ endpoints: ["b:1"] }, "b:1");
-  environment.PALISADE_TEST_CLUSTER = "1";
+  environment.PALISADE_TEST_CLUSTER = environment.PALISADE_CONTEXT;
+  environment.PALISADE_CONTEXT = "argument";
   finds({ context: "argument", endpoints: ["b:1"] }, "variable:1");
-  delete environment.PALISADE_CONTEXT;
-  assert.throws(() => findSettings({}, environment), { code: "BAD_CONTEXT" });
 });
 
 test("an invalid context is explained without its token", (t) => {

@@ -50,14 +50,6 @@ record Context(
         return folder.flatMap(Context::findSelected).map(Context::read).orElse(withoutTls(List.of("127.0.0.1:7170")));
     }
 
-    /** Returns the private cluster of {@code palisade dev -- COMMAND}. */
-    static Context ofTest(Map<String, String> environment) {
-        if (environment.getOrDefault("PALISADE_CONTEXT", "").isEmpty()) {
-            throw invalid("PALISADE_TEST_CLUSTER is set, but PALISADE_CONTEXT is not; run the tests with `palisade dev -- COMMAND`");
-        }
-        return find("", List.of(), environment);
-    }
-
     static Context read(Path file) {
         try {
             Json json = Input.parseContext(Input.readText(file));

@@ -52,8 +52,9 @@ public final class Palisade implements AutoCloseable {
 
     private Palisade(Builder builder) {
         // A test must not reach the cluster that the application's settings name.
-        boolean isTest = !System.getenv().getOrDefault("PALISADE_TEST_CLUSTER", "").isEmpty();
-        Context context = isTest ? Context.ofTest(System.getenv()) : Context.find(builder.context, builder.endpoints, System.getenv());
+        String ofTest = System.getenv().getOrDefault("PALISADE_TEST_CLUSTER", "");
+        boolean isTest = !ofTest.isEmpty();
+        Context context = Context.find(isTest ? ofTest : builder.context, builder.endpoints, System.getenv());
         endpoints = isTest || builder.endpoints.isEmpty() ? context.endpoints() : builder.endpoints;
         nodes = new Nodes(context, endpoints);
         ttlMillis = builder.ttl.toMillis();
@@ -128,7 +129,7 @@ public final class Palisade implements AutoCloseable {
      * <p>A run isn't recorded if the job throws, if its thread is interrupted, or if the lock is lost. The next caller then repeats it.
      * The job must wait for the futures that it starts.
      *
-     * <p>If the job has written in a fenced transaction that is still open, the lock stays held until that ends. Only a commit records
+     * <p>If the job has used a fenced transaction that is still open, the lock stays held until that ends. Only a commit records
      * the run. Meanwhile, this thread skips the same key, and runs other keys under the same hold.
      *
      * @param key names the run, such as its scheduled time; it has at most 100 bytes

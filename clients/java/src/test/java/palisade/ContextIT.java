@@ -26,7 +26,8 @@ public class ContextIT {
 
     @Test
     public void testClusterOverridesTheProgramsSettings() throws Exception {
-        try (var child = new Child(Configured.class, Map.of("PALISADE_TEST_CLUSTER", "1")); Palisade client = Palisade.connect()) {
+        var variables = Map.of("PALISADE_TEST_CLUSTER", System.getenv("PALISADE_CONTEXT"), "PALISADE_CONTEXT", "production");
+        try (var child = new Child(Configured.class, variables); Palisade client = Palisade.connect()) {
             child.expect(client.clusterId());
         }
     }

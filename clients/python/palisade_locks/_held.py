@@ -12,6 +12,7 @@ from ._local_lease import LocalLease
 from ._nodes import Nodes
 from ._rules import Lease, Moment
 from ._threads import Work, greenlet_starter, new_mutex, run_in_thread
+from ._uncommitted import Job
 
 STOP_ADVICE = "Stop the work, then acquire the lock again."
 
@@ -23,6 +24,10 @@ class HoldState:
         self.mutex = new_mutex()
         self.loss: LockLost | None = None
         self.is_released = False
+        # The program has left the lock's block. The lock may be lost, or stay until the work of a job is committed.
+        self.has_ended = False
+        # This is set inside the block of `once`.
+        self.job: Job | None = None
         # The time for which `hold_max` allows the lock to be held.
         self.limit: Lease | None = None
         # None of these blocks.
@@ -137,6 +142,8 @@ class Held:
         """Records that the `with` block has ended. If the local lease ended first, the lock counts as lost, not as released."""
         state = self._state
         with state.mutex:
+            state.has_ended = True
+            state.job = None
             state.is_released = state.is_released or self.remaining > 0
             # A listener can refer to its client, which would then outlive its last use.
             if state.is_released:

@@ -25,6 +25,7 @@ from ._guard import guarded, take_guard
 from ._held import Held
 from ._http import Document
 from ._nodes import CALLER_SECONDS
+from ._pending import pending_of
 from ._rules import Seconds, seconds
 
 P = ParamSpec("P")
@@ -58,6 +59,8 @@ class BaseLock:
 
     def _prepare(self, owner: object, timeout: float | None) -> Acquisition:
         name = self._request["lock"]
+        if timeout != 0 and pending_of(owner, self._sessions, name):
+            raise RuntimeError(f"this thread or task holds {name} until the work of its `once` block is committed; commit first")
         if timeout is None and self._request["capacity"] == 1:
             for holder, reference in _enclosing.get():
                 other = reference()
@@ -274,7 +277,7 @@ class AsyncLock(BaseLock):
         block.earlier_cancellations = task.cancelling()
 
         def cancel() -> None:
-            if (running := reference()) and not running.acquisition.has_ended:
+            if (running := reference()) and running.scope is not None and not running.acquisition.has_ended:
                 running.is_canceled_by_loss = task.cancel()
 
         def notify() -> None:

@@ -16,15 +16,11 @@ from ._blocks import Block
 from ._errors import LockLost, PalisadeError
 from ._guard import guarded, take_guard
 from ._held import Held
-from ._lock import AsyncLock, Lock, running_task
+from ._lock import AsyncLock, BaseLock, Lock, running_task
 from ._nodes import CALLER_SECONDS
 from ._outcome import Outcome
-
-# The revisions of one hold. With them, a delayed copy of the first request can't overwrite the record.
-RESERVING_REVISION = 1
-RECORDING_REVISION = 2
-# The time for which a finished job tries to save its record. It is the same in all clients.
-RECORDING_SECONDS = 300
+from ._pending import RECORDING_REVISION, RECORDING_SECONDS, RESERVING_REVISION, PendingRuns, pending_of, recording_deadline
+from ._uncommitted import Job, Uncommitted
 
 
 @dataclass(frozen=True)
@@ -58,6 +54,42 @@ class Run:
 class BaseOnce:
     def __init__(self, key: str) -> None:
         self._key = _record.checked_key(key)
+        # The blocks that have acquired nothing, by their owner. A skipped one has `None`.
+        self._joined: dict[object, PendingRuns | None] = {}
+
+    def _join(self, lock: BaseLock, owner: object) -> Run | None:
+        """Returns a run if the owner still has the lock, because an earlier run waits for its commit."""
+        name = lock._request["lock"]
+        pending = pending_of(owner, lock._sessions, name)
+        if pending and pending.has_run(self._key):
+            self._joined[owner] = None
+            return Run(f"{name}:{self._key}", None)
+        if not pending or not pending.enter():
+            return None
+        self._joined[owner] = pending
+        pending.held._state.job = Job()
+        return Run(f"{name}:{self._key}", pending.held)
+
+    def _leave_joined(self, owner: object, kind: type[BaseException] | None) -> Outcome[None] | None:
+        pending = self._joined.pop(owner)
+        if not pending:
+            return None
+        try:
+            if kind is None:
+                pending.held.check()
+                pending.add(self._key, _uncommitted(pending.held))
+        finally:
+            record = pending.leave()
+        return record
+
+    def _postpone(self, blocks: list[Block], kind: type[BaseException] | None) -> None:
+        """Removes the blocks whose work isn't committed yet. Their transactions record the key and release the lock."""
+        for block in blocks.copy():
+            if kind is None and block.held.remaining and (awaited := _uncommitted(block.held)):
+                pending = PendingRuns(block)
+                pending.add(self._key, awaited)
+                blocks.remove(block)
+                pending.leave()
 
     def _read(self, block: Block) -> tuple[Outcome[list[str]], float]:
         """Starts to read the record. It also returns a deadline, because the caller's timeout includes this."""
@@ -71,6 +103,7 @@ class BaseOnce:
         done_keys = keys.get()
         block.held.check()
         block.done_keys = None if self._key in done_keys else done_keys
+        block.held._state.job = Job()
         return Run(f"{block.held.name}:{self._key}", None if block.done_keys is None else block.held)
 
     def _record(self, blocks: list[Block], kind: type[BaseException] | None) -> Outcome[None] | None:
@@ -99,6 +132,8 @@ class Once(BaseOnce):
         lock._is_job = True
 
     def __enter__(self) -> Run:
+        if (run := self._join(self._lock, threading.current_thread())) is not None:
+            return run
         frame = sys._getframe(1)
         block = self._lock._enter(frame, take_guard(self, frame))
         try:
@@ -113,10 +148,16 @@ class Once(BaseOnce):
     @guarded
     def __exit__(self, kind: type[BaseException] | None, error: object, trace: object) -> None:
         """Records a success, and releases the lock. Raises `LockLost` if the lock was lost before the record."""
-        blocks = self._lock._entered.leave(threading.current_thread(), sys._getframe(1))
+        owner = threading.current_thread()
+        if owner in self._joined:
+            if record := self._leave_joined(owner, kind):
+                record.wait(recording_deadline())
+            return
+        blocks = self._lock._entered.leave(owner, sys._getframe(1))
         try:
+            self._postpone(blocks, kind)
             if saved := self._record(blocks, kind):
-                saved.wait(time.monotonic() + RECORDING_SECONDS + CALLER_SECONDS)
+                saved.wait(recording_deadline())
                 self._confirm(blocks[0], saved)
         finally:
             loss = self._lock._exit(blocks)
@@ -133,6 +174,8 @@ class AsyncOnce(BaseOnce):
         lock._is_job = True
 
     async def __aenter__(self) -> Run:
+        if (run := self._join(self._lock, running_task())) is not None:
+            return run
         frame = sys._getframe(1)
         block = await self._lock._enter(frame, take_guard(self, frame))
         try:
@@ -149,6 +192,8 @@ class AsyncOnce(BaseOnce):
 
     @guarded
     def __aexit__(self, kind: type[BaseException] | None, error: object, trace: object) -> Coroutine[Any, Any, None]:
+        if running_task() in self._joined:
+            return _wait_for(self._leave_joined(running_task(), kind))
         frame = sys._getframe(1)
         blocks = self._lock._entered.leave(running_task(), frame)
         leaving = self._leave(blocks, kind, frame)
@@ -162,6 +207,8 @@ class AsyncOnce(BaseOnce):
         task = running_task()
         is_interrupted = task is not None and any(task.cancelling() > block.earlier_cancellations for block in blocks)
         try:
+            if not is_interrupted:
+                self._postpone(blocks, kind)
             if saved := None if is_interrupted else self._record(blocks, kind):
                 await _wait_despite_loss(saved, blocks[0])
                 self._confirm(blocks[0], saved)
@@ -175,9 +222,20 @@ class AsyncOnce(BaseOnce):
             raise loss from None
 
 
+def _uncommitted(held: Held) -> list[Uncommitted]:
+    job = held._state.job
+    held._state.job = None
+    return job.end() if job else []
+
+
+async def _wait_for(record: Outcome[None] | None) -> None:
+    if record:
+        await record.wait_async(recording_deadline())
+
+
 async def _wait_despite_loss(saved: Outcome[None], block: Block) -> None:
     """Waits for the record. The job is done, so the cancellation that follows the end of the local lease doesn't stop this."""
-    deadline = time.monotonic() + RECORDING_SECONDS + CALLER_SECONDS
+    deadline = recording_deadline()
     try:
         await saved.wait_async(deadline)
     except asyncio.CancelledError:

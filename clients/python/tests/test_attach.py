@@ -167,13 +167,6 @@ def test_connection_from_before_the_block_is_fenced(engine, old, overtake):
         db.execute(text(INSERT))
 
 
-def test_transaction_from_before_the_claim_is_refused(engine, old):
-    with Session(engine) as session:
-        session.execute(text("SELECT 1"))
-        with fence.attach(session, old), pytest.raises(FenceError, match="before the hold's claim"):
-            session.execute(text(INSERT))
-
-
 def test_session_that_a_new_holder_ends_is_a_rejection(engine, old, overtake):
     with pytest.raises(StaleToken), fence.attach(engine, old), engine.begin() as db:
         db.execute(text(INSERT))

@@ -1,14 +1,15 @@
 """Remembers the attachments of the running thread or task, and passes them on to the threads that it starts."""
 
 import contextlib
+import dataclasses
 import functools
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import Any
 
-from ._gate import Attachment
+from ._attachment import Attachment
 
 _current: ContextVar[tuple[Attachment, ...]] = ContextVar("palisade_attachments", default=())
 # This guards the installation of hooks.
@@ -16,15 +17,37 @@ installing = threading.Lock()
 
 
 def attachments_of(database: object) -> tuple[Attachment, ...]:
-    return tuple(attachment for attachment in _current.get() if attachment.database == database)
+    current = _current.get()
+    return current and innermost([each for each in current if each.database == database and not _has_expired(each)])
+
+
+def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
+    """Returns the last attachment for each lock. Those of other locks still count, because tables may need their tokens."""
+    return tuple({attachment.mark: attachment for attachment in attachments}.values() if len(attachments) > 1 else attachments)
+
+
+def _has_expired(attachment: Attachment) -> bool:
+    """A thread that a block has started may be the worker of a pool, which later serves other callers."""
+    origin = attachment.origin
+    return origin is not None and origin.is_over and origin.has_ended()
+
+
+@contextlib.contextmanager
+def detached() -> Iterator[None]:
+    """Hides the attachments, for example while a framework sets up a connection."""
+    token = _current.set(())
+    try:
+        yield
+    finally:
+        _current.reset(token)
 
 
 @contextlib.contextmanager
 def in_context(attachment: Attachment) -> Iterator[None]:
     with installing:
         _pass_on_to_threads()
-    # A task or thread that outlives its block stays fenced, until it attaches another hold.
-    kept = [other for other in _current.get() if not (other.is_over and other.database == attachment.database)]
+    # A task that outlives its block stays fenced, until it attaches another hold.
+    kept = [other for other in _current.get() if not ((other.origin or other).is_over and other.database == attachment.database)]
     _current.set((*kept, attachment))
     try:
         yield
@@ -49,7 +72,8 @@ def _pass_on_to_threads() -> None:
     @functools.wraps(start)
     def start_attached(thread: threading.Thread) -> None:
         if attachments := _current.get():
-            vars(thread)["run"] = functools.partial(_run_with, attachments, thread.run)
+            copies = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
+            vars(thread)["run"] = functools.partial(_run_with, copies, thread.run)
         start(thread)
 
     @functools.wraps(submit)

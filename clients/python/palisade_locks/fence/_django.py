@@ -1,7 +1,7 @@
 """Attaches a hold to a database of Django.
 
-Each thread has its own connection object, so the hooks are on its class. While a hold is attached, the attribute `connection` is
-a `FencedConnection`. Django's own setup of connections and cursors needs the driver's object.
+Each thread has its own connection object, so the hooks are on its class. A connection of psycopg gets hooks of its own. With other
+drivers, the attribute `connection` is a `FencedConnection` while a hold is attached, except in Django's own setup.
 """
 
 import contextlib
@@ -12,8 +12,10 @@ from typing import Any
 from django.db import OperationalError
 from django.db.backends.utils import CursorWrapper
 
-from ._context import attachments_of, in_context, installing
+from ._context import attachments_of, detached, in_context, installing
 from ._gate import Attachment, Gate
+from ._in_place import hook, postgres_driver
+from ._link import CONNECT_SECONDS
 from ._proxies import FencedConnection, FencedCursor
 
 STORES = {"postgresql": "postgres", "mysql": "mysql", "sqlite": "sqlite"}
@@ -26,33 +28,44 @@ def attach_django(target: Any, attachment: Attachment) -> Iterator[Any]:
     # `django.db.connection` is a proxy, but its methods are bound to the real object.
     wrapper = target.cursor.__self__
     attachment.database = ("django", wrapper.alias)
+    attachment.connect = functools.partial(_bare_connection, wrapper)
     with installing:
         _hook(wrapper.__class__)
     try:
         with in_context(attachment):
+            # The program may have the driver's connection already.
+            _gate_of(wrapper)
             yield target
     except OperationalError as error:
         if wrapper.vendor != "sqlite":
-            attachment.explain(error, lambda: _bare_connection(wrapper))
+            attachment.explain(error, attachment.connect)
         raise
 
 
 @contextlib.contextmanager
 def _bare_connection(wrapper: Any) -> Iterator[Any]:
-    with contextlib.closing(wrapper.copy()) as other:
+    with detached(), contextlib.closing(wrapper.copy()) as other:
+        # The pool may have no free connection.
+        other.settings_dict["OPTIONS"].pop("pool", None)
+        other.settings_dict["OPTIONS"]["connect_timeout"] = CONNECT_SECONDS
         other.ensure_connection()
         yield vars(other)["connection"]
 
 
 def _gate_of(wrapper: Any) -> Gate | None:
+    """Gives the connection a gate if a hold is attached. Returns that gate if it needs a stand-in."""
     state = vars(wrapper)
     raw = state.get("connection")
-    if raw is None or state.get("_palisade_is_bare"):
+    if raw is None or state.get("_palisade_is_bare") or state.get("_palisade_is_hooked"):
         return None
     gate: Gate | None = state.get("_palisade_gate")
-    find = functools.partial(attachments_of, ("django", wrapper.alias))
-    if gate is None and (attachments := find()):
+    database = ("django", wrapper.alias)
+    if gate is None and (attachments := attachments_of(database)):
         fence: Any = attachments[0].fence
+        find = functools.partial(attachments_of, database)
+        if postgres_driver(raw):
+            state.update(_palisade_gate=hook(raw, fence, database, find), _palisade_is_hooked=True)
+            return None
         gate = state["_palisade_gate"] = Gate(fence._link(raw), find)
     return gate if gate and gate.is_active() else None
 
@@ -63,7 +76,8 @@ def _get_connection(wrapper: Any) -> Any:
 
 
 def _set_connection(wrapper: Any, raw: Any) -> None:
-    vars(wrapper).update(connection=raw._raw if isinstance(raw, FencedConnection) else raw, _palisade_gate=None)
+    connection = raw._raw if isinstance(raw, FencedConnection) else raw
+    vars(wrapper).update(connection=connection, _palisade_gate=None, _palisade_is_hooked=False)
 
 
 def _with_bare_connection(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -72,7 +86,12 @@ def _with_bare_connection(method: Callable[..., Any]) -> Callable[..., Any]:
         was_bare = vars(wrapper).get("_palisade_is_bare")
         wrapper._palisade_is_bare = True
         try:
-            return method(wrapper, *arguments, **named)
+            if method.__name__ == "create_cursor":
+                return method(wrapper, *arguments, **named)
+            if method.__name__ == "_close" and (gate := vars(wrapper).get("_palisade_gate")):
+                gate.close()
+            with detached():
+                return method(wrapper, *arguments, **named)
         finally:
             wrapper._palisade_is_bare = was_bare
 

@@ -46,6 +46,11 @@ def refused(what: str, advice: str = "Use a connection that isn't attached.") ->
     return FenceError("REFUSED", f"the fence cannot check {what}", advice)
 
 
+def old_snapshot() -> FenceError:
+    what = "a transaction whose snapshot is from before the hold's claim, because it could miss the last holder's writes"
+    return refused(what, "Begin a REPEATABLE READ or SERIALIZABLE transaction inside the block.")
+
+
 class StaleToken(FenceError, LockLost):
     """A newer holder has used the resource. This is also a `LockLost`, so one handler can catch both."""
 

@@ -61,6 +61,11 @@ class Fence:
         Before the block runs, this checks the holder's cluster, lock, slot and mode. Inside the block, compare the token with
         your high-water mark, and raise `StaleToken` if it is too low. The fence then marks `held` as lost and tells the reporter.
         """
+        self._check_hold(held)
+        with self._store_step(held, writes=writes):
+            yield
+
+    def _check_hold(self, held: Held | Sequencer) -> None:
         try:
             # A drill tests the store, so the late write must reach it.
             if not isinstance(held, Held) or os.environ.get("PALISADE_DRILL") != "first":
@@ -68,6 +73,9 @@ class Fence:
         except (LockLost, FenceError):
             self._count("NOT_HOLDING")
             raise
+
+    @contextlib.contextmanager
+    def _store_step(self, held: Held | Sequencer, *, writes: bool) -> Iterator[None]:
         try:
             self._check_scope(held)
             if writes and held.shared and not self._shared_writers:

@@ -1,95 +1,31 @@
 """Decides before each statement of one connection whether to claim, to check, to begin a transaction, or to refuse.
 
-`Gate` has the rules. A `Link` runs them in one kind of database, and an `Attachment` is the hold of one `attach`.
+`Gate` has the rules, and `Transaction` knows the holds. A `Link` runs their statements in one kind of database.
 """
 
-import asyncio
 import contextlib
 import copy
+import sys
 import threading
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from .._errors import PalisadeError
-from .._held import Held
+from ._attachment import Attachment as Attachment
 from ._errors import FenceError, StaleToken, refused
-from ._fence import Fence
-from ._link import Link
-from ._sequencer import Sequencer
+from ._link import Link, sqlstate_of
 from ._statements import Kind, classify, first_word
+from ._transaction import Transaction
 
-# How often a task looks whether another one has finished the claim.
-CLAIM_WAIT_SECONDS = 0.01
+INVALID_TRANSACTION_END = "2D000"
 
-
-class Claim:
-    """The claim of one hold in one database. A second one would wait for the holder's open transactions."""
-
-    def __init__(self) -> None:
-        self.mutex = threading.Lock()
-        self.is_done = False
-
-
-@dataclass(eq=False)
-class Attachment:
-    fence: Fence
-    held: Held | Sequencer
-    # This identifies the database, for example by its engine.
-    database: object
-    is_over: bool = False
-    # The last error of a statement that can't have been committed.
-    error: BaseException | None = None
-
-    def explain(self, error: Exception, connect: Callable[[], contextlib.AbstractContextManager[Any]]) -> None:
-        """Raises `StaleToken` if a newer holder has claimed. Its claim ends the sessions of earlier holders."""
-        if self.error is None or error.__cause__ is not self.error:
-            return
-        try:
-            with connect() as raw:
-                self._probe(raw)
-        except StaleToken as stale:
-            self.fence._reject(self.held, stale)
-            raise stale from error
-        except Exception:
-            # The database may be down, which the first error says better.
-            return
-
-    def _probe(self, raw: Any) -> None:
-        fence: Any = self.fence
-        link = fence._link(raw)
-        try:
-            link.begin()
-            link.check(fence, self.held)
-        finally:
-            link.abandon()
-
-    def claim(self, link: Link) -> None:
-        key = (self.database, self.fence._cluster)
-        claim = self.held._claims.get(key) or self.held._claims.setdefault(key, Claim())
-        if claim.is_done:
-            return
-        while not claim.mutex.acquire(blocking=link.driver is link.raw):
-            link.raw.run_async(lambda _: asyncio.sleep(CLAIM_WAIT_SECONDS))
-        try:
-            with self.fence.step(self.held, writes=False):
-                if not claim.is_done:
-                    if not link.may_claim():
-                        raise unclaimed()
-                    link.claim(self.fence, self.held)
-                    claim.is_done = True
-        finally:
-            claim.mutex.release()
-
-
-def unclaimed() -> FenceError:
-    return refused("a transaction that began before the hold's claim", "Commit or roll back before `attach`.")
+Find = Callable[[], tuple[Attachment, ...]]
 
 
 class Gate:
-    """`find` returns the attachments that apply at the moment. Without any, statements pass."""
+    """`find` returns the attachments of the caller. Without any, statements pass, unless their transaction has a hold."""
 
-    def __init__(self, link: Link, find: Callable[[], tuple[Attachment, ...]]) -> None:
+    def __init__(self, link: Link, find: Find) -> None:
         self.link = link
         self.find = find
         # This is set while the driver runs a statement, so that its calls of other hooked methods pass.
@@ -97,22 +33,16 @@ class Gate:
         # This runs once, after the current statement.
         self.after_statement: Callable[[], None] | None = None
         self._mutex = threading.RLock()
-        self._attachments: tuple[Attachment, ...] = ()
-        self._is_checked = False
+        self._transaction = Transaction(link, self._has_changed_tables)
+        self._found: tuple[Attachment, ...] = ()
         # The reason why the open transaction must not commit.
         self._failure: PalisadeError | None = None
 
     def is_active(self) -> bool:
-        found = self.find()
-        # A transaction stays fenced until its end, even if the block ends first.
-        if not found and self._attachments and (self._failure or self.link.in_transaction()):
+        if self._transaction.holds or self._failure or self.find():
             return True
-        if found != self._attachments:
-            if not self._attachments:
-                self.link.look()
-            self._attachments = found
-            self._is_checked = False
-        return bool(found)
+        self.link.is_followed = False
+        return False
 
     def has_called(self) -> bool:
         """Returns whether the current call of the driver comes from the gate."""
@@ -120,57 +50,133 @@ class Gate:
             return self.is_busy
 
     def forget_check(self) -> None:
-        self._is_checked = False
+        self._transaction.checked.clear()
+
+    def close(self) -> None:
+        """Learns that the transaction has ended without a commit."""
+        self._failure = None
+        self._transaction.end(is_committed=False)
 
     def detach(self) -> None:
         self.find = tuple
-        self._attachments = ()
-        self._failure = None
+        self.close()
 
     @contextlib.contextmanager
     def _turn(self) -> Iterator[bool]:
         """Yields whether the rules apply."""
         with self._mutex:
-            was_busy = self.is_busy
+            if self.is_busy:
+                yield False
+                return
             self.is_busy = True
             try:
-                yield not was_busy and self.is_active()
+                yield self._catch_up()
             except BaseException:
-                self._is_checked = False
+                self.forget_check()
                 raise
             finally:
-                self.is_busy = was_busy
+                self.is_busy = False
+                self._found = ()
                 if self.after_statement:
                     self.after_statement()
                     self.after_statement = None
+
+    def _catch_up(self) -> bool:
+        link = self.link
+        self._found = self.find()
+        if self._found and not link.is_followed:
+            link.look()
+        if self._transaction.holds and not link.in_transaction():
+            self._transaction.end(is_committed=False)
+        link.is_followed = bool(self._found or self._transaction.holds or self._failure)
+        return link.is_followed
 
     @contextlib.contextmanager
     def unchecked(self) -> Iterator[None]:
         """Wraps a method of the driver that sends its own statements, and may end the transaction."""
         with self._turn():
-            self._is_checked = False
+            self.forget_check()
             yield
 
     def claim(self) -> None:
+        """Claims now, unless a transaction is open. Then its next statement does that."""
         with self._turn() as applies:
             if applies:
-                self._claim()
+                self._transaction.claim_first(self._found)
 
     def check_writes(self) -> None:
         """Rolls back and fails if the transaction has an unchecked write that the fence doesn't accept."""
         with self._turn() as applies:
-            if applies:
-                self._check_writes()
+            try:
+                if applies:
+                    self._transaction.check_writes(self._found)
+            except BaseException:
+                self._abandon()
+                raise
+
+    def check_commit(self) -> None:
+        """Fails if the transaction must not commit. This sends nothing."""
+        if self._failure:
+            raise copy.copy(self._failure)
+        self._transaction.check_losses()
 
     def end(self, method: str) -> None:
         """Runs the driver's `commit` or `rollback`."""
         with self._turn() as applies:
             if applies:
-                self._before_end(commits=method == "commit")
-                self.link.end(method)
+                self._end(method)
             else:
-                self._is_checked = False
+                self.forget_check()
                 self.link.own(method)()
+
+    def _end(self, method: str) -> None:
+        if method == "commit":
+            self._before_commit()
+        with self._ending(commits=method == "commit"):
+            self.link.end(method)
+
+    def _before_commit(self) -> None:
+        try:
+            self.check_commit()
+            self._transaction.check_writes(self._found)
+        except BaseException:
+            self._abandon()
+            raise
+
+    def _abandon(self) -> None:
+        self.link.abandon()
+        # Inside `transaction()`, psycopg allows no rollback.
+        if self.link.STORE != "postgres" or not self.link.in_transaction():
+            self.close()
+
+    @contextlib.contextmanager
+    def _ending(self, *, commits: bool) -> Iterator[None]:
+        is_committed = commits and not self.link.has_failed()
+        try:
+            yield
+        except BaseException:
+            if not self.link.in_transaction():
+                self.close()
+            raise
+        self._failure = None
+        self._transaction.end(is_committed=is_committed)
+
+    @contextlib.contextmanager
+    def observe(self, sql: str) -> Iterator[None]:
+        """Wraps a statement that may end the transaction or a part of it. This sends nothing."""
+        kind = classify(sql, self.link.STORE)
+        if kind in ("end", "chain"):
+            with self._ending(commits=self._commits(sql)):
+                yield
+            return
+        if kind == "undo":
+            self.forget_check()
+        yield
+        if kind in ("undo", "savepoint"):
+            self._transaction.note_savepoint(sql)
+
+    def _commits(self, sql: str) -> bool:
+        return first_word(sql, self.link.STORE) in ("COMMIT", "END")
 
     @contextlib.contextmanager
     def statement(self, text: Callable[[], str]) -> Iterator[bool]:
@@ -181,145 +187,162 @@ class Gate:
                 return
             sql = text()
             kind = classify(sql, self.link.STORE)
-            if kind == "refused":
+            if kind == "refused" or (kind == "maintenance" and self.link.STORE == "mysql" and self.link.in_transaction()):
                 advice = "Send one statement at a time. In MySQL, run DDL and CALL on a connection that isn't attached."
                 raise refused(f"this {first_word(sql, self.link.STORE)} statement, because it can end its transaction", advice)
-            with self._work(sql, kind) if kind in ("work", "savepoint") else self._control(sql, kind) as is_lone:
-                yield is_lone
+            yield from self._work(sql, kind) if kind in ("work", "savepoint", "maintenance") else self._control(sql, kind)
 
-    @contextlib.contextmanager
     def _control(self, sql: str, kind: Kind) -> Iterator[bool]:
-        if kind in ("end", "chain"):
-            self._before_end(commits=first_word(sql, self.link.STORE) in ("COMMIT", "END"))
-        elif kind != "undo":
-            self._raise_failure()
-            self._claim()
+        if kind in ("end", "chain") and self._commits(sql):
+            self._before_commit()
+        elif kind in ("begin", "setting"):
+            self._before_begin()
         if kind != "setting":
-            self._is_checked = False
-        elif not self.link.in_transaction():
-            # The driver may begin a transaction for this statement.
-            self._is_checked = False
-        yield False
-        if kind in ("begin", "chain", "end"):
-            self.link.note(is_open=kind != "end")
+            self.forget_check()
+        with self.observe(sql):
+            yield False
+            if kind in ("begin", "chain", "end"):
+                self.link.note(is_open=kind != "end")
 
-    @contextlib.contextmanager
-    def _work(self, sql: str, kind: Kind) -> Iterator[bool]:
-        self._raise_failure()
-        self._claim()
-        link = self.link
-        if link.in_transaction() or link.begins_itself(sql):
-            self._check_transaction()
-        # After a COMMIT in SQL, psycopg2 and asyncpg don't begin the next transaction.
-        if not link.in_transaction():
-            if kind == "savepoint":
-                raise refused("a savepoint outside a transaction", "Begin a transaction first.")
-            with self._lone() as is_lone:
-                yield is_lone
+    def _before_begin(self) -> None:
+        """Claims while no transaction is open. The first work reports a failure, because pools don't expect one from BEGIN."""
+        if self.link.in_transaction():
             return
+        self._forget_old_failure()
+        due = self._transaction.take(self._found)
         try:
-            with self._noting_error():
-                yield False
-        except Exception:
-            if not link.KNOWS_ROLLBACKS and not link.in_transaction():
-                self._failure = FenceError("CANNOT_DECIDE", "an error has rolled the transaction back", "Roll back, and repeat it.")
-            raise
+            self._transaction.claim_first(due)
+        except StaleToken as stale:
+            next(attachment for attachment in due if attachment.held.name == stale.lock).keep_rejection(stale)
+        except PalisadeError:
+            return
 
-    @contextlib.contextmanager
-    def _noting_error(self) -> Iterator[None]:
-        try:
-            yield
-        except Exception as error:
-            for attachment in self._attachments:
-                attachment.error = error
-            raise
+    def _forget_old_failure(self) -> None:
+        if self._failure and self.link.KNOWS_ROLLBACKS and not self.link.in_transaction():
+            self._failure = None
 
-    def _check_transaction(self) -> None:
+    def _work(self, sql: str, kind: Kind) -> Iterator[bool]:
+        link = self.link
+        self._forget_old_failure()
+        if self._failure:
+            raise copy.copy(self._failure)
+        due = self._transaction.take(self._found)
+        self._transaction.claim_first(due)
+        commits_itself = kind == "maintenance" and link.STORE == "mysql"
+        if due and (link.in_transaction() or (link.begins_itself(sql) and not commits_itself)):
+            self._check_transaction(due)
+        # After a COMMIT in SQL, psycopg2 and asyncpg don't begin the next transaction.
+        if link.in_transaction() or not due:
+            yield from self._in_transaction(due, sql, kind)
+        elif kind == "savepoint":
+            raise refused("a savepoint outside a transaction", "Begin a transaction first.")
+        elif kind == "maintenance":
+            # This statement can't run in a transaction, so the check gets its own.
+            list(self._lone(due, sql))
+            yield False
+        elif link.is_pipelined() and self._check_pipeline(due):
+            yield False
+        else:
+            yield from self._lone(due, sql)
+
+    def _check_transaction(self, due: Sequence[Attachment]) -> None:
         try:
-            with self._noting_error():
-                self._check(self.link.prepare)
+            self._transaction.check(due, self.link.prepare)
         except PalisadeError as error:
             self._failure = copy.copy(error)
             raise
+        except Exception as error:
+            self._note_error(error)
+            raise
 
-    @contextlib.contextmanager
-    def _lone(self) -> Iterator[bool]:
+    def _check_pipeline(self, due: Sequence[Attachment]) -> bool:
+        """In autocommit mode, a pipeline is one transaction until its next sync. Returns whether the check covers that."""
+        self._transaction.check(due, None)
+        return all(attachment.key in self._transaction.checked for attachment in due)
+
+    def _in_transaction(self, due: Sequence[Attachment], sql: str, kind: Kind) -> Iterator[bool]:
+        try:
+            yield False
+        except Exception as error:
+            self._note_error(error)
+            if self.link.rolls_back(error):
+                self.close()
+            elif not self.link.KNOWS_ROLLBACKS and not self.link.in_transaction():
+                self._failure = FenceError("CANNOT_DECIDE", "an error has rolled the transaction back", "Roll back, and repeat it.")
+            raise
+        if kind == "savepoint":
+            self._transaction.note_savepoint(sql)
+        else:
+            self._transaction.note_work(due, sql)
+
+    def _note_error(self, error: BaseException) -> None:
+        for attachment in self._found:
+            attachment.error = error
+
+    def _lone(self, due: Sequence[Attachment], sql: str) -> Iterator[bool]:
         owns = False
 
         def begin() -> None:
             nonlocal owns
             owns = self.link.begin()
 
+        self.forget_check()
         try:
-            with self._noting_error():
-                self._check(begin)
-                yield owns
+            self._transaction.check(due, begin)
+            yield owns
+        except BaseException as error:
+            self._note_error(error)
             if owns:
-                self._before_end(commits=True)
-                self.link.end("commit")
+                self._abandon()
+            if owns and sqlstate_of(error) == INVALID_TRANSACTION_END:
+                raise refused("a procedure that commits", "Remove its COMMIT, and call it once for each batch.") from error
+            raise
+        if not owns:
+            self._transaction.note_work(due, sql)
+            return
+        try:
+            self._end("commit")
         except BaseException:
-            if owns:
-                self.link.abandon()
+            self._abandon()
             raise
 
-    def _check(self, begin: Callable[[], None]) -> None:
-        """Checks the holds, and unless that has happened in this transaction, their tokens."""
-        needs_begin = not self.link.in_transaction()
-        was_checked = self._is_checked and not needs_begin
-        self._is_checked = False
-        results = []
-        for attachment in self._attachments:
-            with attachment.fence.step(attachment.held):
-                if needs_begin:
-                    begin()
-                    needs_begin = False
-                results.append(was_checked or self.link.check(attachment.fence, attachment.held))
-        self._is_checked = all(results)
-
-    def _claim(self) -> None:
-        for attachment in self._attachments:
-            attachment.claim(self.link)
-
-    def _raise_failure(self) -> None:
-        if self.link.KNOWS_ROLLBACKS and not self.link.in_transaction():
-            self._failure = None
-        if self._failure:
-            raise copy.copy(self._failure)
-
-    def _before_end(self, *, commits: bool) -> None:
-        failure = self._failure
+    def _has_changed_tables(self) -> bool:
+        link = self.link
+        if link.raw is None or link.driver is not link.raw:
+            return False
+        # A stream or another thread may keep the connection busy.
+        if not self._mutex.acquire(blocking=False):
+            return True
         try:
-            if commits and failure:
-                self.link.abandon()
-                raise failure
-            if commits:
-                self._check_writes()
+            with self._turn() as applies:
+                return applies and link.has_changed_tables()
         finally:
-            self._failure = None
-            self._is_checked = False
-
-    def _check_writes(self) -> None:
-        """A read-only transaction has no check. Before PostgreSQL 16, a function can write there, or make it writable."""
-        try:
-            if self._is_checked or not self.link.has_written():
-                return
-            self._claim()
-            self._check(self.link.prepare)
-            if not self._is_checked:
-                raise refused("a write in a read-only transaction", "Begin the transaction as READ WRITE.")
-        except BaseException:
-            self.link.abandon()
-            raise
+            self._mutex.release()
 
     @contextlib.contextmanager
     def block(self, manager: contextlib.AbstractContextManager[Any]) -> Iterator[Any]:
         """Wraps `transaction()` of psycopg 3, which sends BEGIN, COMMIT and savepoints without a cursor."""
-        self.claim()
-        self._is_checked = False
+        with self._turn() as applies:
+            if applies:
+                self._before_begin()
+            savepoint = f"block{id(manager)}" if self.link.in_transaction() else None
+            transaction = manager.__enter__()
+            self.link.note(is_open=True)
+            self._transaction.note_savepoint(f"SAVEPOINT {savepoint}")
+        undo = f"ROLLBACK TO {savepoint}" if savepoint else "ROLLBACK"
+        keep = f"RELEASE {savepoint}" if savepoint else "COMMIT"
         try:
-            with manager as transaction:
-                yield transaction
-                self._raise_failure()
+            yield transaction
+            is_undone = getattr(transaction, "force_rollback", False)
+            if not is_undone:
+                self.check_commit()
                 self.check_writes()
-        finally:
-            self._is_checked = False
+        except BaseException:
+            if not self._leave_block(manager, undo, sys.exc_info()):
+                raise
+        else:
+            self._leave_block(manager, undo if is_undone else keep, (None, None, None))
+
+    def _leave_block(self, manager: contextlib.AbstractContextManager[Any], sql: str, error: Any) -> bool | None:
+        with self._turn(), self.observe(sql):
+            return manager.__exit__(*error)

@@ -1,10 +1,21 @@
 """Defines `Link`, through which a `Gate` runs its own statements. Each kind of database has a subclass."""
 
 import contextlib
+import weakref
+from collections.abc import Callable
 from typing import Any
 
 from .._held import Held
+from .._outcome import Outcome
+from .._pending import recording_deadline
 from ._sequencer import Sequencer
+
+# The longest wait for the second connection of a claim. libpq accepts no shorter one.
+CONNECT_SECONDS = 2
+
+
+def sqlstate_of(error: BaseException | None) -> str | None:
+    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
 
 
 class Link:
@@ -15,8 +26,22 @@ class Link:
     KNOWS_ROLLBACKS = False
 
     def __init__(self, raw: Any) -> None:
-        self.raw = raw
-        self.driver = getattr(raw, "driver_connection", raw)
+        self._raw: Callable[[], Any] = lambda: raw
+        self._adapted = getattr(raw, "driver_connection", None)
+        # Whether the gate has seen all statements since `look`.
+        self.is_followed = False
+
+    @property
+    def raw(self) -> Any:
+        return self._raw()
+
+    @property
+    def driver(self) -> Any:
+        return self._raw() if self._adapted is None else self._adapted
+
+    def weaken(self) -> None:
+        """Lets the connection become garbage. `raw` is then `None`."""
+        self._raw = weakref.ref(self.raw)
 
     def in_transaction(self) -> bool:
         raise NotImplementedError
@@ -29,6 +54,21 @@ class Link:
         """Claims in a transaction of its own."""
         raise NotImplementedError
 
+    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
+        """Claims in the open transaction. In SQLite, each check does that."""
+        self.check(fence, held)
+
+    def blocks_claim(self, held: Held | Sequencer) -> bool:
+        """Returns whether a claim on another connection would wait for the open transaction."""
+        return True
+
+    def require_fresh_reads(self) -> None:
+        """Fails if the open transaction wouldn't see what earlier holders commit until a claim inside it."""
+
+    def connect(self) -> contextlib.AbstractContextManager[Any]:
+        """Opens another connection like this one."""
+        raise NotImplementedError
+
     def check(self, fence: Any, held: Held | Sequencer) -> bool:
         """Checks the token. Returns whether this covers the rest of the transaction."""
         raise NotImplementedError
@@ -37,12 +77,31 @@ class Link:
         """Returns whether the open transaction has written. Only a database that can write without a check has to know."""
         return False
 
+    def has_changed_tables(self) -> bool:
+        """Returns whether the open transaction is known to have changed one of the program's tables."""
+        return False
+
+    def has_failed(self) -> bool:
+        """Returns whether a commit would roll back without an error."""
+        return False
+
+    def rolls_back(self, error: Exception) -> bool:
+        """Returns whether this error has undone the transaction, although `in_transaction` doesn't show that."""
+        return False
+
+    def is_pipelined(self) -> bool:
+        return False
+
     def address(self) -> object:
         """Returns a value that is equal for connections to the same database."""
         return self.raw
 
     def may_claim(self) -> bool:
         return not self.in_transaction()
+
+    def is_free(self) -> bool:
+        """Works like `may_claim`, but asks the server if the driver can be wrong."""
+        return self.may_claim()
 
     def look(self) -> None:
         """Finds out whether a transaction is open, after statements that the gate hasn't seen."""
@@ -60,9 +119,21 @@ class Link:
         return True
 
     def own(self, name: str) -> Any:
-        """Returns a method of the driver, even if `attach` has replaced it on this connection."""
-        method = getattr(type(self.raw), name, None)
-        return method.__get__(self.raw) if method else getattr(self.raw, name)
+        """Returns a method of the driver, even if `attach` has replaced it."""
+        raw = self._raw()
+        method = getattr(type(raw), name, None)
+        return getattr(method, "palisade_original", method).__get__(raw) if method else getattr(raw, name)
+
+    def wait(self, record: Outcome[None] | None) -> None:
+        """Waits for the record of a run. The garbage collector must not wait, because it can run in any thread."""
+        if record is None or self.raw is None:
+            return
+        if self.driver is self.raw:
+            record.wait(recording_deadline())
+        else:
+            # A connection can also be closed outside its event loop.
+            with contextlib.suppress(Exception):
+                self.raw.run_async(lambda _: record.wait_async(recording_deadline()))
 
     def run(self, sql: str) -> int:
         with contextlib.closing(self.own("cursor")()) as cursor:

@@ -6,6 +6,7 @@ import hashlib
 import re
 import secrets
 import warnings
+import weakref
 from importlib.resources import files
 from typing import Any
 
@@ -23,14 +24,15 @@ from ._databases import (
     _with_cursors,
 )
 from ._errors import FenceError
-from ._gate import unclaimed
-from ._link import Link
+from ._link import CONNECT_SECONDS, Link
 from ._sequencer import Sequencer
 
 # The number of the warning in mysql.sql.
 MISSING_TRIGGERS = 30100
 MISSING_PROCEDURE = 1305
 TRIGGER_EXISTS = 1359
+DEADLOCK = 1213
+TRANSACTION_IS_OPEN = 1568
 # The bit of the server's status.
 IN_TRANSACTION = 1
 
@@ -128,7 +130,11 @@ class MysqlLink(Link):
     @functools.cached_property
     def _cursor(self) -> Any:
         """Returns the cursor of all checks. The drivers are written in Python, where a new one for each check is slow."""
-        return self.own("cursor")()
+        cursor = self.own("cursor")()
+        # Otherwise this link would keep a connection of PyMySQL from becoming garbage.
+        if getattr(cursor, "__dict__", {}).get("connection") is self.raw:
+            cursor.connection = weakref.proxy(self.raw)
+        return cursor
 
     def look(self) -> None:
         status = getattr(self.driver, "server_status", 0) or 0
@@ -151,15 +157,35 @@ class MysqlLink(Link):
         address = tuple(getattr(self.driver, name, None) for name in names)
         return address if address[-1] else self.raw
 
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
-        # This fails inside a transaction that the driver hasn't noticed, which the claim would otherwise commit.
+    def rolls_back(self, error: Exception) -> bool:
+        return error.args[:1] == (DEADLOCK,)
+
+    def is_free(self) -> bool:
+        # This fails inside a transaction that the driver hasn't noticed, which a claim would otherwise commit.
         try:
-            self.run("SET TRANSACTION READ WRITE")
+            if not self._is_open:
+                self.run("SET TRANSACTION READ WRITE")
         except Exception as error:
-            if error.args[:1] == (1568,):
-                raise unclaimed() from error
-            raise
-        fence._call(self.raw, "palisade_claim", held)
+            if error.args[:1] != (TRANSACTION_IS_OPEN,):
+                raise
+            self._is_open = True
+        return not self._is_open
+
+    def blocks_claim(self, held: Held | Sequencer) -> bool:
+        return False
+
+    def connect(self) -> contextlib.AbstractContextManager[Any]:
+        """Only PyMySQL shows all these settings."""
+        raw = self.raw
+        settings = {name: getattr(raw, name) for name in ("host", "port", "unix_socket", "user", "password")}
+        tls = raw.ctx if raw.ssl else None
+        return contextlib.closing(type(raw)(**settings, database=raw.db, ssl=tls, connect_timeout=CONNECT_SECONDS))
+
+    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
+        _call_with(self._cursor, "palisade_claim", fence._cluster_of(held), held)
+
+    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+        self.claim_inside(fence, held)
         self.end("commit")
 
     def check(self, fence: Any, held: Held | Sequencer) -> bool:

@@ -5,17 +5,19 @@ import functools
 from collections.abc import Iterator
 from typing import Any
 
+from ._attachment import Attachment
+from ._context import innermost
 from ._errors import refused
-from ._gate import Attachment, Gate
-from ._proxies import UNCHECKABLE, FencedConnection
+from ._gate import Gate
+from ._in_place import hook, postgres_driver
+from ._proxies import FencedConnection
 from ._sqlite_in_place import guard_sqlite
 
-REPLACED = ("cursor", "commit", "rollback", "transaction", "query", "begin", "start_transaction", "autocommit", "ping")
 # An attribute that each driver for the store has.
 SIGNS = {"postgres": "tpc_begin", "mysql": "ping", "sqlite": "set_authorizer"}
 
-# The attachments of each connection, by its ID. Some connections support no weak reference and no attribute.
-_attached: dict[int, tuple[list[Attachment], Any]] = {}
+# The attachments of each connection, by its ID. Those of `sqlite3` support no weak reference and no attribute.
+_attached: dict[int, tuple[list[Attachment], Gate]] = {}
 
 
 @contextlib.contextmanager
@@ -24,51 +26,56 @@ def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
     fence: Any = attachment.fence
     if not hasattr(raw, SIGNS[fence._KIND]):
         raise TypeError(f"a {type(fence).__name__} cannot check a connection of {type(raw).__module__}")
-    link = fence._link(raw)
-    attachment.database = link.address()
+    attachment.database = fence._link(raw).address()
     with contextlib.ExitStack() as stack:
-        if id(raw) not in _attached:
-            _hook(Gate(link, lambda: tuple(_attached[id(raw)][0])), stack)
-        attachments, fenced = _attached[id(raw)]
+        attachments, gate = _attached.get(id(raw)) or stack.enter_context(_first_block(raw, fence))
         attachments.append(attachment)
         stack.callback(attachments.remove, attachment)
-        fenced._gate.claim()
-        if link.STORE == "sqlite" and len(attachments) == 1:
-            stack.enter_context(guard_sqlite(fenced._gate))
-        yield fenced if link.STORE == "sqlite" else raw
-        # The gate doesn't see a commit after the block.
-        fenced._gate.check_writes()
+        # The traceback of an error refers to the connection.
+        stack.callback(setattr, attachment, "error", None)
+        gate.claim()
+        if fence._KIND == "sqlite":
+            _prepare_sqlite(gate, attachment)
+            if len(attachments) == 1:
+                stack.enter_context(guard_sqlite(gate))
+        yield FencedConnection(raw, gate) if fence._KIND == "sqlite" else raw
+        # The gate can't send a check before each kind of commit that may follow the block.
+        gate.check_writes()
 
 
-def _hook(gate: Gate, stack: contextlib.ExitStack) -> None:
+@contextlib.contextmanager
+def _first_block(raw: Any, fence: Any) -> Iterator[tuple[list[Attachment], Gate]]:
+    attachments: list[Attachment] = []
+    find = functools.partial(innermost, attachments)
+    gate = Gate(fence._link(raw), find) if fence._KIND == "sqlite" else hook(raw, fence, "plain", find)
+    if postgres_driver(raw) == "psycopg2":
+        from ._psycopg2 import refuse_stored_methods
+
+        refuse_stored_methods(raw)
+    _attached[id(raw)] = (attachments, gate)
+    try:
+        yield attachments, gate
+    finally:
+        del _attached[id(raw)]
+        if fence._KIND == "sqlite" or not gate.link.in_transaction():
+            gate.close()
+
+
+def _prepare_sqlite(gate: Gate, attachment: Attachment) -> None:
+    """Covers the statements and commits of the original connection, which the gate doesn't see."""
+    if not attachment.has_claimed:
+        attachment.check_hold()
+        with gate.unchecked():
+            attachment.claim_inside(gate.link)
     raw = gate.link.raw
-    fenced = FencedConnection(raw, gate)
-    _attached[id(raw)] = ([], fenced)
-    stack.callback(_attached.pop, id(raw))
-    stack.callback(gate.detach)
-    if any(kind.__module__ == "psycopg2.extensions" for kind in type(raw).__mro__):
-        from ._psycopg2 import guard_psycopg2
-
-        stack.enter_context(guard_psycopg2(gate))
-    elif gate.link.STORE != "sqlite":
-        for name, method in _replacements(fenced).items():
-            vars(raw)[name] = method
-            stack.callback(vars(raw).pop, name)
+    if (job := attachment.job) and id(raw) not in job.kept:
+        job.kept[id(raw)] = job.begin(functools.partial(_refuse_later_commit, gate, raw.total_changes))
 
 
-def _replacements(fenced: FencedConnection) -> dict[str, Any]:
-    kind = type(fenced._raw)
-    methods = {name: getattr(fenced, name) for name in REPLACED if callable(getattr(kind, name, None))}
-    # psycopg 3 calls `_start_query` for each cursor, also for one that the fence hasn't made.
-    for name in (*UNCHECKABLE, "_start_query"):
-        if callable(getattr(kind, name, None)):
-            methods[name] = functools.partial(_only_for_the_driver, fenced._gate, name)
-    return methods
-
-
-def _only_for_the_driver(gate: Gate, name: str, /, *arguments: Any, **named: Any) -> Any:
-    if gate.is_busy:
-        return gate.link.own(name)(*arguments, **named)
-    if name == "_start_query":
-        raise refused("this cursor", "Call `cursor()` inside the block.")
-    raise refused(f"`{name}`")
+def _refuse_later_commit(gate: Gate, earlier_changes: int) -> bool:
+    raw = gate.link.raw
+    # The connection may be closed.
+    with contextlib.suppress(raw.ProgrammingError):
+        if not gate.link.may_claim() and raw.total_changes > earlier_changes:
+            raise refused("whether `sqlite3` commits after the block of `once`, so the run isn't recorded", "Commit inside it.")
+    return False

@@ -1,36 +1,30 @@
 """Compares tokens in PostgreSQL. postgres.sql does the comparison."""
 
-import contextlib
-import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from importlib.resources import files
 from typing import Any
 
 from .._client import connect
 from .._held import Held
-from ._databases import (
-    AttachableFence,
-    DatabaseFence,
-    _contended,
-    _driver_connection,
-    _malformed,
-    _no_claim,
-    _no_marks,
-    _no_share,
-    _no_transaction,
-    _stale,
-    _unsafe,
-)
+from ._databases import AttachableFence, DatabaseFence, _driver_connection, _no_transaction
 from ._fence import is_pattern
 from ._link import Link
+from ._postgres_link import (
+    FIND_SCHEMA,
+    POSTGRES_IN_TRANSACTION,
+    PostgresLink,
+    _postgres_errors,
+    _text,
+    _texts,
+    address_of,
+    first_value,
+    prefix_of,
+    tuple_rows,
+)
 from ._sequencer import Sequencer
 
-POSTGRES_IN_TRANSACTION = 2
-POSTGRES_IN_FAILED_TRANSACTION = 3
-PSYCOPG2_HAS_BEGUN = 2
 # Without this setting, the schema also succeeds if the marks exist, and then replaces the functions.
 MUST_BE_NEW = "SET LOCAL palisade.must_be_new = 'on'; "
-HAS_WRITTEN = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
 
 
 class PostgresFence(DatabaseFence):
@@ -124,127 +118,24 @@ class AsyncPostgresFence(AttachableFence):
         values = (cluster, held.name, held.slot, held.token)
         is_asyncpg = hasattr(db, "is_in_transaction")
         with _postgres_errors(held):
+            function = await _prefix(db, held) + function
             if is_asyncpg:
                 await db.execute(f"SELECT {function}($1, $2, $3, $4)", *values)
                 return bool(db.is_in_transaction())
-            await db.execute(f"SELECT {function}(%s, %s, %s, %s)", values)
+            await db.execute(f"SELECT {function.replace('%', '%%')}(%s, %s, %s, %s)", values)
             return bool(db.info.transaction_status == POSTGRES_IN_TRANSACTION)
 
 
-class PostgresLink(Link):
-    STORE = "postgres"
-    KNOWS_ROLLBACKS = True
-
-    def in_transaction(self) -> bool:
-        return self._status() in (POSTGRES_IN_TRANSACTION, POSTGRES_IN_FAILED_TRANSACTION)
-
-    def _status(self) -> int | None:
-        driver = self.driver
-        if hasattr(driver, "pgconn"):
-            return int(driver.pgconn.transaction_status)
-        if hasattr(driver, "is_in_transaction"):
-            return POSTGRES_IN_TRANSACTION if not driver.is_closed() and driver.is_in_transaction() else None
-        return None if driver.closed else int(driver.info.transaction_status)
-
-    def begins_itself(self, sql: str) -> bool:
-        return not self.raw.autocommit
-
-    def has_written(self) -> bool:
-        # A failed transaction can't commit.
-        return self._status() == POSTGRES_IN_TRANSACTION and self.run(HAS_WRITTEN) == 1
-
-    def address(self) -> object:
-        return getattr(self.driver, "dsn", None) or self.driver.info.dsn
-
-    def run(self, sql: str) -> int:
-        with contextlib.closing(self.own("cursor")()) as cursor:
-            # psycopg 3 prepares a repeated statement under a name, which PgBouncer may not know on the next connection.
-            options = {"prepare": False} if self.driver is self.raw and hasattr(self.raw, "prepare_threshold") else {}
-            cursor.execute(sql, **options)
-            return int(cursor.rowcount)
-
-    def begin(self) -> bool:
-        self.run("BEGIN")
-        # Inside `with connection:`, psycopg2 begins a transaction even in autocommit mode, and commits it at the end.
-        return not (self.raw.autocommit and getattr(self.driver, "status", None) == PSYCOPG2_HAS_BEGUN)
-
-    def claim(self, fence: Any, held: Held | Sequencer) -> None:
-        try:
-            if self.raw.autocommit:
-                self.run("BEGIN")
-            self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
-            self.call("palisade_claim", fence._cluster_of(held), held)
-            self.end("commit")
-        except BaseException:
-            self.abandon()
-            raise
-
-    def check(self, fence: Any, held: Held | Sequencer) -> bool:
-        share = _function_call("palisade_share", fence._cluster_of(held), held)
-        sql = f"SELECT {share} WHERE current_setting('transaction_read_only') = 'off'"
-        with _postgres_errors(held):
-            return (self._begin_with(sql) if self._sends_begin_first() else self.run(sql)) == 1
-
-    def _sends_begin_first(self) -> bool:
-        """Returns whether psycopg 3 would begin a transaction now, and has the private members that `_begin_with` needs."""
-        is_known = hasattr(self.raw, "_get_tx_start_command") and getattr(self.raw, "_autocommit", None) is False
-        return is_known and not self.in_transaction()
-
-    def _begin_with(self, sql: str) -> int:
-        """Works like `run`, but sends the driver's BEGIN in the same text. So the check adds no round trip."""
-        self.raw._autocommit = True
-        try:
-            with self.own("cursor")() as cursor:
-                cursor.execute(f"{self.raw._get_tx_start_command().decode()}; {sql}", prepare=False)
-                cursor.nextset()
-                return int(cursor.rowcount)
-        finally:
-            self.raw._autocommit = False
-
-    def call(self, function: str, cluster: str, held: Held | Sequencer) -> bool:
-        """Returns whether a transaction is still open after the call."""
-        with _postgres_errors(held):
-            self.run(f"SELECT {_function_call(function, cluster, held)}")
-        return self.in_transaction()
+async def _prefix(db: Any, held: Held | Sequencer) -> str:
+    key = ("schema", address_of(db))
+    if not held._claims.get(key):
+        held._claims[key] = prefix_of(first_value(await _rows(db, FIND_SCHEMA)))
+    return str(held._claims[key])
 
 
-def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
-    return f"{function}({_text(cluster)}, {_text(held.name)}, {int(held.slot)}, {int(held.token)})"
-
-
-def _text(value: str) -> str:
-    """Returns an expression for a text. The drivers have different placeholders, and hex needs no quoting."""
-    return f"convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8')"
-
-
-def _texts(values: Sequence[str]) -> str:
-    return f"ARRAY[{', '.join(map(_text, values))}]::text[]"
-
-
-@contextlib.contextmanager
-def _postgres_errors(held: Held | Sequencer) -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:
-        # SQLAlchemy replaces the errors of asyncpg.
-        original = error.__cause__ if hasattr(error.__cause__, "sqlstate") else error
-        fields: Any = getattr(original, "diag", original)
-        message = getattr(fields, "message_primary", None) or str(error)
-        match getattr(fields, "sqlstate", None):
-            case "PF412":
-                # postgres.sql raises PF412 for a stale token, and PF500 for an unsafe setting.
-                detail = getattr(fields, "message_detail", None) or fields.detail
-                raise _stale(held, json.loads(detail)["mark"]) from error
-            case "PF500":
-                raise _unsafe(message) from error
-            case "PF400":
-                raise _malformed(message) from error
-            case "PF428":
-                raise _no_claim(held) from error
-            case "42883" if "palisade_share" in message:
-                raise _no_share() from error
-            case "42883" | "42P01":  # The function or the table is missing.
-                raise _no_marks() from error
-            case "40001" | "40P01" | "55P03":  # These are a serialization failure, a deadlock and a lock timeout.
-                raise _contended() from error
-        raise
+async def _rows(db: Any, sql: str) -> Any:
+    if hasattr(db, "is_in_transaction"):
+        return await db.fetch(sql)
+    async with db.cursor(row_factory=tuple_rows) as cursor:
+        await cursor.execute(sql, prepare=False)
+        return await cursor.fetchall()

@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import itertools
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, Self
 
@@ -11,8 +12,8 @@ from ._gate import Gate
 
 # These reach the database without a statement, or end the transaction unseen.
 UNCHECKABLE = frozenset(
-    {"pgconn", "pipeline", "lobject", "tpc_begin", "tpc_prepare", "tpc_commit", "blobopen", "deserialize", "executescript"}
-    | {"cmd_query", "cmd_query_iter", "cmd_stmt_execute", "select_db", "run_async", "driver_connection"}
+    {"_start_query", "lobject", "tpc_begin", "tpc_prepare", "tpc_commit", "blobopen", "deserialize"}
+    | {"cmd_query_iter", "cmd_stmt_execute", "select_db", "run_async", "driver_connection"}
 )
 # These can commit, or replace the connection.
 RESETTING = frozenset({"autocommit", "ping", "connect", "reconnect", "reset", "reset_session", "set_isolation_level"})
@@ -41,6 +42,17 @@ def text_of(gate: Gate, method: str, arguments: tuple[Any, ...], named: dict[str
     return text
 
 
+def _statements_of(script: str) -> Iterator[str]:
+    from sqlite3 import complete_statement
+
+    start = 0
+    for semicolon in re.finditer(";", script):
+        if complete_statement(statement := script[start : semicolon.end()]):
+            yield statement
+            start = semicolon.end()
+    yield script[start:]
+
+
 class Proxy:
     _raw: Any
     _gate: Gate
@@ -66,7 +78,7 @@ class FencedCursor(Proxy):
         value = super().__getattr__(name)
         if name in EXECUTING or name in BUILDING:
             return functools.partial(self._execute, name)
-        if name in ("copy", "stream"):
+        if name in ("copy", "stream", "executescript"):
             return getattr(self, f"_{name}")
         return FencedConnection(value, self._gate) if name == "connection" and value is not None else value
 
@@ -102,6 +114,23 @@ class FencedCursor(Proxy):
         with self._gate.statement(text_of(self._gate, "stream", arguments, named)):
             yield from self._raw.stream(*arguments, **named)
 
+    def _executescript(self, script: str) -> Self:
+        """Commits like `sqlite3`, and then runs one statement at a time."""
+        connection = self._raw.connection
+        if not isinstance(getattr(connection, "autocommit", None), bool):
+            self._gate.end("commit")
+        elif connection.in_transaction:
+            raise refused("`executescript` in this transaction", "Send one statement at a time.")
+        level = connection.isolation_level
+        connection.isolation_level = None
+        try:
+            for statement in _statements_of(script):
+                self.execute(statement).fetchall()
+        finally:
+            if level is not None:
+                connection.isolation_level = level
+        return self
+
     def fetchone(self) -> Any:
         return self._raw.fetchone() if self._rows is None else next(self._rows, None)
 
@@ -130,9 +159,9 @@ class FencedCursor(Proxy):
 class FencedConnection(Proxy):
     def __getattr__(self, name: str) -> Any:
         value = super().__getattr__(name)
-        if name in ("execute", "executemany"):
+        if name in ("execute", "executemany", "executescript"):
             return lambda *arguments, **named: self._execute(name, arguments, named)
-        if name in ("query", "begin", "start_transaction"):
+        if name in ("query", "cmd_query", "begin", "start_transaction"):
             return functools.partial(self._send, name)
         if name == "transaction":
             return lambda *arguments, **named: self._gate.block(self._gate.link.own(name)(*arguments, **named))
@@ -153,12 +182,21 @@ class FencedConnection(Proxy):
     def rollback(self) -> None:
         self._gate.end("rollback")
 
+    def close(self) -> None:
+        try:
+            self._gate.link.own("close")()
+        finally:
+            self._gate.close()
+
     def _execute(self, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         return getattr(self.cursor(), method)(*arguments, **named)
 
     def _send(self, method: str, /, *arguments: Any, **named: Any) -> Any:
-        text = text_of(self._gate, method, arguments, named) if method == "query" else lambda: "BEGIN"
-        with self._gate.statement(text):
+        text = text_of(self._gate, method, arguments, named) if method.endswith("query") else lambda: "BEGIN"
+        with self._gate.statement(text) as is_lone:
+            # Connector/Python can't commit before its cursor has read the rows.
+            if is_lone and method == "cmd_query":
+                raise refused("this cursor in autocommit mode", "Call `cursor()` inside the block.")
             return self._gate.link.own(method)(*arguments, **named)
 
     def _reset(self, method: str, /, *arguments: Any, **named: Any) -> Any:

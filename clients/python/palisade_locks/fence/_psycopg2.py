@@ -4,46 +4,32 @@ The objects of psycopg2 are written in C, and a program can make cursors of any 
 base classes. For a connection that isn't attached, they only call the original method.
 """
 
-import contextlib
 import ctypes
 import functools
 import gc
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import BuiltinMethodType
 from typing import Any
 
 from psycopg2.extensions import connection, cursor  # type: ignore[import-untyped]
 
-from ._context import installing
 from ._errors import refused
 from ._gate import Gate
+from ._in_place import gates
 from ._proxies import BUILDING, EXECUTING, UNCHECKABLE, text_of
-
-# The gate of each attached connection, by the ID of the connection.
-_gates: dict[int, Gate] = {}
-
-
-@contextlib.contextmanager
-def guard_psycopg2(gate: Gate) -> Iterator[None]:
-    with installing:
-        _hook()
-        _refuse_stored_methods(gate.link.raw)
-    key = id(gate.link.raw)
-    _gates[key] = gate
-    try:
-        yield
-    finally:
-        del _gates[key]
 
 
 @functools.cache
-def _hook() -> None:
+def hook_psycopg2() -> None:
     for name in (*EXECUTING, *BUILDING):
         _replace(cursor, name, _execute)
     for name in ("commit", "rollback"):
         _replace(connection, name, _end)
-    for name in UNCHECKABLE.intersection(vars(connection)):
+    for name in ("close", "reset"):
+        _replace(connection, name, _close)
+    _replace(connection, "lobject", _open_large_object)
+    for name in UNCHECKABLE.intersection(vars(connection)) - {"lobject"}:
         _replace(connection, name, _refuse)
 
 
@@ -54,7 +40,7 @@ def _stored_methods() -> list[weakref.ref[Any]]:
     return [weakref.ref(method) for method in methods if isinstance(method.__self__, cursor)]
 
 
-def _refuse_stored_methods(raw: object) -> None:
+def refuse_stored_methods(raw: object) -> None:
     for reference in _stored_methods():
         method = reference()
         if method and method.__self__.connection is raw and not method.__self__.closed:
@@ -66,8 +52,8 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
 
     @functools.wraps(original)
     def call(target: Any, /, *arguments: Any, **named: Any) -> Any:
-        gate = _gates.get(id(target if kind is connection else target.connection))
-        if gate is None or gate.has_called():
+        gate = gates.get(id(target if kind is connection else target.connection))
+        if gate is None or not gate.is_active() or gate.has_called():
             return original(target, *arguments, **named)
         return fenced(gate, original, target, *arguments, **named)
 
@@ -76,7 +62,7 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
     methods[name] = call
     ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
     if getattr(kind, name) is not call:
-        raise refused("a connection of psycopg2 in this Python", "Use psycopg 3, or attach an engine of SQLAlchemy.")
+        raise refused("a connection of psycopg2 in this Python", "Use psycopg 3.")
 
 
 def _execute(gate: Gate, method: Any, target: Any, /, *arguments: Any, **named: Any) -> Any:
@@ -86,6 +72,19 @@ def _execute(gate: Gate, method: Any, target: Any, /, *arguments: Any, **named: 
 
 def _end(gate: Gate, method: Any, _target: Any) -> None:
     gate.end(method.__name__)
+
+
+def _close(gate: Gate, method: Any, target: Any) -> None:
+    try:
+        method(target)
+    finally:
+        gate.close()
+
+
+def _open_large_object(gate: Gate, method: Any, /, *arguments: Any, **named: Any) -> Any:
+    """A large object stays open only in the transaction that this checks."""
+    with gate.statement(lambda: "SELECT lo_open()"):
+        return method(*arguments, **named)
 
 
 def _refuse(_gate: Gate, method: Any, /, *_: Any, **__: Any) -> None:

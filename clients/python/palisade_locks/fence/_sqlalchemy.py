@@ -1,23 +1,28 @@
 """Attaches a hold to an engine, session or connection of SQLAlchemy 2.
 
 The pool hands out a wrapper of the driver's connection. While that is checked out, it gets a `FencedConnection` instead of the
-driver's own. So raw connections are fenced too, and the pool keeps no state.
+driver's own, so raw connections are fenced too. A connection of psycopg gets hooks instead, which apply until the checkin.
 """
 
 import contextlib
-import dataclasses
 import functools
+import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session, scoped_session
+from sqlalchemy.pool import NullPool, QueuePool, _ConnectionFairy
+from sqlalchemy.util.concurrency import await_only, in_greenlet
 
-from ._context import attachments_of, in_context, installing
+from .._pending import recording_deadline
+from .._uncommitted import Job, Uncommitted
+from ._context import attachments_of, detached, in_context, innermost, installing
 from ._errors import refused
-from ._gate import Attachment, Gate
+from ._gate import Attachment, Find, Gate
+from ._in_place import hook, postgres_driver, remove_source
 from ._proxies import FencedConnection
 
 STORES = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
@@ -25,6 +30,8 @@ STORES = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlit
 # The attachments of single sessions and connections. A session shares its list with its connections.
 _own: weakref.WeakKeyDictionary[Session | Connection, list[Attachment]] = weakref.WeakKeyDictionary()
 _of_sessions: weakref.WeakKeyDictionary[Connection, list[Attachment]] = weakref.WeakKeyDictionary()
+# The changes that a session hasn't flushed at the end of a `once` block.
+_unflushed: weakref.WeakKeyDictionary[Session, dict[Job, Uncommitted]] = weakref.WeakKeyDictionary()
 _hooked: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
@@ -54,9 +61,15 @@ def attach_sqlalchemy(target: Any, attachment: Attachment) -> Iterator[Any]:
 
 @contextlib.contextmanager
 def _bare_connection(engine: Engine) -> Iterator[Any]:
-    with contextlib.closing(engine.raw_connection()) as pooled:
-        raw = pooled.dbapi_connection
-        yield raw._raw if isinstance(raw, FencedConnection) else raw
+    """Yields a connection from a copy of the pool, because the original may have no free one."""
+    if not isinstance(engine.pool, QueuePool | NullPool):
+        raise ConnectionError("this pool has only one connection")
+    pool = engine.pool.recreate()
+    try:
+        with detached(), contextlib.closing(pool.connect()) as pooled:
+            yield pooled.dbapi_connection
+    finally:
+        pool.dispose()
 
 
 def _synchronous(target: Any) -> Any:
@@ -85,8 +98,10 @@ def _prepare(engine: Engine, attachment: Attachment) -> None:
         raise TypeError(f"a {type(attachment.fence).__name__} cannot check an engine for {engine.dialect.name}")
     # Copies of an engine with other options share its dialect.
     attachment.database = engine.dialect
+    attachment.connect = functools.partial(_bare_connection, engine)
     with installing:
         _hook_sessions()
+        _hook_raw_connections()
         if engine.dialect not in _hooked:
             _hook_engine(engine)
             _hooked.add(engine.dialect)
@@ -102,24 +117,61 @@ def _hook_engine(engine: Engine) -> None:
 
     dialect.execution_ctx_cls = FencedContext
     event.listen(engine, "checkout", lambda _driver, _record, pooled: _fence(pooled, dialect, None))
+    event.listen(engine, "checkin", _check_in)
+
+
+@functools.cache
+def _hook_raw_connections() -> None:
+    """Fences a connection that `raw_connection` has returned before the block."""
+    cursor = _ConnectionFairy.cursor
+
+    @functools.wraps(cursor)
+    def fenced_cursor(pooled: Any, /, *arguments: Any, **named: Any) -> Any:
+        if "_palisade_gate" not in vars(pooled):
+            _fence(pooled, pooled._pool._dialect, None)
+        return cursor(pooled, *arguments, **named)
+
+    _ConnectionFairy.cursor = fenced_cursor  # type: ignore[method-assign,assignment]
+
+
+def _check_in(raw: object, record: Any) -> None:
+    if gate := record.record_info.pop("palisade_gate", None):
+        remove_source(raw, "sqlalchemy")
+        gate.close()
+
+
+def _find(dialect: object, own: Sequence[Attachment], of_session: Sequence[Attachment]) -> tuple[Attachment, ...]:
+    found = (*attachments_of(dialect), *own, *of_session)
+    leftovers = [attachment for attachment in found if attachment.is_leftover]
+    return (*innermost([attachment for attachment in found if not attachment.is_leftover]), *leftovers)
 
 
 def _fence(pooled: Any, dialect: Any, connection: Connection | None) -> None:
     """Gives a checked-out connection its gate, if a hold is attached."""
-    own = [] if connection is None else _own.get(connection, [])
-    of_session = [] if connection is None else _of_sessions.get(connection, [])
-
-    def find() -> tuple[Attachment, ...]:
-        return (*attachments_of(dialect), *own, *of_session)
-
-    if isinstance(pooled.dbapi_connection, FencedConnection):
-        pooled.dbapi_connection._gate.find = find
+    if connection is not None and (connection in _own or connection in _of_sessions):
+        find = functools.partial(_find, dialect, _own.get(connection, ()), _of_sessions.get(connection, ()))
+    elif attachments_of(dialect):
+        find = functools.partial(attachments_of, dialect)
+    else:
+        return
+    raw = pooled.dbapi_connection
+    if isinstance(raw, FencedConnection):
+        raw._gate.find = find
     # A new engine inspects the server through a connection that the pool hasn't handed out.
-    elif (attachments := find()) and hasattr(pooled, "_counter"):
-        fence: Any = attachments[0].fence
-        gate = Gate(fence._link(pooled.dbapi_connection), find)
-        pooled.dbapi_connection = FencedConnection(pooled.dbapi_connection, gate)
-        pooled.__class__ = _without_driver(pooled.__class__)
+    elif raw is not None and (attachments := find()) and hasattr(pooled, "_counter"):
+        pooled._palisade_gate = _add_gate(pooled, attachments[0].fence, find)
+        if (notes := pooled.record_info) is not None:
+            notes["palisade_gate"] = pooled._palisade_gate
+
+
+def _add_gate(pooled: Any, fence: Any, find: Find) -> Gate:
+    raw = pooled.dbapi_connection
+    if postgres_driver(raw):
+        return hook(raw, fence, "sqlalchemy", find)
+    gate = Gate(fence._link(raw), find)
+    pooled.dbapi_connection = FencedConnection(raw, gate)
+    pooled.__class__ = _without_driver(pooled.__class__)
+    return gate
 
 
 @functools.cache
@@ -152,28 +204,41 @@ def _attach_connection(connection: Connection, attachment: Attachment) -> Iterat
 
 @contextlib.contextmanager
 def _attach_session(session: Session, attachment: Attachment) -> Iterator[None]:
-    engine = _engine_of(session)
-    # With SQLite, programs send BEGIN from an event that comes before `after_begin`. So the claim can't wait for that.
-    if engine.dialect.name == "sqlite" and not engine.dialect.is_async and not session.in_transaction() and session.bind is engine:
-        with in_context(attachment), engine.connect() as connection:
-            connection.connection.dbapi_connection._gate.claim()  # type: ignore[union-attr]
     attachments = _add_to_session(session, attachment)
     try:
         yield
     finally:
-        # Otherwise the session could flush the changes of the block unchecked. `_end_transaction` removes the attachment.
-        if not session.in_transaction():
-            attachments.remove(attachment)
+        attachments.remove(attachment)
+        if session.in_transaction():
+            _keep_in_session(session, attachment)
+
+
+def _keep_in_session(session: Session, attachment: Attachment) -> None:
+    """Keeps a hold until the session's transaction ends. Otherwise the session could flush the changes of the block unchecked."""
+    if not any(other.is_leftover and other.key == attachment.key for other in _own.get(session, [])):
+        _add_to_session(session, attachment.leftover)
+    if (job := attachment.job) and job not in _unflushed.setdefault(session, {}):
+        _unflushed[session][job] = job.begin(functools.partial(_has_changes, weakref.ref(session)))
+
+
+def _has_changes(reference: weakref.ref[Session]) -> bool:
+    session = reference()
+    return session is not None and bool(session.new or session.deleted or any(map(session.is_modified, session.dirty)))
 
 
 def _add_to_session(session: Session, attachment: Attachment) -> list[Attachment]:
     attachments = _own.setdefault(session, [])
-    attachments[:] = [other for other in attachments if not (other.is_over and other.held is attachment.held)]
     attachments.append(attachment)
     if transaction := session.get_transaction():
         for connection, *_ in list(transaction._connections.values()):
             _join(session, transaction, connection)
     return attachments
+
+
+def _begin(session: Session, transaction: object, connection: Connection) -> None:
+    if attachments_of(connection.dialect) and len(_engines_of(session)) == 1:
+        _note_use(session)
+    _join(session, transaction, connection)
 
 
 def _join(session: Session, _transaction: object, connection: Connection) -> None:
@@ -185,22 +250,36 @@ def _join(session: Session, _transaction: object, connection: Connection) -> Non
             raise refused("a session with several engines", "Attach each engine that has the marks.")
 
 
+def _commit(session: Session) -> None:
+    if session in _unflushed and not session.in_nested_transaction():
+        _end_work(session, is_committed=True)
+
+
 def _end_transaction(session: Session, transaction: Any) -> None:
     if transaction.parent is None and session in _own:
-        _own[session][:] = [attachment for attachment in _own[session] if not attachment.is_over]
+        _own[session][:] = [attachment for attachment in _own[session] if not attachment.is_leftover]
+        _end_work(session, is_committed=False)
 
 
-def _add_object(session: Session, _instance: object) -> None:
-    """Keeps an object that was added in the block of an engine fenced, even if the session flushes it afterwards."""
-    if session.bind is None:
-        return
-    for attachment in attachments_of(session.bind.dialect):
-        if not any(other.held is attachment.held for other in _own.get(session, [])):
-            _add_to_session(session, dataclasses.replace(attachment, is_over=True))
+def _end_work(session: Session, *, is_committed: bool) -> None:
+    records = [work.end(is_committed=is_committed) for work in _unflushed.pop(session, {}).values()]
+    for record in filter(None, records):
+        if "greenlet" in sys.modules and in_greenlet():
+            await_only(record.wait_async(recording_deadline()))
+        else:
+            record.wait(recording_deadline())
+
+
+def _note_use(session: Session, *_: object) -> None:
+    """Keeps the objects that were added or loaded in the block of an engine fenced, even if the session flushes them afterwards."""
+    if session.bind is not None:
+        for attachment in attachments_of(session.bind.dialect):
+            _keep_in_session(session, attachment)
 
 
 @functools.cache
 def _hook_sessions() -> None:
-    event.listen(Session, "after_begin", _join)
+    event.listen(Session, "after_begin", _begin)
+    event.listen(Session, "after_commit", _commit)
     event.listen(Session, "after_transaction_end", _end_transaction)
-    event.listen(Session, "before_attach", _add_object)
+    event.listen(Session, "before_attach", _note_use)

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -34,15 +35,17 @@ class Actor:
         return self.fences[hold].attach(self.engine, self.holds[hold]) if hold else contextlib.nullcontext()
 
     @contextlib.contextmanager
-    def using(self, connection):
-        db, hold = self.connections[connection]
-        with self.attached(hold):
+    def using(self, connection, hold):
+        db, first_hold = self.connections[connection]
+        with self.attached(hold if self.fence else first_hold):
             yield db
 
-    def do_open(self, store, host, port, user, database, size):
+    def do_open(self, store, host, port, user, database, size, scoped=False):
+        self.fence = FENCES[store]("*") if scoped else None
         self.store = store
         url = URL.create(DRIVERS[store], user or None, None, host or None, port or None, database)
         self.engine = create_engine(url, pool_size=size, max_overflow=0, connect_args=OPTIONS[store])
+        self.plain_engine = create_engine(url, pool_size=size, max_overflow=0, connect_args=OPTIONS[store])
 
     def do_lock(self, hold, name):
         self.blocks[hold] = contextlib.ExitStack()
@@ -62,40 +65,49 @@ class Actor:
         return {"lost": not self.holds[hold].remaining}
 
     def do_wrap(self, hold, patterns):
-        self.fences[hold] = FENCES[self.store](*patterns)
+        self.fences[hold] = self.fence or FENCES[self.store](*patterns)
+
+    def do_protect(self, patterns, tables, roles):
+        fence = FENCES[self.store](*patterns)
+        with self.engine.begin() as db:
+            fence.install(db)
+            if self.store == "mysql":
+                fence.protect(db, *tables)
+            else:
+                fence.protect_tables(db, *tables, roles=roles)
 
     def do_connect(self, connection, hold):
         with self.attached(hold):
             self.connections[connection] = (self.engine.connect().execution_options(isolation_level="AUTOCOMMIT"), hold)
 
-    def do_close(self, connection):
-        with self.using(connection) as db:
+    def do_close(self, connection, hold=None):
+        with self.using(connection, hold) as db:
             db.close()
 
     def do_execute(self, sql, connection=None, hold=None):
         if connection:
-            with self.using(connection) as db:
+            with self.using(connection, hold) as db:
                 return first_column(db, sql)
         with self.attached(hold), self.engine.connect() as db:
             return first_column(db.execution_options(isolation_level="AUTOCOMMIT"), sql)
 
-    def do_begin(self, connection, read_only):
-        with self.using(connection) as db:
+    def do_begin(self, connection, read_only, hold=None):
+        with self.using(connection, hold) as db:
             db.commit()
             db.execution_options(isolation_level=db.default_isolation_level)
             db.begin()
             if read_only and self.store != "sqlite":
                 db.exec_driver_sql("SET TRANSACTION READ ONLY")
 
-    def do_commit(self, connection):
-        with self.using(connection) as db:
+    def do_commit(self, connection, hold=None):
+        with self.using(connection, hold) as db:
             try:
                 db.commit()
             finally:
-                self.do_rollback(connection)
+                self.do_rollback(connection, hold)
 
-    def do_rollback(self, connection):
-        with self.using(connection) as db:
+    def do_rollback(self, connection, hold=None):
+        with self.using(connection, hold) as db:
             db.rollback()
             db.execution_options(isolation_level="AUTOCOMMIT")
 
@@ -115,20 +127,35 @@ class Actor:
         job = ways.Job(self.store, self.engine, self.fences[hold], self.holds[hold], id)
         ways.of(self.store)[way](job)
 
-    def do_bench(self, hold, connections, seconds, sql):
+    def do_bench(self, holds, plain, connections, seconds, sql, lone):
         end = time.monotonic() + seconds
+        engine = self.plain_engine if plain else self.engine
+        if lone:
+            engine = engine.execution_options(isolation_level="AUTOCOMMIT")
 
-        def repeat(_):
-            count = 0
-            with self.engine.connect() as db:
-                while time.monotonic() < end:
-                    with db.begin():
-                        first_column(db, sql)
-                    count += 1
-            return count
+        def work(number):
+            hold = holds[number % len(holds)]
+            with self.attached(hold):
+                return repeat(engine, [text.replace("{hold}", hold or "none") for text in sql], end)
 
-        with self.attached(hold), ThreadPoolExecutor(connections) as threads:
-            return {"transactions": sum(threads.map(repeat, range(connections)))}
+        with ThreadPoolExecutor(connections) as threads:
+            results = list(threads.map(work, range(connections)))
+        return {name: sum(counts[name] for counts in results) for name in results[0]}
+
+
+def repeat(engine, texts, end):
+    counts = {"transactions": 0, "errors": 0}
+    while time.monotonic() < end:
+        number = str(random.randint(1, 100_000))
+        try:
+            with engine.begin() as db:
+                for text in texts:
+                    first_column(db, text.replace("{random}", number))
+            counts["transactions"] += 1
+        except Exception:
+            counts["errors"] += 1
+            time.sleep(0.01)
+    return counts
 
 
 def kind_of(error):

@@ -283,7 +283,9 @@ def psycopg2_connection_factory(job):
 @way("postgres")
 def psycopg2_large_object(job):
     with postgres(job, "psycopg2") as db, job.attach(db):
-        db.lobject()
+        db.lobject().unlink()
+        db.cursor().execute(job.insert)
+        db.commit()
 
 
 @way("postgres")

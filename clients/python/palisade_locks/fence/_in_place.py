@@ -1,0 +1,107 @@
+"""Gives a driver's own connection a gate for the rest of its life. Drivers and libraries don't accept a stand-in everywhere.
+
+While the gate isn't active, the hooks only call the driver.
+"""
+
+import functools
+import weakref
+from typing import Any
+
+from ._attachment import Attachment
+from ._context import installing
+from ._errors import refused
+from ._gate import Find, Gate
+from ._proxies import UNCHECKABLE, FencedConnection
+
+OF_PSYCOPG = ("commit", "rollback", "close", "transaction")
+OF_OTHERS = (*OF_PSYCOPG, "cursor", "query", "cmd_query", "begin", "start_transaction", "autocommit", "ping")
+
+# These have the ID of a connection as their key. Its hooks must not keep it from becoming garbage.
+gates: dict[int, Gate] = {}
+_sources: dict[int, dict[object, Find]] = {}
+
+
+def postgres_driver(raw: object) -> str | None:
+    """Returns the package of a connection, if its cursors can have hooks."""
+    kind: type = type(raw)
+    return _package_of(kind)
+
+
+@functools.cache
+def _package_of(kind: type) -> str | None:
+    packages = {base.__module__.partition(".")[0] for base in kind.__mro__}
+    return next(iter(packages & {"psycopg", "psycopg2"}), None)
+
+
+def hook(raw: Any, fence: Any, source: object, find: Find) -> Gate:
+    """Returns the gate of a connection. It applies the attachments of all sources, and `find` returns those of this one."""
+    key = id(raw)
+    if key not in gates:
+        with installing:
+            if key not in gates:
+                _add_gate(raw, fence)
+    _sources[key][source] = find
+    return gates[key]
+
+
+def remove_source(raw: object, source: object) -> None:
+    _sources.get(id(raw), {}).pop(source, None)
+
+
+def _add_gate(raw: Any, fence: Any) -> None:
+    sources: dict[object, Find] = {}
+    gate = Gate(fence._link(raw), functools.partial(_find_all, sources))
+    gate.link.weaken()
+    kind: type = type(raw)
+    match postgres_driver(raw):
+        case "psycopg2":
+            from ._psycopg2 import hook_psycopg2
+
+            hook_psycopg2()
+        case "psycopg":
+            from ._psycopg import hook_psycopg
+
+            hook_psycopg(gate)
+            _replace_methods(kind, OF_PSYCOPG)
+        case _:
+            _replace_methods(kind, OF_OTHERS)
+    _sources[id(raw)] = sources
+    gates[id(raw)] = gate
+    weakref.finalize(raw, _forget, id(raw)).atexit = False
+
+
+def _find_all(sources: dict[object, Find]) -> tuple[Attachment, ...]:
+    found: tuple[Attachment, ...] = ()
+    for find in tuple(sources.values()):
+        found += find()
+    return found
+
+
+def _forget(key: int) -> None:
+    del _sources[key]
+    gates.pop(key).close()
+
+
+@functools.cache
+def _replace_methods(kind: type, names: tuple[str, ...]) -> None:
+    for name in (*names, *UNCHECKABLE):
+        if callable(getattr(kind, name, None)):
+            _replace(kind, name)
+
+
+def _replace(kind: type, name: str) -> None:
+    original = getattr(kind, name)
+    is_uncheckable = name in UNCHECKABLE
+
+    @functools.wraps(original)
+    def call(raw: Any, /, *arguments: Any, **named: Any) -> Any:
+        gate = gates.get(id(raw))
+        # A subclass has hooks of its own.
+        if gate is None or (is_uncheckable and gate.is_busy) or type(raw) is not kind or not gate.is_active():
+            return original(raw, *arguments, **named)
+        if name == "_start_query":
+            raise refused("this method of a cursor", "Store the cursor instead, or take its method inside the block.")
+        return getattr(FencedConnection(raw, gate), name)(*arguments, **named)
+
+    vars(call)["palisade_original"] = original
+    setattr(kind, name, call)

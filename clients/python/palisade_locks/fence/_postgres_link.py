@@ -1,0 +1,270 @@
+"""Runs the statements of the fence through the drivers for PostgreSQL, and translates their errors."""
+
+import contextlib
+import functools
+import importlib
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from .._held import Held
+from ._databases import _contended, _malformed, _no_claim, _no_marks, _no_share, _stale, _unsafe
+from ._errors import old_snapshot
+from ._link import CONNECT_SECONDS, Link
+from ._sequencer import Sequencer
+
+POSTGRES_IS_BUSY = 1
+POSTGRES_IN_TRANSACTION = 2
+POSTGRES_IN_FAILED_TRANSACTION = 3
+PSYCOPG2_HAS_BEGUN = 2
+HAS_WRITTEN = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
+WRITE_LOCKS = """SELECT FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation
+    WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')"""
+# A claim or a row lock also takes a transaction ID.
+HAS_CHANGED_TABLES = f"{HAS_WRITTEN} AND EXISTS ({WRITE_LOCKS} AND (relname ~ '^palisade_') IS NOT TRUE)"
+HAS_CHANGED_MARKS = f"{HAS_WRITTEN} AND EXISTS ({WRITE_LOCKS} AND relname = 'palisade_marks')"
+# This returns the quoted schema of the functions, whatever the search path is.
+FIND_SCHEMA = """SELECT coalesce(to_regnamespace(substring(v.prosrc, '/[*] in (.*) [*]/')), n.oid::regnamespace)::text
+    FROM pg_catalog.pg_proc AS f JOIN pg_catalog.pg_namespace AS n ON n.oid = f.pronamespace
+    LEFT JOIN pg_catalog.pg_proc AS v ON v.proname = 'palisade_version' AND v.pronamespace = n.oid
+    WHERE f.proname = 'palisade_claim' AND has_schema_privilege(n.oid, 'USAGE')
+        AND (pg_function_is_visible(f.oid) OR nspname ~ '^(palisade(_[0-9]+)?|public)$')
+    ORDER BY pg_function_is_visible(f.oid) DESC, f.oid LIMIT 1"""
+
+
+class PostgresLink(Link):
+    STORE = "postgres"
+    KNOWS_ROLLBACKS = True
+
+    def __init__(self, raw: Any) -> None:
+        super().__init__(raw)
+        self._is_psycopg = hasattr(self.driver, "pgconn")
+        self._last_status = 0
+        # Whether the next check has to send the BEGIN of `begin`.
+        self._owes_begin = False
+
+    def in_transaction(self) -> bool:
+        return self._status() in (POSTGRES_IN_TRANSACTION, POSTGRES_IN_FAILED_TRANSACTION)
+
+    def _status(self) -> int | None:
+        if self._is_psycopg:
+            # libpq shows no status while a pipeline waits for results.
+            if (status := self.driver.pgconn.transaction_status) != POSTGRES_IS_BUSY:
+                self._last_status = status
+            elif not self.raw.autocommit:
+                return POSTGRES_IN_TRANSACTION
+            return self._last_status
+        driver = self.driver
+        if hasattr(driver, "is_in_transaction"):
+            return POSTGRES_IN_TRANSACTION if not driver.is_closed() and driver.is_in_transaction() else None
+        return None if driver.closed else int(driver.info.transaction_status)
+
+    def begins_itself(self, sql: str) -> bool:
+        return not self.raw.autocommit
+
+    def has_written(self) -> bool:
+        # A failed transaction can't commit.
+        return self._status() == POSTGRES_IN_TRANSACTION and self.run(HAS_WRITTEN) == 1
+
+    def has_changed_tables(self) -> bool:
+        return self._status() == POSTGRES_IN_TRANSACTION and self.run(HAS_CHANGED_TABLES) == 1
+
+    def has_failed(self) -> bool:
+        return self._status() == POSTGRES_IN_FAILED_TRANSACTION
+
+    def is_pipelined(self) -> bool:
+        return self._is_psycopg and bool(self.driver.pgconn.pipeline_status)
+
+    def look(self) -> None:
+        if self.is_pipelined():
+            if self.driver is self.raw:
+                self.driver._pipeline.sync()
+            else:
+                self.raw.run_async(lambda driver: driver._pipeline.sync())
+            self._status()
+
+    def note(self, *, is_open: bool) -> None:
+        self.look()
+
+    def end(self, method: str) -> None:
+        self._owes_begin = False
+        self.own(method)()
+        if self.in_transaction():
+            self.run(method.upper())
+
+    def address(self) -> object:
+        return address_of(self.driver)
+
+    def connect(self) -> contextlib.AbstractContextManager[Any]:
+        info = self.raw.info
+        settings = info.get_parameters() if self._is_psycopg else info.dsn_parameters
+        server = {"host": info.host, "port": info.port, "dbname": info.dbname, "user": info.user, "password": info.password}
+        package = importlib.import_module("psycopg" if self._is_psycopg else "psycopg2")
+        return contextlib.closing(package.connect(**settings | server | {"connect_timeout": CONNECT_SECONDS}))
+
+    @contextlib.contextmanager
+    def _result(self, sql: str) -> Iterator[Any]:
+        is_psycopg = self._is_psycopg and self.driver is self.raw
+        with contextlib.closing(self.own("cursor")(**{"row_factory": tuple_rows} if is_psycopg else {})) as cursor:
+            # psycopg 3 prepares a repeated statement under a name, which PgBouncer may not know on the next connection.
+            cursor.execute(sql, **{"prepare": False} if is_psycopg else {})
+            yield cursor
+
+    def run(self, sql: str) -> int:
+        with self._result(sql) as cursor:
+            self.look()
+            return int(cursor.rowcount)
+
+    def _value(self, sql: str) -> str | None:
+        """Returns the first value of a query. Unlike `run`, this doesn't end the implicit transaction of a pipeline."""
+        with self._result(sql) as cursor:
+            return first_value(cursor.fetchall())
+
+    def begin(self) -> bool:
+        if self._can_begin_with_check():
+            self._owes_begin = True
+            return True
+        self.run("BEGIN")
+        # Inside `with connection:`, psycopg2 begins a transaction even in autocommit mode, and commits it at the end.
+        return not (self.raw.autocommit and getattr(self.driver, "status", None) == PSYCOPG2_HAS_BEGUN)
+
+    def claim(self, fence: Any, held: Held | Sequencer) -> None:
+        try:
+            if self.raw.autocommit:
+                self.run("BEGIN")
+            self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE")
+            self.claim_inside(fence, held)
+            self.end("commit")
+        except BaseException:
+            self.abandon()
+            raise
+
+    def claim_inside(self, fence: Any, held: Held | Sequencer) -> None:
+        self.call("palisade_claim", fence._cluster_of(held), held)
+
+    def _keeps_snapshot(self) -> bool:
+        # Unlike a query, SHOW takes no snapshot.
+        return self._value("SHOW transaction_isolation") in ("repeatable read", "serializable")
+
+    def blocks_claim(self, held: Held | Sequencer) -> bool:
+        if self._keeps_snapshot():
+            return False
+        # The other connection must use the same marks, although it may have another search path.
+        self._prefix(held)
+        has_shared = f"strpos(current_setting('palisade.shared', true), ':{held.name.encode().hex()}:') > 0"
+        return self.run(f"{HAS_CHANGED_MARKS} OR {has_shared}") == 1
+
+    def require_fresh_reads(self) -> None:
+        if self._keeps_snapshot():
+            raise old_snapshot()
+
+    def check(self, fence: Any, held: Held | Sequencer) -> bool:
+        share = self._prefix(held) + _function_call("palisade_share", fence._cluster_of(held), held)
+        sql = f"SELECT {share} WHERE current_setting('transaction_read_only') = 'off'"
+        with _postgres_errors(held):
+            if self.is_pipelined():
+                return self._value(sql) is not None
+            if self._owes_begin:
+                self._owes_begin = False
+                return self._begin_with("BEGIN", sql) == 1
+            if self._can_begin_with_check() and not self.raw.autocommit:
+                return self._begin_with(self.raw._get_tx_start_command().decode(), sql) == 1
+            return self.run(sql) == 1
+
+    def _can_begin_with_check(self) -> bool:
+        """Returns whether this is an idle connection of psycopg 3, with the private members that `_begin_with` needs."""
+        raw = self.raw
+        is_known = self.driver is raw and hasattr(raw, "_get_tx_start_command") and hasattr(raw, "_autocommit")
+        return is_known and not self.in_transaction() and not self.is_pipelined()
+
+    def _begin_with(self, begin: str, sql: str) -> int:
+        """Works like `run`, but sends BEGIN in the same text. So the check adds no round trip."""
+        raw = self.raw
+        was_automatic = raw._autocommit
+        raw._autocommit = True
+        try:
+            with self._result(f"{begin}; {sql}") as cursor:
+                cursor.nextset()
+                return int(cursor.rowcount)
+        finally:
+            raw._autocommit = was_automatic
+
+    def call(self, function: str, cluster: str, held: Held | Sequencer) -> bool:
+        """Returns whether a transaction is still open after the call."""
+        with _postgres_errors(held):
+            self.run(f"SELECT {self._prefix(held)}{_function_call(function, cluster, held)}")
+        return self.in_transaction()
+
+    @functools.cached_property
+    def _schema_key(self) -> object:
+        return ("schema", self.address())
+
+    def _prefix(self, held: Held | Sequencer) -> str:
+        if not held._claims.get(self._schema_key):
+            held._claims[self._schema_key] = prefix_of(self._value(FIND_SCHEMA))
+        return str(held._claims[self._schema_key])
+
+
+def address_of(driver: Any) -> object:
+    if hasattr(driver, "is_in_transaction"):
+        return (driver._addr, driver._params.database, driver._params.user, str(driver._params.server_settings))
+    info = driver.info
+    return (info.host, info.port, info.dbname, info.user, info.options)
+
+
+def prefix_of(schema: str | None) -> str:
+    return f"{schema}." if schema else ""
+
+
+def tuple_rows(_cursor: object) -> Any:
+    """Replaces the program's row factory in psycopg 3."""
+    return tuple
+
+
+def first_value(rows: Sequence[Any]) -> str | None:
+    if not rows:
+        return None
+    (value,) = rows[0].values() if isinstance(rows[0], Mapping) else rows[0]
+    return value.decode() if isinstance(value, bytes) else str(value)
+
+
+def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
+    return f"{function}({_text(cluster)}, {_text(held.name)}, {int(held.slot)}, {int(held.token)})"
+
+
+def _text(value: str) -> str:
+    """Returns an expression for a text. The drivers have different placeholders, and hex needs no quoting."""
+    return f"convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8')"
+
+
+def _texts(values: Sequence[str]) -> str:
+    return f"ARRAY[{', '.join(map(_text, values))}]::text[]"
+
+
+@contextlib.contextmanager
+def _postgres_errors(held: Held | Sequencer) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        # SQLAlchemy replaces the errors of asyncpg.
+        original = error.__cause__ if hasattr(error.__cause__, "sqlstate") else error
+        fields: Any = getattr(original, "diag", original)
+        message = getattr(fields, "message_primary", None) or str(error)
+        match getattr(fields, "sqlstate", None):
+            case "PF412":
+                # postgres.sql raises PF412 for a stale token, and PF500 for an unsafe setting.
+                detail = getattr(fields, "message_detail", None) or fields.detail
+                raise _stale(held, json.loads(detail)["mark"]) from error
+            case "PF500":
+                raise _unsafe(message) from error
+            case "PF400":
+                raise _malformed(message) from error
+            case "PF428":
+                raise _no_claim(held) from error
+            case "42883" if "palisade_share" in message:
+                raise _no_share() from error
+            case "42883" | "42P01" | "3F000":  # The function, the table or the schema is missing.
+                raise _no_marks() from error
+            case "40001" | "40P01" | "55P03":  # These are a serialization failure, a deadlock and a lock timeout.
+                raise _contended() from error
+        raise

@@ -72,7 +72,8 @@ def test_run_is_recorded_only_at_its_commit(db, job, is_recorded, cluster, name,
 
 @pytest.mark.parametrize("fault", [INSERT, "SELECT 1 / 0", "ROLLBACK TO before"])
 def test_run_is_repeated_if_the_commit_lacks_its_work(driver, db, job, is_recorded, fault):
-    db.cursor().execute(f"{DEFERRED}; SAVEPOINT before")
+    db.cursor().execute(DEFERRED)
+    db.cursor().execute("SAVEPOINT before")
     job(db)
     with contextlib.suppress(driver.Error):
         db.cursor().execute(fault)
@@ -248,6 +249,13 @@ def test_earlier_cursor_of_psycopg_is_fenced(engine, database_url, old, overtake
             overtake()
             cursor.execute(INSERT)
     assert count(engine) == 1
+
+
+def test_cursor_that_sql_has_declared_can_be_read(db, old):
+    with fence.attach(db, old):
+        db.cursor().execute("DECLARE one CURSOR FOR SELECT 1")
+        with db.cursor("one") as cursor:
+            assert list(cursor) == [(1,)]
 
 
 def test_earlier_raw_connection_is_fenced_and_real(engine, driver, old, overtake):

@@ -81,7 +81,7 @@ def test_plain_calls_take_a_session(engine, old, overtake):
 def test_each_transaction_is_checked_once(engine, old):
     with engine.begin() as db:
         db.execute(text("SET track_functions = 'pl'"))
-    calls = text("SELECT pg_stat_get_xact_function_calls('palisade_share'::regproc)")
+    calls = text("SELECT pg_stat_get_xact_function_calls('palisade.palisade_share'::regproc)")
     with fence.attach(engine, old), engine.begin() as db:
         assert [db.scalar(calls) for _ in range(3)] == [1, 1, 1]
 

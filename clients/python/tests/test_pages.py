@@ -69,7 +69,7 @@ def test_code_of_the_readme_runs(cluster, tmp_path):
 def test_first_code_of_both_pages_is_fenced(cluster, postgres, database_url, monkeypatch):
     for variable, value in {"PGHOST": postgres, "PGUSER": "postgres", "DATABASE_URL": database_url}.items():
         monkeypatch.setenv(variable, value)
-    job = code_blocks("FENCING.md", "python")[0]
+    job = next(block for block in code_blocks("FENCING.md", "python") if block.startswith("# job.py"))
     run(SERVICES / "migrate.py")
     subprocess.run([PROGRAM, "lock", "orders", "--", sys.executable, "-c", job], check=True, timeout=HANG_SECONDS)
     call = "import sqlalchemy; close_orders(sqlalchemy.create_engine('postgresql+psycopg://'))"

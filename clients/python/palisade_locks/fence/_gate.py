@@ -110,7 +110,8 @@ class Gate:
             try:
                 if applies:
                     self._transaction.check_writes(self._found)
-            except BaseException:
+            except PalisadeError as error:
+                self._failure = copy.copy(error)
                 self._abandon()
                 raise
 
@@ -227,9 +228,11 @@ class Gate:
         if self._failure:
             raise copy.copy(self._failure)
         due = self._transaction.take(self._found)
-        self._transaction.claim_first(due)
-        commits_itself = kind == "maintenance" and link.STORE == "mysql"
-        if due and (link.in_transaction() or (link.begins_itself(sql) and not commits_itself)):
+        # In MySQL, maintenance commits by itself.
+        stays_open = link.in_transaction() or (link.begins_itself(sql) and (kind, link.STORE) != ("maintenance", "mysql"))
+        if not stays_open:
+            self._transaction.claim_first(due)
+        if due and (stays_open or link.in_transaction()):
             self._check_transaction(due)
         # After a COMMIT in SQL, psycopg2 and asyncpg don't begin the next transaction.
         if link.in_transaction() or not due:
@@ -247,6 +250,7 @@ class Gate:
 
     def _check_transaction(self, due: Sequence[Attachment]) -> None:
         try:
+            self._transaction.claim_first(due)
             self._transaction.check(due, self.link.prepare)
         except PalisadeError as error:
             self._failure = copy.copy(error)
@@ -315,7 +319,7 @@ class Gate:
             return True
         try:
             with self._turn() as applies:
-                return applies and link.has_changed_tables()
+                return applies and (link.has_failed() or link.has_changed_tables())
         finally:
             self._mutex.release()
 

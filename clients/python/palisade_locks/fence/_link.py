@@ -100,8 +100,8 @@ class Link:
         return not self.in_transaction()
 
     def is_free(self) -> bool:
-        """Works like `may_claim`, but asks the server if the driver can be wrong."""
-        return self.may_claim()
+        """Returns whether no transaction is open. It asks the server if the driver can be wrong."""
+        return not self.in_transaction()
 
     def look(self) -> None:
         """Finds out whether a transaction is open, after statements that the gate hasn't seen."""

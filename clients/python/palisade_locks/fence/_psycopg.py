@@ -25,6 +25,21 @@ def _hook_cursors() -> None:
     _replace(Cursor, "copy", _copy)
     _replace(Cursor, "stream", _stream)
     _replace(ServerCursor, "execute", _execute)
+    for name in {"fetchone", "fetchmany", "fetchall", "__next__"}.intersection(vars(ServerCursor)):
+        _replace_fetch(name)
+
+
+def _replace_fetch(name: str) -> None:
+    """A cursor that a function has declared begins with a fetch."""
+    original = getattr(ServerCursor, name)
+
+    @functools.wraps(original)
+    def call(cursor: Any, /, *arguments: Any, **named: Any) -> Any:
+        gate = None if cursor.pgresult else gates.get(id(cursor.connection))
+        with gate.statement(lambda: "FETCH") if gate else contextlib.nullcontext():
+            return original(cursor, *arguments, **named)
+
+    setattr(ServerCursor, name, call)
 
 
 def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:

@@ -330,6 +330,24 @@ def connector(job):
         db.commit()
 
 
+@way("mysql")
+def connector_earlier_cursor(job):
+    from mysql.connector import connect
+
+    with mysql(job, connect) as db, db.cursor() as cursor, job.attach(db):
+        cursor.execute(job.insert)
+        db.commit()
+
+
+@way("mysql")
+def pymysql_after_a_read(job):
+    with mysql(job) as db:
+        db.cursor().execute("SELECT id FROM orders")
+        with job.attach(db):
+            db.cursor().execute(job.insert)
+        db.commit()
+
+
 @way("sqlite")
 def sqlite_itself(job):
     with contextlib.closing(sqlite3.connect(job.engine.url.database)) as db, job.attach(db), db:

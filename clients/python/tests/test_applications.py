@@ -293,9 +293,11 @@ with transaction.atomic():
             job()
             transaction.set_rollback(is_undone)
 job()
+django.db.backends.base.base.BaseDatabaseWrapper.connect = lambda _: print("patched")
+connection.connect()
 """
 
 
 def test_django_migrates_and_repeats_an_undone_job(cluster, engine, postgres):
-    assert run("-c", IN_DJANGO, postgres).split() == ["True", "True", "True", "False"]
+    assert run("-c", IN_DJANGO, postgres).split() == ["True", "True", "True", "False", "patched"]
     assert count(engine) == 1

@@ -19,8 +19,9 @@ class AttachableFence(Fence):
     def attach(self, target: T, held: Held | Sequencer) -> Attached[T]:
         """Returns a context manager, in whose block each transaction through `target` checks the token.
 
-        `target` is an engine, session or connection of SQLAlchemy, also for asyncio, Django's connection, or a plain connection.
-        The fence claims before the first statement, and refuses what it can't check. Use the value of the block as `target`.
+        `target` is an engine, session or connection of SQLAlchemy, also for asyncio, Django's connection, a pool of psycopg or
+        asyncpg, or a plain connection. The fence claims before the first statement, and refuses what it can't check.
+        Use the value of the block as `target`.
         """
         return Attached(self, target, held)
 

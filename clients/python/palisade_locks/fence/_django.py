@@ -80,18 +80,22 @@ def _set_connection(wrapper: Any, raw: Any) -> None:
     vars(wrapper).update(connection=connection, _palisade_gate=None, _palisade_is_hooked=False)
 
 
-def _with_bare_connection(method: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(method)
+def _with_bare_connection(kind: Any, name: str) -> Callable[..., Any]:
+    own = vars(kind).get(name)
+
+    @functools.wraps(getattr(kind, name))
     def call(wrapper: Any, /, *arguments: Any, **named: Any) -> Any:
+        # Tests and monitoring tools may replace the method of the base class later.
+        method = own.__get__(wrapper) if own else getattr(super(kind, wrapper), name)
         was_bare = vars(wrapper).get("_palisade_is_bare")
         wrapper._palisade_is_bare = True
         try:
-            if method.__name__ == "create_cursor":
-                return method(wrapper, *arguments, **named)
-            if method.__name__ == "_close" and (gate := vars(wrapper).get("_palisade_gate")):
+            if name == "create_cursor":
+                return method(*arguments, **named)
+            if name == "_close" and (gate := vars(wrapper).get("_palisade_gate")):
                 gate.close()
             with detached():
-                return method(wrapper, *arguments, **named)
+                return method(*arguments, **named)
         finally:
             wrapper._palisade_is_bare = was_bare
 
@@ -111,5 +115,5 @@ def _get_cursor(cursor: Any) -> Any:
 def _hook(kind: Any) -> None:
     kind.connection = property(_get_connection, _set_connection)
     for name in ("connect", "create_cursor", "_close", "is_usable"):
-        setattr(kind, name, _with_bare_connection(getattr(kind, name)))
+        setattr(kind, name, _with_bare_connection(kind, name))
     CursorWrapper.cursor = property(_get_cursor, lambda cursor, raw: vars(cursor).update(cursor=raw))

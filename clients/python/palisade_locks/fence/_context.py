@@ -18,6 +18,8 @@ installing = threading.Lock()
 
 def attachments_of(database: object) -> tuple[Attachment, ...]:
     current = _current.get()
+    if len(current) == 1 and current[0].origin is None:
+        return current if current[0].database == database else ()
     return current and innermost([each for each in current if each.database == database and not _has_expired(each)])
 
 

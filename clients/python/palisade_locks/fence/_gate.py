@@ -8,7 +8,7 @@ import copy
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from .._errors import PalisadeError
 from ._attachment import Attachment as Attachment
@@ -19,6 +19,7 @@ from ._transaction import Transaction
 
 INVALID_TRANSACTION_END = "2D000"
 
+T = TypeVar("T")
 Find = Callable[[], tuple[Attachment, ...]]
 
 
@@ -43,6 +44,9 @@ class Gate:
             return True
         self.link.is_followed = False
         return False
+
+    def _has_nothing_to_end(self) -> bool:
+        return not (self._transaction.holds or self._failure) and self.link.KNOWS_ROLLBACKS and not self.link.in_transaction()
 
     def has_called(self) -> bool:
         """Returns whether the current call of the driver comes from the gate."""
@@ -123,6 +127,11 @@ class Gate:
 
     def end(self, method: str) -> None:
         """Runs the driver's `commit` or `rollback`."""
+        # Pools roll back each connection that they get back.
+        with self._mutex:
+            if method == "rollback" and self._has_nothing_to_end():
+                self.link.own(method)()
+                return
         with self._turn() as applies:
             if applies:
                 self._end(method)
@@ -178,6 +187,27 @@ class Gate:
 
     def _commits(self, sql: str) -> bool:
         return first_word(sql, self.link.STORE) in ("COMMIT", "END")
+
+    def run_statement(self, text: Callable[[], str], send: Callable[[], T]) -> T:
+        """Works like `statement` in PostgreSQL, and is faster for work in a checked transaction."""
+        with self._mutex:
+            if self.is_busy:
+                return send()
+            found = self.find()
+            if self._failure or not self._transaction.is_ready_for(found) or classify(sql := text(), "postgres") != "work":
+                with self.statement(text):
+                    return send()
+            self.is_busy = True
+            try:
+                result = send()
+            except BaseException as error:
+                self.forget_check()
+                found[0].error = error
+                raise
+            finally:
+                self.is_busy = False
+            self._transaction.note_work(found, sql)
+            return result
 
     @contextlib.contextmanager
     def statement(self, text: Callable[[], str]) -> Iterator[bool]:

@@ -174,20 +174,22 @@ class PostgresLink(Link):
     def _can_begin_with_check(self) -> bool:
         """Returns whether this is an idle connection of psycopg 3, with the private members that `_begin_with` needs."""
         raw = self.raw
-        is_known = self.driver is raw and hasattr(raw, "_get_tx_start_command") and hasattr(raw, "_autocommit")
+        is_known = self.driver is raw and hasattr(raw, "_get_tx_start_command")
         return is_known and not self.in_transaction() and not self.is_pipelined()
 
     def _begin_with(self, begin: str, sql: str) -> int:
         """Works like `run`, but sends BEGIN in the same text. So the check adds no round trip."""
+        from psycopg import errors, generators
+
         raw = self.raw
-        was_automatic = raw._autocommit
-        raw._autocommit = True
-        try:
-            with self._result(f"{begin}; {sql}") as cursor:
-                cursor.nextset()
-                return int(cursor.rowcount)
-        finally:
-            raw._autocommit = was_automatic
+        # A cursor would send its own BEGIN first, and costs more time than the check.
+        with raw.lock:
+            raw._check_connection_ok()
+            raw.pgconn.send_query(f"{begin}; {sql}".encode("ascii" if sql.isascii() else raw.info.encoding))
+            results = raw.wait(generators.execute(raw.pgconn))
+        if failed := [result for result in results if result.error_message]:
+            raise errors.error_from_result(failed[0], encoding=raw.info.encoding)
+        return int(results[-1].ntuples)
 
     def call(self, function: str, cluster: str, held: Held | Sequencer) -> bool:
         """Returns whether a transaction is still open after the call."""

@@ -20,11 +20,11 @@ def hook_psycopg(gate: Gate) -> None:
 
 @functools.cache
 def _hook_cursors() -> None:
-    _replace(Cursor, "execute", _execute)
-    _replace(Cursor, "executemany", _execute)
+    _replace(Cursor, "execute", Gate.run_statement)
+    _replace(Cursor, "executemany", Gate.run_statement)
     _replace(Cursor, "copy", _copy)
     _replace(Cursor, "stream", _stream)
-    _replace(ServerCursor, "execute", _execute)
+    _replace(ServerCursor, "execute", Gate.run_statement)
     for name in {"fetchone", "fetchmany", "fetchall", "__next__"}.intersection(vars(ServerCursor)):
         _replace_fetch(name)
 
@@ -48,26 +48,21 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
     @functools.wraps(original)
     def call(cursor: Any, /, *arguments: Any, **named: Any) -> Any:
         gate = gates.get(id(cursor.connection))
-        if gate is None or not gate.is_active() or gate.has_called():
+        if gate is None or not gate.is_active():
             return original(cursor, *arguments, **named)
-        return fenced(gate.statement(text_of(gate, name, arguments, named)), lambda: original(cursor, *arguments, **named))
+        return fenced(gate, text_of(gate, name, arguments, named), lambda: original(cursor, *arguments, **named))
 
     setattr(kind, name, call)
 
 
-def _execute(statement: contextlib.AbstractContextManager[bool], run: Callable[[], Any]) -> Any:
-    with statement:
-        return run()
-
-
 @contextlib.contextmanager
-def _copy(statement: contextlib.AbstractContextManager[bool], run: Callable[[], Any]) -> Iterator[Any]:
-    with statement, run() as copy:
+def _copy(gate: Gate, text: Callable[[], str], run: Callable[[], Any]) -> Iterator[Any]:
+    with gate.statement(text), run() as copy:
         yield copy
 
 
-def _stream(statement: contextlib.AbstractContextManager[bool], run: Callable[[], Any]) -> Iterator[Any]:
-    with statement:
+def _stream(gate: Gate, text: Callable[[], str], run: Callable[[], Any]) -> Iterator[Any]:
+    with gate.statement(text):
         yield from run()
 
 

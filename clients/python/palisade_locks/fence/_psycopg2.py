@@ -66,8 +66,7 @@ def _replace(kind: type, name: str, fenced: Callable[..., Any]) -> None:
 
 
 def _execute(gate: Gate, method: Any, target: Any, /, *arguments: Any, **named: Any) -> Any:
-    with gate.statement(text_of(gate, method.__name__, arguments, named)):
-        return method(target, *arguments, **named)
+    return gate.run_statement(text_of(gate, method.__name__, arguments, named), lambda: method(target, *arguments, **named))
 
 
 def _end(gate: Gate, method: Any, _target: Any) -> None:

@@ -50,6 +50,8 @@ def attach_sqlalchemy(target: Any, attachment: Attachment) -> Iterator[Any]:
         case _:
             raise TypeError(f"`attach` needs an engine, a session or a connection, but got {type(target).__name__}")
     _prepare(engine, attachment)
+    if own is not engine:
+        engine.dialect.execution_ctx_cls = _fenced_context(engine.dialect.execution_ctx_cls)
     try:
         with manager:
             yield target
@@ -108,30 +110,43 @@ def _prepare(engine: Engine, attachment: Attachment) -> None:
 
 
 def _hook_engine(engine: Engine) -> None:
-    dialect: Any = engine.dialect
-
-    class FencedContext(dialect.execution_ctx_cls):  # type: ignore[misc]
-        def create_cursor(self) -> Any:
-            _fence(self._dbapi_connection, dialect, self.root_connection)
-            return super().create_cursor()
-
-    dialect.execution_ctx_cls = FencedContext
+    dialect = engine.dialect
     event.listen(engine, "checkout", lambda _driver, _record, pooled: _fence(pooled, dialect, None))
     event.listen(engine, "checkin", _check_in)
 
 
 @functools.cache
+def _fenced_context(kind: Any) -> Any:
+    """Keeps a session or connection fenced after it has reconnected."""
+    if kind.__module__ == __name__:
+        return kind
+
+    class FencedContext(kind):  # type: ignore[misc]
+        def create_cursor(self) -> Any:
+            _fence(self._dbapi_connection, self.dialect, self.root_connection)
+            return super().create_cursor()
+
+    return FencedContext
+
+
+@functools.cache
 def _hook_raw_connections() -> None:
-    """Fences a connection that `raw_connection` has returned before the block."""
+    """Fences a connection that the pool has handed out before the block."""
     cursor = _ConnectionFairy.cursor
 
     @functools.wraps(cursor)
     def fenced_cursor(pooled: Any, /, *arguments: Any, **named: Any) -> Any:
-        if "_palisade_gate" not in vars(pooled):
+        if attachments_of(pooled._pool._dialect) and not _has_gate(pooled):
             _fence(pooled, pooled._pool._dialect, None)
         return cursor(pooled, *arguments, **named)
 
     _ConnectionFairy.cursor = fenced_cursor  # type: ignore[method-assign,assignment]
+
+
+def _has_gate(pooled: Any) -> bool:
+    # In a StaticPool, the checkin of one user also ends the hooks for the others.
+    notes = pooled.record_info
+    return "_palisade_gate" in vars(pooled) and (notes is None or "palisade_gate" in notes)
 
 
 def _check_in(raw: object, record: Any) -> None:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Sequence
 
+from .._held import Held
 from .._uncommitted import Job, Uncommitted
 from ._attachment import Attachment
 from ._errors import FenceError, old_snapshot, refused
@@ -43,6 +44,14 @@ class Transaction:
         due = [attachment for attachment in found if not (attachment.is_leftover and self._is_done_with(attachment))]
         due += [attachment.leftover for attachment in kept if not self._is_done_with(attachment)]
         return sorted(due, key=lambda attachment: attachment.held.token) if len(due) > 1 else due
+
+    def is_ready_for(self, found: Sequence[Attachment]) -> bool:
+        """Returns whether the caller has the only hold of the open transaction, which is checked and not known to be lost."""
+        if len(found) != 1 or len(self.holds) != 1 or found[0].key not in self.checked:
+            return False
+        held = found[0].held
+        # The check blocks the next claim, so only the commit has to read the clock.
+        return isinstance(held, Held) and not (held._state.loss or held._state.has_ended) and self._link.in_transaction()
 
     def _is_done_with(self, attachment: Attachment) -> bool:
         return attachment.key in self._has_locked and attachment.is_released()

@@ -51,7 +51,8 @@ def attach_sqlalchemy(target: Any, attachment: Attachment) -> Iterator[Any]:
             raise TypeError(f"`attach` needs an engine, a session or a connection, but got {type(target).__name__}")
     _prepare(engine, attachment)
     if own is not engine:
-        engine.dialect.execution_ctx_cls = _fenced_context(engine.dialect.execution_ctx_cls)
+        dialect: Any = engine.dialect
+        dialect.execution_ctx_cls = _fenced_context(dialect.execution_ctx_cls)
     try:
         with manager:
             yield target

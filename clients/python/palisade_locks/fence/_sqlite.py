@@ -9,12 +9,14 @@ from typing import Any
 
 from .._held import Held
 from ._databases import DatabaseFence, _contended, _driver_connection, _no_marks, _no_transaction, _stale, _unsafe
-from ._errors import FenceError
+from ._errors import FenceError, StaleToken
 from ._fence import is_pattern
 from ._link import Link
 from ._reporter import Reporter
 from ._sequencer import Sequencer
-from ._sqlite_transaction import confined, deny_after_rollback
+from ._sqlite_escapes import EscapeWatch
+from ._sqlite_in_place import is_attached
+from ._sqlite_transaction import RollbackWatch, confined, is_confined
 from ._sqlite_triggers import guard_all_tables, guard_tables, present, quoted
 from ._statements import first_word
 
@@ -93,7 +95,7 @@ class SqliteFence(DatabaseFence):
             yield
 
     def admit(self, db: Any, held: Held | Sequencer) -> None:
-        """Checks the token at the start of a transaction. Prefer `transaction`, which also fences DDL after an early commit."""
+        """Checks the token at the start of a transaction. Prefer `transaction`, which prevents an early commit."""
         _warn_once()
         super().admit(db, held)
 
@@ -122,9 +124,19 @@ class SqliteFence(DatabaseFence):
             # This takes the write lock. It must come first: SQLite doesn't wait for that lock after a read.
             cursor.execute("UPDATE palisade_marks SET mark = mark WHERE FALSE")
         has_created = self._prepare(cursor, held, guards_all=guards_all)
-        _admit(cursor, self._cluster_of(held), held)
-        if was_open and has_created:
-            deny_after_rollback(connection, self._tables)
+        # These blocks have a stricter authorizer.
+        may_watch = not is_confined(connection) and not is_attached(connection)
+        rollback = RollbackWatch(connection, self._tables) if was_open and has_created else None
+        try:
+            _admit(cursor, self._cluster_of(held), held)
+        except StaleToken:
+            if may_watch and guards_all:
+                connection.set_authorizer(EscapeWatch(cursor, held, None, is_checked=False))
+            raise
+        if may_watch and guards_all:
+            connection.set_authorizer(EscapeWatch(cursor, held, rollback, is_checked=True))
+        elif may_watch and rollback:
+            connection.set_authorizer(rollback)
 
 
 class SqliteLink(Link):
@@ -206,7 +218,7 @@ def _admit(cursor: Any, cluster: str, held: Held | Sequencer) -> None:
 @functools.cache
 def _warn_once() -> None:
     logging.getLogger("palisade_locks").warning(
-        "SqliteFence.admit cannot fence DDL and new tables after an early commit, such as that of executescript; "
+        "SqliteFence.admit refuses DROP, ALTER and writes to new tables after a commit, such as that of executescript; "
         "use `with fence.transaction(db, held):` instead"
     )
 

@@ -96,6 +96,10 @@ class Guard:
 _guards: dict[int, Guard] = {}
 
 
+def is_attached(connection: Any) -> bool:
+    return id(connection) in _guards
+
+
 def _refuses(key: int, mark: int | None, token: int) -> bool:
     # A rollback after the block can bring the triggers back.
     return key in _guards and _guards[key].refuses(mark, token)

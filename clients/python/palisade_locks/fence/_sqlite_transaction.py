@@ -73,8 +73,11 @@ def _left_transaction() -> FenceError:
     return FenceError("CANNOT_DECIDE", detail, "Don't call `commit` or `executescript` in it, and leave it after a rollback.")
 
 
-class _RollbackWatch:
-    """An authorizer that denies writes after an error has rolled the transaction back."""
+class RollbackWatch:
+    """An authorizer that denies writes after an error has rolled the transaction back.
+
+    It stands in for triggers that this transaction has created, which its rollback removes. No tables stands for all.
+    """
 
     def __init__(self, connection: Any, tables: list[str]) -> None:
         self._connection = connection
@@ -100,7 +103,5 @@ class _RollbackWatch:
         return DENY if not self._tables or (subject or "").lower() in self._tables else OK
 
 
-def deny_after_rollback(connection: Any, tables: list[str]) -> None:
-    """Stands in for triggers that the open transaction has created, which its rollback removes. No tables stands for all."""
-    if id(connection) not in _confined:
-        connection.set_authorizer(_RollbackWatch(connection, tables))
+def is_confined(connection: Any) -> bool:
+    return id(connection) in _confined

@@ -25,12 +25,17 @@ NOT_STALE = """SELECT RAISE(ABORT, 'palisade: this connection has no current tok
 UNGUARDED = """SELECT name FROM pragma_table_list
     WHERE schema = ? AND type IN ('table', 'shadow') AND name NOT GLOB 'sqlite_*' AND name <> 'palisade_marks'
     AND 'palisade any DELETE ' || name NOT IN (SELECT name FROM temp.sqlite_schema)"""
+# A trigger follows its table to a new name. Its own name would then keep the next table with the old name unguarded.
+RENAMED = """SELECT name FROM temp.sqlite_schema WHERE type = 'trigger' AND (
+    name GLOB 'palisade [IUD]????? *' AND substr(name, length('palisade DELETE ') + 1) <> tbl_name COLLATE NOCASE
+    OR name GLOB 'palisade any *' AND substr(name, length('palisade any DELETE ') + 1) <> tbl_name COLLATE NOCASE)"""
 
 _holds: weakref.WeakValueDictionary[str, Held] = weakref.WeakValueDictionary()
 
 
 def guard_tables(cursor: Any, tables: list[str], cluster: str, locks: set[str]) -> bool:
     """Makes each write to these tables need a current token. Returns whether a trigger was missing."""
+    _drop_renamed(cursor)
     before = _count_temporary(cursor)
     for statement in GUARD:
         cursor.execute(statement)
@@ -48,13 +53,14 @@ def guard_tables(cursor: Any, tables: list[str], cluster: str, locks: set[str]) 
 
 def guard_all_tables(cursor: Any, database: str) -> bool:
     """Makes each write fail while the last token of the connection is stale. Returns whether a trigger was missing."""
+    _drop_renamed(cursor)
     before = _count_temporary(cursor)
     if not _has_presented(cursor):
         # This fails if the function survived a rollback, and a query is still running.
         with contextlib.suppress(cursor.connection.OperationalError):
             cursor.connection.create_function("palisade_is_released", 1, _is_released)
         cursor.execute(PRESENTED)
-    for table in _unguarded_tables(cursor, database):
+    for table in names(cursor, UNGUARDED, database):
         for event in EVENTS:
             _create_trigger(cursor, f"palisade any {event} {table}", f"{event} ON {quoted(database)}.{quoted(table)}", NOT_STALE)
     return _count_temporary(cursor) != before
@@ -88,12 +94,18 @@ def _create_trigger(cursor: Any, name: str, event: str, check: str) -> None:
     cursor.execute(f"CREATE TEMP TRIGGER IF NOT EXISTS {quoted(name)} BEFORE {event} BEGIN {check}; END")
 
 
-def _unguarded_tables(cursor: Any, database: str) -> list[str]:
+def _drop_renamed(cursor: Any) -> None:
+    for trigger in names(cursor, RENAMED):
+        cursor.execute(f"DROP TRIGGER temp.{quoted(trigger)}")
+
+
+def names(cursor: Any, query: str, *values: str) -> list[str]:
+    """Returns the only column of a query as text, whichever `text_factory` the connection has."""
     connection = cursor.connection
     text_factory = connection.text_factory
     connection.text_factory = str
     try:
-        return [name for (name,) in cursor.execute(UNGUARDED, [database]).fetchall()]
+        return [name for (name,) in cursor.execute(query, values).fetchall()]
     finally:
         connection.text_factory = text_factory
 

@@ -38,7 +38,7 @@ class Sessions:
 
     def current(self) -> Session:
         latest = self._latest
-        if latest is None or latest.is_over or latest.engine.is_inherited:
+        if latest is None or latest.is_over or latest.engine.is_inherited or latest.nodes is not self.link.nodes:
             was_busy = latest is not None and latest.was_just_used()
             name = self._client_name or _process_name()
             latest = self._latest = Session(self.link.nodes, name, was_busy=was_busy, held_type=self._held_type)

@@ -13,6 +13,9 @@ from ._input import certificates_of, check_for_openssl, parse_context, parse_end
 
 TEXT_FIELDS = ("authority", "server_name", "token", "token_file", "certificate_file", "key_file")
 
+# The contexts of the clusters that this process has started with `local_cluster`. A test may always choose one of them.
+local_contexts: set[Path] = set()
+
 
 @dataclass(frozen=True)
 class Context:
@@ -53,8 +56,13 @@ def find(named: str | os.PathLike[str] | None, endpoints: Sequence[str] | None) 
     2. `endpoints` or PALISADE_ENDPOINTS, without TLS.
     3. The context that the user has selected, which is current.json in the configuration folder.
     4. 127.0.0.1:7170, without TLS.
+
+    PALISADE_TEST_CLUSTER is the path of a context that replaces all of these, so that a test can't reach a real cluster.
     """
     named = named or os.environ.get("PALISADE_CONTEXT")
+    test_context = os.environ.get("PALISADE_TEST_CLUSTER")
+    if test_context and not (named and Path(named) in local_contexts):
+        return read(Path(test_context))
     base = os.environ.get("XDG_CONFIG_HOME", "")
     folder = Path(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "palisade")
     if named:

@@ -173,7 +173,7 @@ class Engine:
         self.run_inbox()
         for check in list(self.checks):
             check()
-        self.pool.keep_only({user.context for each in _users.copy() if (user := each())})
+        self.pool.keep_only({user.context for user in users()})
         if not self._is_idle() or self._submitted or (_users and _current is self):
             return
         with _mutex():
@@ -215,6 +215,10 @@ _inherited: list[Engine] = []
 def add_user(user: User) -> None:
     """Keeps the engine, and the idle connections with the user's context, for as long as `user` exists."""
     _users.add(weakref.ref(user, _users.discard))
+
+
+def users() -> list[User]:
+    return [user for each in _users.copy() if (user := each())]
 
 
 def engine() -> Engine:

@@ -76,13 +76,15 @@ class Keys:
     def __init__(self, nodes: Link) -> None:
         self.by_id: dict[str, Ed25519PublicKey] = {}
         self._nodes = nodes
+        # The pytest fixture moves a client to another cluster, which has other keys.
+        self._asked = nodes.nodes
         self._fetched_at = self._tried_at = -math.inf
         self._fetch: asyncio.Task[None] | None = None
 
     def is_refresh_due(self, unverified: Unverified) -> bool:
         now = time.monotonic()
         is_needed = unverified.header["kid"] not in self.by_id or now - self._fetched_at > AGE_SECONDS_MAX
-        return is_needed and now - self._tried_at > FETCH_PAUSE_SECONDS
+        return self._asked is not self._nodes.nodes or (is_needed and now - self._tried_at > FETCH_PAUSE_SECONDS)
 
     async def refresh(self, unverified: Unverified) -> None:
         """Fetches the keys if that is due. Run it in the background loop (_engine.py). Concurrent requests share one fetch."""
@@ -102,6 +104,7 @@ class Keys:
         except (PalisadeError, ValueError, KeyError) as error:
             self._tried_at = time.monotonic()
             log.warning("could not fetch the public keys of the cluster: %s", error)
+        self._asked = self._nodes.nodes
 
 
 def usable_keys(jwks: dict[str, Any]) -> dict[str, Ed25519PublicKey]:

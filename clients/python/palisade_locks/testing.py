@@ -5,6 +5,7 @@ import os
 import shutil
 import socket
 import subprocess
+import sys
 import sysconfig
 import tempfile
 import time
@@ -12,9 +13,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from ._context import local_contexts
+
 __all__ = ["LocalCluster", "local_cluster"]
 
 START_SECONDS = 60
+STOP_SECONDS = 10
+# This command tells where its context is. It ends with its input, so the cluster also ends if the tests are killed.
+COMMAND = "import os, sys; os.symlink(os.environ['PALISADE_CONTEXT'], sys.argv[1]); sys.stdin.readline()"
 # Another process can take a port before the cluster does.
 ATTEMPTS = 10
 # `palisade dev` also uses the 21 ports above the first one.
@@ -39,31 +45,59 @@ class LocalCluster:
 @contextlib.contextmanager
 def local_cluster() -> Iterator[LocalCluster]:
     """Runs a cluster during a `with` block. It uses free ports, and neither reads nor changes your own contexts."""
+    with _cluster() as cluster:
+        local_contexts.add(cluster.context)
+        try:
+            yield cluster
+        finally:
+            local_contexts.discard(cluster.context)
+
+
+@contextlib.contextmanager
+def _cluster() -> Iterator[LocalCluster]:
     program = _find_program()
     with tempfile.TemporaryDirectory(prefix="palisade-") as folder:
-        context, log = Path(folder, "palisade", "dev.json"), Path(folder, "log")
-        for _ in range(ATTEMPTS):
-            with _run_dev(program, folder, log) as process:
+        log = Path(folder, "log")
+        for arguments, context in _attempts(log):
+            with _run([program, "dev", *arguments], log) as process:
                 deadline = time.monotonic() + START_SECONDS
                 while process.poll() is None and not context.exists() and time.monotonic() < deadline:
                     time.sleep(0.02)
                 if context.exists():
-                    yield LocalCluster(context, program)
+                    yield LocalCluster(context.resolve(), program)
                     return
                 if process.poll() is None:
                     break
         raise RuntimeError(f"`{program} dev` did not start:\n{log.read_text(errors='replace')}")
 
 
+def _attempts(log: Path) -> Iterator[tuple[list[str], Path]]:
+    """Yields arguments for `palisade dev`, and the path at which the context then appears."""
+    link = log.with_name("context.json")
+    yield ["--", sys.executable, "-I", "-S", "-c", COMMAND, str(link)], link
+    # Earlier releases of the program take no command.
+    if b"unexpected argument" not in log.read_bytes():
+        return
+    for _ in range(ATTEMPTS):
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = min(probe.getsockname()[1], PORT_MAX)
+        yield ["--port-base", str(port)], log.parent / "palisade/dev.json"
+
+
 @contextlib.contextmanager
-def _run_dev(program: str, folder: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = min(probe.getsockname()[1], PORT_MAX)
-    command, environment = [program, "dev", "--port-base", str(port)], _environment() | {"XDG_CONFIG_HOME": folder}
-    with log.open("wb") as output, subprocess.Popen(command, env=environment, stdout=output, stderr=output) as process:
+def _run(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
+    environment = _environment() | {"XDG_CONFIG_HOME": str(log.parent)}
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output) as process,
+    ):
         try:
             yield process
         finally:
+            if COMMAND in command:
+                # Closing the pipe isn't enough, because a forked child may have it too.
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    process.communicate(b"\n", STOP_SECONDS)
             process.kill()
 
 

@@ -1,0 +1,7 @@
+from billing import views
+from django.urls import path
+
+urlpatterns = [
+    path("orders", views.add_order),
+    path("invoices", views.count_invoices),
+]

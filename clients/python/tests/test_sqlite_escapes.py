@@ -104,3 +104,31 @@ def test_schema_is_free_after_the_release(client, name, old):
     with client.lock(name) as held, old:
         SqliteFence(name).admit(old, held)
     old.execute("DROP TABLE reports")
+
+
+@pytest.mark.parametrize("undo", ["ROLLBACK", "ROLLBACK TO a", "INSERT OR ROLLBACK INTO reports (rowid) VALUES (1), (1)"])
+def test_attached_connection_notices_that_its_triggers_are_gone(fence, old, new, undo):
+    old.execute("SAVEPOINT a")
+    with fence.attach(old, holder(OLD)):
+        old.execute(WRITE)
+        with contextlib.suppress(sqlite3.IntegrityError):
+            old.execute(undo)
+        old.commit()
+        fence.claim(new, holder(NEW))
+        assert_denied(old, WRITE)
+
+
+def test_attached_connection_keeps_committed_triggers(fence, old):
+    old.execute("BEGIN")
+    with fence.attach(old, holder(OLD)):
+        for sql in ("SAVEPOINT a", "ROLLBACK TO a", WRITE, "COMMIT", WRITE, "ROLLBACK", WRITE):
+            old.execute(sql)
+
+
+@pytest.mark.parametrize("removal", CHANGES[:2])
+def test_attached_connection_notices_a_rebuilt_table(fence, old, new, removal):
+    with fence.attach(old, holder(OLD)) as db:
+        db.execute(removal)
+        db.execute("CREATE TABLE reports (id, body)")
+        fence.claim(new, holder(NEW))
+        assert_denied(old, WRITE)

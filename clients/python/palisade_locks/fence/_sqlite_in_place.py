@@ -12,7 +12,7 @@ from typing import Any
 from .._errors import PalisadeError
 from ._errors import StaleToken, refused
 from ._gate import Gate
-from ._sqlite_transaction import DELETE, DENY, INSERT, OK, UPDATE
+from ._sqlite_transaction import DELETE, DENY, INSERT, OK, SAVEPOINT, TRANSACTION, UPDATE
 from ._sqlite_triggers import EVENTS, quoted
 from ._statements import classify
 
@@ -21,8 +21,31 @@ OWN = ("palisade_marks", "palisade_admit")
 TABLES = """SELECT CAST(schema AS blob), CAST(name AS blob) FROM pragma_table_list
     WHERE schema <> 'temp' AND type IN ('table', 'shadow') AND name NOT GLOB 'sqlite_*' AND name <> 'palisade_marks'"""
 TRIGGERS = "SELECT CAST(name AS blob) FROM temp.sqlite_schema WHERE name GLOB 'palisade attached *'"
+WITH_TRIGGERS = "SELECT DISTINCT CAST(tbl_name AS blob) FROM temp.sqlite_schema WHERE name GLOB 'palisade attached *'"
 CHECK = """SELECT RAISE(ABORT, 'palisade: this connection has no current token') WHERE palisade_refuses(
     (SELECT mark FROM palisade_marks WHERE cluster = '{cluster}' AND lock = {lock} AND slot = {slot}), {token})"""
+
+
+class Creation:
+    """Follows the transaction that has created the triggers, because its rollback removes them."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._is_open = connection.in_transaction
+        self._is_committing = False
+        self._savepoints: set[str | None] = set()
+
+    def is_undone_by(self, action: int, operation: str | None, savepoint: str | None) -> bool:
+        if not self._is_open:
+            return False
+        if not self._connection.in_transaction:
+            self._is_open = False
+            return not self._is_committing
+        if action == SAVEPOINT and operation == "BEGIN":
+            self._savepoints.add(savepoint)
+        ends = action in (TRANSACTION, SAVEPOINT) and savepoint not in self._savepoints
+        self._is_committing = ends and operation in ("COMMIT", "RELEASE")
+        return ends and operation == "ROLLBACK"
 
 
 class Guard:
@@ -31,6 +54,7 @@ class Guard:
         self._connection = gate.link.raw
         (self._attachment,) = gate.find()
         self._guarded: set[tuple[str, str]] = set()
+        self._creation = Creation(self._connection)
         # The cause of the last error that SQLite has raised for the fence.
         self.failure: PalisadeError | None = None
 
@@ -76,6 +100,8 @@ class Guard:
         return False
 
     def _authorize(self, action: int, subject: str | None, value: str | None, schema: str | None, *_: object) -> int:
+        if self._creation.is_undone_by(action, subject, value):
+            self._guarded.clear()
         # DDL asks for the right to write to the table of the schema.
         writes = action in (INSERT, UPDATE, DELETE) and schema != "temp" and (schema, subject) not in self._guarded
         changes = action == PRAGMA and value is not None and classify(f"PRAGMA {subject}", "sqlite") == "work"
@@ -90,6 +116,9 @@ class Guard:
         return DENY
 
     def _expire_statements(self) -> None:
+        # A table that replaces a dropped or renamed one has no triggers.
+        tables = {table for (table,) in self._texts(WITH_TRIGGERS)}
+        self._guarded = {(schema, table) for schema, table in self._guarded if table in tables}
         self._connection.set_authorizer(self._authorize)
 
 

@@ -1,5 +1,6 @@
 """Defines the context manager of `attach`, which chooses the hooks for its target."""
 
+import asyncio
 import contextlib
 from typing import Any, Generic, TypeVar
 
@@ -33,6 +34,9 @@ class Attached(Generic[T]):
         self._stack.__exit__(*error)
 
     async def __aenter__(self) -> T:
+        if isinstance(self._held, Held) and not self._held.sequencer:
+            # The first check would ask the cluster for its ID, and block the event loop.
+            await asyncio.to_thread(self._fence._cluster_of, self._held)
         return self.__enter__()
 
     async def __aexit__(self, *error: Any) -> None:
@@ -50,7 +54,26 @@ def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextMan
         from ._django import attach_django
 
         return attach_django(target, attachment)
-    if hasattr(target, "__aenter__") or hasattr(target, "is_in_transaction") or not hasattr(target, "cursor"):
-        accepted = "an engine or session of SQLAlchemy, Django's connection, or a plain connection that isn't async"
+    is_async = hasattr(target, "__aenter__")
+    if packages & {"asyncpg", "psycopg_pool"} or ("psycopg" in packages and is_async and hasattr(target, "cursor")):
+        return _postgres_hooks(target, attachment, packages)
+    if is_async or not hasattr(target, "cursor"):
+        accepted = "an engine or session of SQLAlchemy, a pool or connection of psycopg or asyncpg, or another sync connection"
         raise TypeError(f"`attach` needs {accepted}, but got {type(target).__name__}")
     return attach_plain(target, attachment)
+
+
+def _postgres_hooks(target: Any, attachment: Attachment, packages: set[str]) -> contextlib.AbstractContextManager[Any]:
+    if attachment.fence._KIND != "postgres":
+        raise TypeError(f"a {type(attachment.fence).__name__} cannot check PostgreSQL")
+    if "asyncpg" in packages:
+        from ._asyncpg import attach_asyncpg
+
+        return attach_asyncpg(target, attachment)
+    if "psycopg_pool" in packages:
+        from ._psycopg_pool import attach_psycopg_pool
+
+        return attach_psycopg_pool(target, attachment)
+    from ._psycopg_async import attach_psycopg_async
+
+    return attach_psycopg_async(target, attachment)

@@ -1,0 +1,76 @@
+"""Attaches a hold to a pool of psycopg 3. A connection gets its gate when a block first uses it."""
+
+import contextlib
+import functools
+import weakref
+from collections.abc import Iterator
+from typing import Any
+
+from psycopg import Connection, Cursor, ServerCursor
+from psycopg_pool import AsyncConnectionPool, ConnectionPool
+
+from ._async_gate import detach_method
+from ._attachment import Attachment
+from ._context import attachments_of, detached, in_context, installing
+from ._in_place import hook
+from ._psycopg import _hook_cursors
+from ._psycopg_async import hook_async_classes
+
+# These run the pool's own statements and callbacks, which must also work after a loss.
+UPKEEP = ("_connect", "_check_connection", "_reset_connection", "check")
+
+
+@contextlib.contextmanager
+def attach_psycopg_pool(target: Any, attachment: Attachment) -> Iterator[Any]:
+    with installing:
+        if isinstance(target, AsyncConnectionPool):
+            _hook_async_pools()
+        else:
+            _hook_pools()
+    attachment.database = target
+    with in_context(attachment):
+        yield target
+
+
+@functools.cache
+def _hook_async_pools() -> None:
+    hook_async_classes()
+    for name in UPKEEP:
+        detach_method(AsyncConnectionPool, name)
+
+
+@functools.cache
+def _hook_pools() -> None:
+    _hook_cursors()
+    # A pool has no list of the connections that it has lent before the block.
+    for name in ("execute", "executemany", "copy", "stream"):
+        _add_gate_before(Cursor, name)
+    _add_gate_before(ServerCursor, "execute")
+    for name in ("transaction", "tpc_begin"):
+        _add_gate_before(Connection, name)
+    for name in UPKEEP:
+        setattr(ConnectionPool, name, detached()(getattr(ConnectionPool, name)))
+
+
+def _add_gate_before(kind: type, name: str) -> None:
+    original = getattr(kind, name)
+
+    @functools.wraps(original)
+    def call(owner: Any, /, *arguments: Any, **named: Any) -> Any:
+        # The hooks of a connection are on the object, so this call has missed them.
+        if _add_gate(owner.connection) and kind is Connection:
+            return getattr(owner, name)(*arguments, **named)
+        return original(owner, *arguments, **named)
+
+    setattr(kind, name, call)
+
+
+def _add_gate(connection: Any) -> bool:
+    """Returns whether this is the first use of the connection in a block of its pool."""
+    attachments = attachments_of(getattr(connection, "_pool", None))
+    if not attachments or hasattr(connection, "_palisade_follows_pool"):
+        return False
+    pool = weakref.ref(connection._pool)
+    hook(connection, attachments[0].fence, "pool", lambda: attachments_of(pool()))
+    connection._palisade_follows_pool = True
+    return True

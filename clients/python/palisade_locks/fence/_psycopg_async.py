@@ -114,6 +114,8 @@ def hook_async_classes() -> None:
     _replace_async(AsyncCursor, "execute", _execute)
     _replace_async(AsyncCursor, "executemany", _execute)
     _replace_async(AsyncServerCursor, "execute", _execute)
+    for name in {"fetchone", "fetchmany", "fetchall", "__anext__"}.intersection(vars(AsyncServerCursor)):
+        _replace_async(AsyncServerCursor, name, _fetch)
     _replace_async(AsyncConnection, "commit", lambda gate, _: gate.call(gate.end, "commit"))
     _replace_async(AsyncConnection, "rollback", lambda gate, _: gate.call(gate.end, "rollback"))
     _replace_async(AsyncConnection, "close", _close)
@@ -158,6 +160,11 @@ def _text(gate: AsyncGate, send: Send) -> Callable[[], str]:
 
 async def _execute(gate: AsyncGate, send: Send) -> Any:
     return await gate.execute(_text(gate, send), send)
+
+
+async def _fetch(gate: AsyncGate, send: Send) -> Any:
+    """A cursor that the program has declared in SQL begins with a fetch."""
+    return await (send() if send.args[0].pgresult else gate.execute(lambda: "FETCH", send))
 
 
 @contextlib.asynccontextmanager

@@ -45,7 +45,8 @@ def _hook_pools() -> None:
     # A pool has no list of the connections that it has lent before the block.
     for name in ("execute", "executemany", "copy", "stream"):
         _add_gate_before(Cursor, name)
-    _add_gate_before(ServerCursor, "execute")
+    for name in {"execute", "fetchone", "fetchmany", "fetchall", "__next__"}.intersection(vars(ServerCursor)):
+        _add_gate_before(ServerCursor, name)
     for name in ("transaction", "tpc_begin"):
         _add_gate_before(Connection, name)
     for name in UPKEEP:
@@ -57,7 +58,7 @@ def _add_gate_before(kind: type, name: str) -> None:
 
     @functools.wraps(original)
     def call(owner: Any, /, *arguments: Any, **named: Any) -> Any:
-        # The hooks of a connection are on the object, so this call has missed them.
+        # The gate's own hooks may enclose this one, so the call starts again.
         if _add_gate(owner.connection) and kind is Connection:
             return getattr(owner, name)(*arguments, **named)
         return original(owner, *arguments, **named)

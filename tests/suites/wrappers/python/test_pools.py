@@ -271,6 +271,22 @@ async def test_tasks_share_a_connection_that_then_becomes_garbage(shop):
     assert reference() is None
 
 
+@in_loop
+async def test_cursor_from_before_the_block_is_fenced(shop, open_pool):
+    held = shop.hold()
+    shop.replace(held)
+    with pytest.raises(shop.fences.StaleToken):
+        async with open_pool() as (pool, lend), lend() as db, db.transaction(), contextlib.AsyncExitStack() as stack:
+            if hasattr(db, "fetch"):
+                fetch = (await db.cursor(WRITE)).fetchrow
+            else:
+                await db.execute("DECLARE early CURSOR FOR SELECT add_order()")
+                fetch = (await stack.enter_async_context(db.cursor("early"))).fetchone
+            async with shop.fence.attach(pool, held):
+                await fetch()
+    assert shop.count() == 0
+
+
 @pytest.fixture(params=[False, True], ids=["implicit", "autocommit"])
 def sync_pool(request, shop):
     kind = shop.pools.ConnectionPool

@@ -14,6 +14,7 @@ from ._bridge import Wait, run_plain
 from ._context import attachments_of, detached, in_context, innermost
 from ._gate import Gate
 from ._postgres_link import PostgresLink
+from ._statements import classify
 
 # The longest wait for the second connection of a claim.
 CONNECT_SECONDS = 1
@@ -130,7 +131,25 @@ class AsyncGate(Gate):
             with self.statement(text):
                 return self.link.raw.wait(send())
 
-        return await self.call(work)
+        async with self.turn:
+            if not self._sends_nothing(text):
+                return await self.step(work)
+            self.caller = asyncio.current_task()
+            try:
+                with self.statement(text):
+                    return await send()
+            finally:
+                self.caller = None
+
+    def _sends_nothing(self, text: Callable[[], str]) -> bool:
+        """Returns whether the rules add no statement to this one, so that they need no stack of their own."""
+        if self.link.is_pipelined():
+            return False
+        kind = classify(text(), self.link.STORE)
+        holds = (*self.find(), *self._transaction.holds.values())
+        if not self.link.in_transaction():
+            return kind == "begin" and all(each.has_claimed for each in holds)
+        return kind == "work" and all(each.key in self._transaction.checked and not each.job for each in holds)
 
 
 @contextlib.asynccontextmanager

@@ -29,6 +29,9 @@ class AsyncpgAdapter(Adapter):
         return await connect_utils._connect_addr(**settings, connection_class=Connection, record_class=Record)
 
     async def count_rows(self, sql: str) -> int:
+        # A program behind PgBouncer turns this cache off if it can't use prepared statements.
+        if self.driver_connection._stmt_cache_enabled and sql.startswith("SELECT"):
+            return len(await self.driver_connection.fetch(sql))
         status = await self.driver_connection.execute(sql)
         return int(status.split()[1]) if status.startswith("SELECT ") else 0
 

@@ -68,6 +68,7 @@ def shop(database):
 
 @pytest.fixture(params=["greenlet", "thread"])
 def bridge(request, shop, monkeypatch):
+    monkeypatch.setattr("palisade_locks.fence._bridge._idle.stacks", [])
     if request.param == "thread":
         monkeypatch.setattr("palisade_locks.fence._bridge.greenlet", None)
 

@@ -49,7 +49,7 @@ def assert_denied(db, sql):
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_schema_changes_only_in_a_checked_transaction(fence, old, new, change):
+def test_schema_changes_need_a_current_token(fence, old, new, change):
     with old:
         fence.admit(old, holder(OLD))
     fence.claim(new, holder(NEW))
@@ -93,6 +93,16 @@ def test_harmless_script_still_runs(fence, old):
     fence.admit(old, holder(OLD))
     old.executescript(f"CREATE TABLE IF NOT EXISTS reports (a); CREATE TABLE log (a); {WRITE}; ANALYZE; VACUUM")
     old.executescript("CREATE INDEX by_body ON reports (body); CREATE TEMP TABLE t (a); DELETE FROM t; DROP TABLE t")
+
+
+def test_current_holder_still_rebuilds_in_a_script(fence, old, new):
+    fence.admit(old, holder(OLD))
+    old.executescript(f"DROP TABLE reports; CREATE TABLE reports (id, body); {WRITE}")
+    with old:
+        old.execute(WRITE)
+    fence.claim(new, holder(NEW))
+    assert_denied(old, WRITE)
+    assert new.execute("SELECT count(*) FROM reports").fetchone() == (2,)
 
 
 def test_other_tables_stay_free(old):

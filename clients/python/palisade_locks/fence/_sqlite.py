@@ -131,10 +131,10 @@ class SqliteFence(DatabaseFence):
             _admit(cursor, self._cluster_of(held), held)
         except StaleToken:
             if may_watch and guards_all:
-                connection.set_authorizer(EscapeWatch(cursor, held, None, is_checked=False))
+                connection.set_authorizer(EscapeWatch(cursor, self._cluster_of(held), held, None, is_checked=False))
             raise
         if may_watch and guards_all:
-            connection.set_authorizer(EscapeWatch(cursor, held, rollback, is_checked=True))
+            connection.set_authorizer(EscapeWatch(cursor, self._cluster_of(held), held, rollback, is_checked=True))
         elif may_watch and rollback:
             connection.set_authorizer(rollback)
 
@@ -218,7 +218,7 @@ def _admit(cursor: Any, cluster: str, held: Held | Sequencer) -> None:
 @functools.cache
 def _warn_once() -> None:
     logging.getLogger("palisade_locks").warning(
-        "SqliteFence.admit refuses DROP, ALTER and writes to new tables after a commit, such as that of executescript; "
+        "SqliteFence.admit cannot fully fence DDL and new tables after an early commit, such as that of executescript; "
         "use `with fence.transaction(db, held):` instead"
     )
 

@@ -1,9 +1,12 @@
 """After `admit`, denies the statements that could overwrite a newer holder's data, and that no trigger can check.
 
 These are DROP, ALTER, and writes to a table that is newer than the triggers. They are safe in the checked transaction, which has
-the write lock. Outside it, an authorizer can't compare the token: it runs before its statement takes that lock.
+the write lock. Outside it, released programs of current holders must keep working, so the authorizer compares the token. That
+leaves a short gap, because it runs before its statement takes the write lock.
 """
 
+import contextlib
+from pathlib import Path
 from typing import Any
 
 from .._held import Held
@@ -26,15 +29,25 @@ OVERWRITING_PRAGMAS = ("user_version", "application_id", "schema_version", "writ
 # A write to a view or a virtual table ends in ordinary tables, which have the triggers.
 COVERED = """SELECT tbl_name FROM temp.sqlite_schema WHERE name GLOB 'palisade *DELETE *'
     UNION SELECT name FROM pragma_table_list WHERE type IN ('view', 'virtual')"""
+FILES = (
+    "SELECT file FROM pragma_database_list WHERE file <> '' AND name IN (SELECT schema FROM pragma_table_list('palisade_marks'))"
+)
+HIGHER_MARK = "SELECT 1 FROM palisade_marks WHERE cluster = ? AND lock = ? AND slot = ? AND mark > ?"
+# The connection itself may have locked the file, so the second one can't wait for long.
+READ_SECONDS = 0.05
 
 
 class EscapeWatch:
     """An authorizer. It protects the tables of all fences that have used the connection, until the hold is released."""
 
-    def __init__(self, cursor: Any, held: Held | Sequencer, rollback: RollbackWatch | None, *, is_checked: bool) -> None:
+    def __init__(
+        self, cursor: Any, cluster: str, held: Held | Sequencer, rollback: RollbackWatch | None, *, is_checked: bool
+    ) -> None:
         self._connection = cursor.connection
         # A reference to the hold itself would keep a forgotten lock.
-        self._hold = held._state if isinstance(held, Held) else None
+        self._hold = held._with_anchor(None) if isinstance(held, Held) else None
+        self._token = (cluster, held.name, held.slot, held.token)
+        self._files = names(cursor, FILES)
         self._rollback = rollback
         self._is_checked = is_checked
         # Whether the connection may have cached a statement that is safe only in the checked transaction.
@@ -62,13 +75,28 @@ class EscapeWatch:
         table = (table or "").lower()
         if not self._is_protected(database or "main", table) or not self._needs_check(action, table, second):
             return OK
-        if not self._is_checked:
-            return OK if self._hold and self._hold.is_released else DENY
+        if not self._is_checked and self._is_stale():
+            return DENY
         self._must_expire = True
         if action in (DROP_TABLE, DROP_VIEW, DROP_VIRTUAL_TABLE, ALTER_TABLE):
             self._covered.discard(table)
             self._tables.add(table)
         return OK
+
+    def _is_stale(self) -> bool:
+        if self._hold and not self._hold.remaining:
+            return not self._hold._state.is_released
+        return any(self._has_higher_mark(file) for file in self._files)
+
+    def _has_higher_mark(self, file: str) -> bool:
+        """An authorizer must not use its own connection."""
+        import sqlite3
+
+        try:
+            with contextlib.closing(sqlite3.connect(f"{Path(file).as_uri()}?mode=ro", READ_SECONDS, uri=True)) as db:
+                return db.execute(HIGHER_MARK, self._token).fetchone() is not None
+        except sqlite3.Error:
+            return self._hold is None and not self._connection.in_transaction
 
     def _is_protected(self, database: str, table: str) -> bool:
         # The view has no data, and the script that upgrades the fence replaces its trigger.

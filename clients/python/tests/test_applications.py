@@ -210,6 +210,24 @@ def test_worker_outlives_the_hold_that_started_it(engine, client, name):
         workers.apply(write, [engine])
 
 
+def test_thread_that_is_no_daemon_stays_fenced(engine, client, name):
+    ended = threading.Event()
+    errors = []
+
+    def work():
+        ended.wait()
+        with pytest.raises(LockLost) as error:
+            write(engine)
+        errors.append(error)
+
+    thread = threading.Thread(target=work)
+    with client.lock(name) as held, fence.attach(engine, held):
+        thread.start()
+    ended.set()
+    thread.join()
+    assert errors
+
+
 def test_plain_calls_ignore_the_search_path(db, database_url, old):
     async def share():
         other = await asyncpg.connect(database_url, server_settings={"search_path": "tenant"})

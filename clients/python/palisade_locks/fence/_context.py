@@ -29,7 +29,7 @@ def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
 
 
 def _has_expired(attachment: Attachment) -> bool:
-    """A thread that a block has started may be the worker of a pool, which later serves other callers."""
+    """A daemon thread that a block has started may be the worker of a pool, which later serves other callers."""
     origin = attachment.origin
     return origin is not None and origin.is_over and origin.has_ended()
 
@@ -74,8 +74,9 @@ def _pass_on_to_threads() -> None:
     @functools.wraps(start)
     def start_attached(thread: threading.Thread) -> None:
         if attachments := _current.get():
-            copies = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
-            vars(thread)["run"] = functools.partial(_run_with, copies, thread.run)
+            if thread.daemon:
+                attachments = tuple(dataclasses.replace(each, origin=each.origin or each) for each in attachments)
+            vars(thread)["run"] = functools.partial(_run_with, attachments, thread.run)
         start(thread)
 
     @functools.wraps(submit)

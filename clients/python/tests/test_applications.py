@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import gc
 import sqlite3
+import threading
 import weakref
 from multiprocessing.pool import ThreadPool
 
@@ -216,7 +217,7 @@ def test_thread_that_is_no_daemon_stays_fenced(engine, client, name):
 
     def work():
         ended.wait()
-        with pytest.raises(LockLost) as error:
+        with pytest.raises(palisade_locks.LockLost) as error:
             write(engine)
         errors.append(error)
 

@@ -70,7 +70,7 @@ def main():
     parser.add_argument("languages", nargs="*", default=LANGUAGES)
     arguments = parser.parse_args()
     postgres = free_port()
-    with Cluster() as cluster, databases.postgres_on_port(postgres):
+    with Cluster(size=1) as cluster, databases.postgres_on_port(postgres):
         for language in arguments.languages:
             with contextlib.closing(new_store(postgres)) as store, Actor(language, cluster.environment) as actor:
                 compare(Program(actor, store, size=CONNECTIONS, scoped=True), arguments.rounds, arguments.seconds)

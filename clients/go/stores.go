@@ -8,6 +8,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -92,11 +93,16 @@ func queryText(ctx context.Context, db Execer, query string) (text string, err e
 	return "", badArgument("a fence for SQLite or MySQL needs a *sql.Tx or a *sql.Conn, but got a %T", db)
 }
 
+// plainText needs no hex, which PostgreSQL would decode in each check.
+var plainText = regexp.MustCompile(`^[\w./-]+$`)
+
 // literal returns SQL for a text, whose meaning doesn't depend on the settings for backslashes and character sets.
 func (s store) literal(text string) string {
 	switch s {
 	case postgres:
-		return fmt.Sprintf("convert_from(decode('%x', 'hex'), 'UTF8')", text)
+		if !plainText.MatchString(text) {
+			return fmt.Sprintf("convert_from(decode('%x', 'hex'), 'UTF8')", text)
+		}
 	case mysql:
 		return fmt.Sprintf("_utf8mb4 X'%x'", text)
 	}

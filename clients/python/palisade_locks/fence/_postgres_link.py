@@ -4,6 +4,7 @@ import contextlib
 import functools
 import importlib
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -17,6 +18,7 @@ POSTGRES_IS_BUSY = 1
 POSTGRES_IN_TRANSACTION = 2
 POSTGRES_IN_FAILED_TRANSACTION = 3
 PSYCOPG2_HAS_BEGUN = 2
+PLAIN_TEXT = re.compile(r"[\w./-]+", re.ASCII)
 HAS_WRITTEN = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
 WRITE_LOCKS = """SELECT FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation
     WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode NOT IN ('AccessShareLock', 'RowShareLock', 'SIReadLock')"""
@@ -236,6 +238,8 @@ def _function_call(function: str, cluster: str, held: Held | Sequencer) -> str:
 
 def _text(value: str) -> str:
     """Returns an expression for a text. The drivers have different placeholders, and hex needs no quoting."""
+    if PLAIN_TEXT.fullmatch(value):
+        return f"'{value}'::text"
     return f"convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8')"
 
 

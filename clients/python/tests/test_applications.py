@@ -17,7 +17,7 @@ import test_attach
 from psycopg.rows import scalar_row
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from support import run, wait_for_release
 from test_attach import INSERT, Order, count, fence, write
 
@@ -320,3 +320,33 @@ connection.connect()
 def test_django_migrates_and_repeats_an_undone_job(cluster, engine, postgres):
     assert run("-c", IN_DJANGO, postgres).split() == ["True", "True", "True", "False", "patched"]
     assert count(engine) == 1
+
+
+def test_scoped_session_stays_fenced_after_remove(engine, old, overtake):
+    registry = scoped_session(sessionmaker(engine))
+    with pytest.raises(StaleToken), fence.attach(registry, old):
+        for _ in range(2):
+            registry.remove()
+            registry.execute(text(INSERT))
+            registry.commit()
+            overtake()
+    registry.remove()
+    registry.execute(text(INSERT))
+    registry.commit()
+    assert count(engine) == 2
+
+
+def test_connection_may_have_the_proxy_of_a_tracer(db, old, overtake):
+    class Traced:
+        __wrapped__ = db
+        # The proxies of wrapt have this method for all objects.
+        __aenter__ = None
+
+        def __getattr__(self, name):
+            return getattr(db, name)
+
+    traced = Traced()
+    with pytest.raises(StaleToken), fence.attach(traced, old) as attached:
+        assert attached is traced
+        overtake()
+        traced.cursor().execute(INSERT)

@@ -88,7 +88,8 @@ BEGIN
         USING ERRCODE = 'PF428', HINT = CASE
             WHEN is_foreign THEN 'If this database is a copy, or the cluster is new, run `palisade fence protect` for the table again.'
             WHEN others IS NOT NULL THEN 'Take that lock, or name both locks in `palisade fence protect`.'
-            ELSE 'Use `docker run -e PGOPTIONS`, `sudo --preserve-env=PGOPTIONS`, or --fence-jdbc for Java. Give other drivers '
+            ELSE 'In a program or a migration, take the lock and `attach` it. With `palisade lock`, '
+                'use `docker run -e PGOPTIONS`, `sudo --preserve-env=PGOPTIONS`, or --fence-jdbc for Java. Give other drivers '
                 '$PGOPTIONS as the parameter "options", or call palisade_share or palisade_admit at the start of the transaction.' END;
 END
 $$;

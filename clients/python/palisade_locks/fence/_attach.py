@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 from typing import Any, Generic, TypeVar
 
 from .._held import Held
@@ -54,7 +55,7 @@ def _hooks(target: Any, attachment: Attachment) -> contextlib.AbstractContextMan
         from ._django import attach_django
 
         return attach_django(target, attachment)
-    is_async = hasattr(target, "__aenter__")
+    is_async = hasattr(inspect.unwrap(target), "__aenter__")
     if packages & {"asyncpg", "psycopg_pool"} or ("psycopg" in packages and is_async and hasattr(target, "cursor")):
         return _postgres_hooks(target, attachment, packages)
     if is_async or not hasattr(target, "cursor"):

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import inspect
 from collections.abc import Iterator
 from typing import Any
 
@@ -22,7 +23,9 @@ _attached: dict[int, tuple[list[Attachment], Gate]] = {}
 
 @contextlib.contextmanager
 def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
-    raw = target._raw if isinstance(target, FencedConnection) else target
+    given = target._raw if isinstance(target, FencedConnection) else target
+    # A tracer, such as that of OpenTelemetry, puts a proxy around the connection.
+    raw = inspect.unwrap(given)
     fence: Any = attachment.fence
     if not hasattr(raw, SIGNS[fence._KIND]):
         raise TypeError(f"a {type(fence).__name__} cannot check a connection of {type(raw).__module__}")
@@ -38,7 +41,7 @@ def attach_plain(target: Any, attachment: Attachment) -> Iterator[Any]:
             _prepare_sqlite(gate, attachment)
             if len(attachments) == 1:
                 stack.enter_context(guard_sqlite(gate))
-        yield FencedConnection(raw, gate) if fence._KIND == "sqlite" else raw
+        yield FencedConnection(raw, gate) if fence._KIND == "sqlite" else given
         # The gate can't send a check before each kind of commit that may follow the block.
         gate.check_writes()
 

@@ -9,6 +9,7 @@ import functools
 import sys
 import weakref
 from collections.abc import Iterator, Sequence
+from contextvars import ContextVar
 from typing import Any
 
 from sqlalchemy import Connection, Engine, event
@@ -32,6 +33,8 @@ _own: weakref.WeakKeyDictionary[Session | Connection, list[Attachment]] = weakre
 _of_sessions: weakref.WeakKeyDictionary[Connection, list[Attachment]] = weakref.WeakKeyDictionary()
 # The changes that a session hasn't flushed at the end of a `once` block.
 _unflushed: weakref.WeakKeyDictionary[Session, dict[Job, Uncommitted]] = weakref.WeakKeyDictionary()
+# The attachments of scoped sessions, with the class that their factory creates.
+_scoped: ContextVar[tuple[tuple[type, Attachment], ...]] = ContextVar("palisade_scoped_sessions", default=())
 _hooked: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
@@ -46,7 +49,7 @@ def attach_sqlalchemy(target: Any, attachment: Attachment) -> Iterator[Any]:
             manager = _attach_connection(own, attachment)
         case Session():
             engine = _engine_of(own)
-            manager = _attach_session(own, attachment)
+            manager = (_attach_scoped if _is_scoped(target) else _attach_session)(own, attachment)
         case _:
             raise TypeError(f"`attach` needs an engine, a session or a connection, but got {type(target).__name__}")
     _prepare(engine, attachment)
@@ -75,8 +78,12 @@ def _bare_connection(engine: Engine) -> Iterator[Any]:
         pool.dispose()
 
 
+def _is_scoped(target: object) -> bool:
+    return isinstance(target, scoped_session) or type(target).__name__ == "async_scoped_session"
+
+
 def _synchronous(target: Any) -> Any:
-    if isinstance(target, scoped_session) or type(target).__name__ == "async_scoped_session":
+    if _is_scoped(target):
         target = target()
     # An async connection also has the attribute `sync_engine`.
     return next(
@@ -229,6 +236,17 @@ def _attach_session(session: Session, attachment: Attachment) -> Iterator[None]:
             _keep_in_session(session, attachment)
 
 
+@contextlib.contextmanager
+def _attach_scoped(session: Session, attachment: Attachment) -> Iterator[None]:
+    """Also fences the sessions that replace this one, for example after `remove`."""
+    _scoped.set((*_scoped.get(), (type(session), attachment)))
+    try:
+        with _attach_session(session, attachment):
+            yield
+    finally:
+        _scoped.set(tuple(entry for entry in _scoped.get() if entry[1] is not attachment))
+
+
 def _keep_in_session(session: Session, attachment: Attachment) -> None:
     """Keeps a hold until the session's transaction ends. Otherwise the session could flush the changes of the block unchecked."""
     if not any(other.is_leftover and other.key == attachment.key for other in _own.get(session, [])):
@@ -252,6 +270,9 @@ def _add_to_session(session: Session, attachment: Attachment) -> list[Attachment
 
 
 def _begin(session: Session, transaction: object, connection: Connection) -> None:
+    for kind, attachment in _scoped.get():
+        if type(session) is kind and attachment.database is connection.dialect and attachment not in _own.get(session, ()):
+            _keep_in_session(session, attachment)
     if attachments_of(connection.dialect) and len(_engines_of(session)) == 1:
         _note_use(session)
     _join(session, transaction, connection)

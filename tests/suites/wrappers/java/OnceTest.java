@@ -99,6 +99,20 @@ public class OnceTest extends Fixture {
         assertRecorded("a", false);
     }
 
+    @Test
+    public void blockWithoutStatementsJoinsTheOpenTransaction() throws Exception {
+        for (boolean commits : new boolean[] {false, true}) {
+            var transaction = manager.getTransaction(null);
+            assertTrue(CLIENT.once(name, "a", run -> fence.attach(run.lock()).close()));
+            assertTrue(jdbc.queryForObject("SELECT current_setting('palisade.shared', true) LIKE '_%'", Boolean.class));
+            if (!commits) {
+                transaction.setRollbackOnly();
+            }
+            manager.commit(transaction);
+        }
+        assertRecorded("a", true);
+    }
+
     private boolean run(String key, String sql) throws Exception {
         return CLIENT.once(name, key, run -> {
             try (Block block = fence.attach(run.lock())) {

@@ -7,6 +7,8 @@ public final class Block implements AutoCloseable {
 
     final Fence fence;
     final Held held;
+    /** A connection has taken the hold. */
+    boolean isUsed;
     private final Block outer = innermost();
     private volatile boolean isClosed;
 
@@ -29,6 +31,9 @@ public final class Block implements AutoCloseable {
     /** Ends the block without releasing the lock. An open transaction keeps the hold until it ends. */
     @Override
     public void close() {
+        if (!isUsed && this == innermost()) {
+            Borrowed.joinTransaction();
+        }
         isClosed = true;
         LATEST.set(innermost());
     }

@@ -98,6 +98,8 @@ final class FencedDataSource implements DataSource, Closeable {
     }
 
     private Connection fence(Connection db) {
-        return FencedObject.wrap(db, new Gate(db, pool, scope));
+        var gate = new Gate(db, pool, scope);
+        Borrowed.add(gate);
+        return FencedObject.wrap(db, gate);
     }
 }

@@ -49,6 +49,15 @@ final class Gate {
         }
     }
 
+    boolean isClosed() {
+        return isClosed;
+    }
+
+    /** Gives the caller's holds to the transaction, if one is open. */
+    Object join() throws SQLException {
+        return scope.hasHolds() && !isAutoCommit() ? write(() -> null) : null;
+    }
+
     boolean carriesHold() {
         return !checks.isEmpty();
     }

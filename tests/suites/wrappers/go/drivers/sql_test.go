@@ -101,8 +101,8 @@ func TestConnectorSkipsDeadConnections(t *testing.T) {
 	for _, conn := range all {
 		check(conn.Close())
 	}
-	for must(must(admin.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'dead'")).RowsAffected()) > 0 {
-	}
+	// This waits until each process has ended. Before that, lib/pq could get a reset, which it doesn't call a bad connection.
+	must(admin.Exec("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = 'dead'"))
 	_, lock := newBlock(t)
 	must(sql.OpenDB(fence.Connector(pool, lock)).Exec("SELECT 1"))
 }

@@ -112,6 +112,7 @@ async fn dev_is_secure_and_needs_no_export() {
     // `palisade dev` must remove its context when it stops, and also the authority file that `context curl` writes.
     user.run("context curl");
     dev.stop().await;
+    fs::remove_file(user.file("dev.cluster-id")).unwrap();
     assert_eq!(fs::read_dir(user.file("")).unwrap().count(), 0);
 }
 

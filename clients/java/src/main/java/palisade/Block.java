@@ -7,9 +7,8 @@ public final class Block implements AutoCloseable {
 
     final Fence fence;
     final Held held;
-    /** A connection has taken the hold. */
-    boolean isUsed;
     private final Block outer = innermost();
+    private boolean isUsed;
     private volatile boolean isClosed;
 
     Block(Fence fence, Held held) {
@@ -21,6 +20,13 @@ public final class Block implements AutoCloseable {
     /** Returns null if the calling thread is outside all blocks. */
     static Block innermost() {
         return skipClosed(LATEST.get());
+    }
+
+    /** Notes that the blocks of this thread have sent a statement, or have begun or ended a transaction. */
+    static void noteUse() {
+        for (Block block = innermost(); block != null; block = block.outer()) {
+            block.isUsed = true;
+        }
     }
 
     /** Returns null if this block is the outermost. */

@@ -185,6 +185,7 @@ final class Gate {
         if (isClosed) {
             throw new SQLException("the connection is closed", "08003");
         }
+        Block.noteUse();
         current.catchUp();
     }
 

@@ -36,7 +36,6 @@ final class Scope {
         }
         for (Block block = Block.innermost(); block != null; block = block.outer()) {
             if (fence.covers(block) && !holds.containsKey(block.fence.key)) {
-                block.isUsed = true;
                 holds.put(block.fence.key, fence.guardOf(block.held, this));
             }
         }

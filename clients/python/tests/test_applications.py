@@ -229,6 +229,17 @@ def test_thread_that_is_no_daemon_stays_fenced(engine, client, name):
     assert errors
 
 
+def test_daemon_thread_stays_fenced_after_a_loss(engine, client, name):
+    lost = threading.Event()
+    with pytest.raises(palisade_locks.LockLost), client.lock(name, hold_max=2) as held, fence.attach(engine, held):
+        workers = ThreadPool(1)
+        held.on_lost(lost.set)
+        assert lost.wait(60)
+    with workers, pytest.raises(palisade_locks.LockLost):
+        workers.apply(write, [engine])
+    assert count(engine) == 0
+
+
 def test_plain_calls_ignore_the_search_path(db, database_url, old):
     async def share():
         other = await asyncpg.connect(database_url, server_settings={"search_path": "tenant"})

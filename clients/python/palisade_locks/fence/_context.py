@@ -31,7 +31,8 @@ def innermost(attachments: Sequence[Attachment]) -> tuple[Attachment, ...]:
 def _has_expired(attachment: Attachment) -> bool:
     """A daemon thread that a block has started may be the worker of a pool, which later serves other callers."""
     origin = attachment.origin
-    return origin is not None and origin.is_over and origin.has_ended()
+    # After a loss, it may still be doing the work of the stale holder.
+    return origin is not None and origin.is_over and origin.is_released()
 
 
 @contextlib.contextmanager

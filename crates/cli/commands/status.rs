@@ -160,12 +160,15 @@ fn state(output: Output, status: &v1::GetStatusResponse) -> String {
     }
 }
 
-/// Returns the lines above the table: the state, its reason, and the problems of members and versions.
+/// Returns the lines above the table: the state, its reason, and the problems of members, versions and certificates.
 fn summary(output: Output, status: &v1::GetStatusResponse) -> String {
     // Unless the cluster is healthy, the first problem is the reason. Only a degraded one can have a reason of another topic.
     let (reason, others) =
         status.problems.split_at(usize::from(status.state() == State::Degraded).min(status.problems.len()));
-    let others = others.iter().filter(|problem| matches!(problem.topic(), Topic::Members | Topic::Versions));
+    let others = others.iter().filter(|problem| {
+        // An expired certificate is often the cause of an unreachable node.
+        matches!(problem.topic(), Topic::Members | Topic::Versions) || problem.code == "certificate_expires"
+    });
     let shown = reason.iter().chain(others);
     let mut lines: Vec<_> =
         shown.flat_map(|problem| [problem.text.clone(), format!("  {}", problem.fix)]).collect();

@@ -201,6 +201,11 @@ async fn a_certificate_is_reported_before_it_expires() {
     let is_logged = || live.cluster.log(1).contains("tls.crt expires at");
     eventually("the log and the doctor report it", async || (is_logged() && is_reported()).then_some(()))
         .await;
+    eventually("the status reports it", async || {
+        let status = live.palisade_as(&root).arg("status").output().unwrap();
+        String::from_utf8(status.stdout).unwrap().contains("n2: a certificate in").then_some(())
+    })
+    .await;
 
     pki.install(&live, &pki.0.pem());
     eventually("the problem is gone", async || (!is_reported()).then_some(())).await;

@@ -109,6 +109,39 @@ def error_page_of_a_proxy_does_not_end_a_wait(test):
 
 
 @scenario
+def earlier_refusal_of_a_token_does_not_end_a_wait(test):
+    """All nodes refuse a poll while its access token is replaced. Its later copies are accepted, but fail after a while."""
+    denial = (401, json.dumps({"title": "UNAUTHENTICATED", "detail": "the access token was replaced"}))
+    outage = (502, "<html>bad gateway</html>")
+    # Each step has the seconds for which a copy stays open. A client gives up after 3 s of refusals.
+    steps = [(0, denial), (0, denial), (0, denial), (1.2, denial), (1.9, outage), (3.1, denial)]
+
+    def refuse(connection):
+        if not (connection.fields.get("wait_ms") and steps):
+            return None
+        seconds, answer = steps.pop(0)
+        time.sleep(seconds)
+        refused.append(answer)
+        return answer
+
+    refused, count = [], len(steps)
+    proxies = [test.enter_context(Proxy(test.cluster)) for _ in range(3)]
+    for proxy in proxies:
+        test.callback(proxy.shutdown)
+        proxy.refusal, proxy.changes = refuse, {"addresses": None}
+    endpoints = [f"127.0.0.1:{proxy.server_port}" for proxy in proxies]
+    actor = test.actor(test.cluster.write_context(endpoints=endpoints, authority=None, server_name=None, token=None))
+    if actor.uses_grpc():
+        raise Skipped("the proxy speaks only HTTP/1.1")
+    holder = test.actor()
+    held = holder.hold(test.name)
+    waiting = actor.lock(test.name)
+    wait_until(lambda: len(refused) == count or waiting.answer.done(), "the poll has had all its failures")
+    holder.unlock(held).result()
+    assert waiting.token == test.state()["token"]
+
+
+@scenario
 def silent_addresses_of_the_members_cost_no_lock(test):
     """The balancer fails for a moment, and a firewall drops everything that goes to the nodes directly."""
     proxy, actor = actor_behind_a_proxy(test)

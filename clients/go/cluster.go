@@ -25,6 +25,8 @@ const (
 	// refusalMax is how long a call continues while all nodes refuse it. It doesn't fail immediately, because the nodes may not
 	// know a new access token yet.
 	refusalMax = 3 * time.Second
+	// A node refuses a client immediately. So it has accepted a poll that was open for acceptedAfter.
+	acceptedAfter = 2 * time.Second
 )
 
 // renewHedgeDelay returns the hedge delay of renewals and other calls that a healthy node answers immediately.
@@ -78,6 +80,7 @@ type outcome struct {
 	node    int
 	reply   *response
 	failure *Error
+	lasted  time.Duration
 }
 
 // call runs an operation of Palisade's own API.
@@ -112,9 +115,10 @@ func (c *cluster) hedge(parent context.Context, limits limits, try func(context.
 			routes[node].avoid(limits.isPoll)
 		}
 		go func() {
+			began := time.Now()
 			reply, failure := try(ctx, routes[node])
 			if ctx.Err() == nil {
-				outcomes <- outcome{node, reply, failure}
+				outcomes <- outcome{node, reply, failure, time.Since(began)}
 			}
 		}()
 		// Behind a load balancer, all learned addresses may be silent. They must not use up the lease.
@@ -220,13 +224,14 @@ func (a *attempts) fail(result outcome, limits limits) *Error {
 			return nil
 		}
 	}
-	if a.refusedSince.IsZero() {
+	hasArrived := result.failure.mayHaveArrived || result.failure.status != 0
+	if a.refusedSince.IsZero() || limits.isPoll && hasArrived && result.lasted >= acceptedAfter {
 		a.refusedSince = time.Now()
 	}
 	refused := time.Since(a.refusedSince)
 	// Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
-	// while the right nodes restart.
-	isOutage := denials <= counted/2
+	// while the right nodes restart. Only a new denial ends it, because the access token may have been replaced since the others.
+	isOutage := denials <= counted/2 || !result.failure.isDenial()
 	if refused < refusalMax || isOutage && (limits.outlastsOutages || a.mayBeQueued) {
 		return nil
 	}

@@ -27,6 +27,8 @@ const COPIES_MAX = 2;
  * token yet.
  */
 const REFUSAL_MAX_MS = 3_000;
+/** A node refuses a client immediately. So it has accepted a poll that was open for this long. */
+const ACCEPTED_MS = 2_000;
 
 /** Returns the hedge delay of renewals and other calls that a healthy node answers immediately. */
 export function renewHedgeDelay(ttl) {
@@ -92,6 +94,7 @@ export class Cluster {
           nextCopy = setTimeout(sendCopy, delay);
           if (!node) return;
           if (node.openCopies > 1) this.#transport.avoid(node.endpoint, isPoll);
+          const began = now().steady;
           const outcome = await this.#transport.post(node, operation, content, copyLimits);
           if (done.signal.aborted) return;
           if (!outcome.error || outcome.isFinal) {
@@ -106,7 +109,7 @@ export class Cluster {
           if (outcome.status !== 429) this.#transport.avoid(node.endpoint, isPoll);
           // The first network error of a node adds no pause, so that even a short call tries all nodes.
           if (outcome.status || node.error) pause = nextPause(pause, hedgeDelay);
-          const error = attempts.fail(node, outcome);
+          const error = attempts.fail(node, outcome, isPoll && now().steady - began >= ACCEPTED_MS);
           if (error) return resolve({ error });
           clearTimeout(nextCopy);
           nextCopy = setTimeout(sendCopy, pause);
@@ -157,8 +160,9 @@ class Attempts {
   }
 
   /** Records a failed copy. Returns an error if the call must end. */
-  fail(node, { error, status, mayHaveArrived }) {
+  fail(node, { error, status, mayHaveArrived }, hasWaited) {
     Object.assign(node, { error, status, openCopies: node.openCopies - 1 });
+    if (hasWaited && (status || mayHaveArrived)) this.#refusedSince = undefined;
     // The caller may now be in the lock's queue, and giving up would lose its position.
     if (mayHaveArrived) this.#outageMax = Infinity;
     // A learned address that doesn't respond says nothing about the cluster.
@@ -169,8 +173,8 @@ class Attempts {
     }
     this.#refusedSince ??= now().steady;
     // Denials end the call early only if they come from most nodes. Otherwise one endpoint of a wrong cluster would end a wait
-    // while the right nodes restart.
-    const limit = errors.filter(isDenial).length > errors.length / 2 ? REFUSAL_MAX_MS : this.#outageMax;
+    // while the right nodes restart. Only a new denial ends it, because the access token may have been replaced since the others.
+    const limit = isDenial(error) && errors.filter(isDenial).length > errors.length / 2 ? REFUSAL_MAX_MS : this.#outageMax;
     return now().steady - this.#refusedSince >= limit ? this.clearestError() : undefined;
   }
 

@@ -33,6 +33,8 @@ CALLER_SECONDS = RESPONSE_SECONDS + 2
 # A call gives up only after all nodes have been refusing it or unreachable for this long. One refusal isn't enough, because the
 # nodes don't all learn a new access token at the same moment.
 REFUSED_SECONDS = 3
+# A node refuses a client immediately. So it has accepted a poll that was open for this long.
+ACCEPTED_SECONDS = 2
 # A second copy for the same node uses a new connection, in case the first one is dead. This matters if the only endpoint is a
 # load balancer.
 COPIES_PER_NODE_MAX = 2
@@ -142,13 +144,15 @@ class Call:
         self._errors: dict[str, PalisadeError] = {}
         self._copies: dict[asyncio.Task[Response | None], Copy] = {}
         self._has_warned = False
+        self._failing_since: float | None = None
+        self._is_last_error_denial = False
         # The number of copies that may have taken effect. Those refused for a bad credential or missing TLS don't count.
         self._sent_copies = 0
 
     async def send(self) -> Response:
         """Returns the first final response. Raises an error if no node accepts the client. The caller limits the time."""
         order = itertools.cycle(self._endpoints)
-        failing_since, pause = None, 0.0
+        pause = 0.0
         try:
             while True:
                 response = await self._wait(self._start(next(order)))
@@ -158,8 +162,8 @@ class Call:
                         self._nodes.members.learn(addresses)
                     return response
                 if self._has_failed_everywhere():
-                    failing_since = failing_since or time.monotonic()
-                    if time.monotonic() - failing_since > REFUSED_SECONDS:
+                    self._failing_since = self._failing_since or time.monotonic()
+                    if time.monotonic() - self._failing_since > REFUSED_SECONDS:
                         self._give_up_or_warn()
                 await asyncio.sleep(pause)
                 pause = min(pause + 0.025, 0.25)
@@ -194,7 +198,9 @@ class Call:
         # A node that is down now may have put this request into the queue. Then keep trying, to keep the queue position.
         is_outage = any(self._errors[endpoint].name == "UNAVAILABLE" for endpoint in self._nodes.members.configured)
         may_be_queued = (self._sent_copies > 0 or self._outlasts_outages) and is_outage
-        if error.name == "UNAUTHENTICATED" or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):
+        # The denial of another node may be for an access token that has been replaced since.
+        is_denied = error.name == "UNAUTHENTICATED" and (self._is_last_error_denial or not self._outlasts_outages)
+        if is_denied or (error.name in ("TLS_FAILED", "UNAVAILABLE") and not may_be_queued):
             raise error
         if self._is_poll and not self._has_warned:
             self._has_warned = True
@@ -254,13 +260,19 @@ class Call:
             # The context may be meant for a proxy, and not for the nodes behind it.
             if copy.endpoint in self._learned and error.name == "TLS_FAILED":
                 error = PalisadeError("UNAVAILABLE", error.detail)
-            self._errors[copy.endpoint] = error
+            self._note_error(copy, error)
             if self._on_failure:
                 self._on_failure(self.failure())
             # Status 429 comes from a node that works. New handshakes would add to its load.
             if not is_busy:
                 engine().pool.avoid(copy.endpoint, is_poll=self._is_poll)
         return None
+
+    def _note_error(self, copy: Copy, error: PalisadeError) -> None:
+        self._errors[copy.endpoint] = error
+        self._is_last_error_denial = error.name in ("UNAUTHENTICATED", "TLS_FAILED")
+        if self._is_poll and copy.is_sent and time.monotonic() - copy.began >= ACCEPTED_SECONDS:
+            self._failing_since = None
 
     async def _connect(self, copy: Copy, *, may_reuse: bool) -> Connection:
         nodes, pool, endpoint = self._nodes, engine().pool, copy.endpoint

@@ -33,6 +33,8 @@ final class Call {
      * may not know a new access token yet.
      */
     private static final long GIVE_UP_MILLIS_MIN = 3_000;
+    /** A node refuses a client immediately. So it has accepted a poll that was open for this long. */
+    private static final long ACCEPTED_MILLIS = 2_000;
     /** How often a call checks whether it should stop. */
     private static final long TICK_MILLIS = 50;
     /** The longest pause between a failure and the next attempt. The pause grows by {@code TICK_MILLIS} with each failure. */
@@ -186,7 +188,8 @@ final class Call {
             // confirmed waiter does.
             persistence = Persistence.WHILE_ACCEPTED;
         }
-        if (firstFailure == null) {
+        boolean wasAccepted = request.isPoll() && attempt.mayHaveArrived() && attempt.started.ageMillis() >= ACCEPTED_MILLIS;
+        if (firstFailure == null || wasAccepted) {
             firstFailure = Moment.now();
         }
         // A learned address that doesn't respond says nothing about the cluster.
@@ -195,7 +198,7 @@ final class Call {
         if (!haveAllFailed || firstFailure.ageMillis() < GIVE_UP_MILLIS_MIN) {
             return;
         }
-        if (shouldGiveUp()) {
+        if (shouldGiveUp(failure)) {
             throw failure();
         }
         if ((request.mayQueue() || request.isPoll()) && !hasWarned) {
@@ -204,13 +207,15 @@ final class Call {
         }
     }
 
-    private boolean shouldGiveUp() {
+    private boolean shouldGiveUp(PalisadeException latest) {
+        // The denial of another node may be for an access token that has been replaced since.
+        boolean isDenied = !latest.name().equals(PalisadeException.UNAVAILABLE);
         long unauthenticated = countFailures(PalisadeException.UNAUTHENTICATED);
         long untrusted = countFailures(PalisadeException.TLS_FAILED);
         boolean hasNoAccess = unauthenticated + untrusted + countFailures(PalisadeException.UNAVAILABLE) == failures.size();
         return switch (persistence) {
             case WHILE_REACHABLE -> hasNoAccess;
-            case WHILE_ACCEPTED -> hasNoAccess && (unauthenticated > 0 || untrusted == nodes.members.configured.size());
+            case WHILE_ACCEPTED -> hasNoAccess && isDenied && (unauthenticated > 0 || untrusted == nodes.members.configured.size());
         };
     }
 

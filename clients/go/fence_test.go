@@ -101,8 +101,8 @@ func TestFenceAcceptsOnlyItsOwnHolds(t *testing.T) {
 	}{
 		{lock: "orders"}, {lock: "orders/shards"}, {lock: "customers/7"},
 		{lock: "orders/7", want: "WRONG_LOCK"}, {lock: "customers", want: "WRONG_LOCK"},
-		{lock: "orders", mode: "shared", want: "WRONG_MODE"},
-		{lock: "orders", mode: "shared", change: func(f *Fence) { f.SharedWriters = true }},
+		{lock: "orders", mode: "s", want: "WRONG_MODE"},
+		{lock: "orders", mode: "s", change: func(f *Fence) { f.SharedWriters = true }},
 		{lock: "orders", want: "WRONG_SLOT", change: func(f *Fence) { f.Capacity = 2 }},
 		{lock: "orders", change: func(f *Fence) { f.Cluster = testCluster }},
 		{lock: "orders", want: "WRONG_CLUSTER", change: func(f *Fence) { f.Cluster = strings.Repeat("0", 32) }},

@@ -135,7 +135,7 @@ func FromEnvironment(name ...string) (*InheritedLock, error) {
 			return nil, err
 		}
 	}
-	held.isShared = claimsOf(held.Sequencer).Mode == "shared"
+	held.isShared = claimsOf(held.Sequencer).Mode == "s"
 	client, err := Connect(Config{})
 	// Only reports and a cluster without a key need the nodes, so a missing context isn't an error yet.
 	held.nodes = func() (*cluster, error) {

@@ -2,8 +2,10 @@
 
 use std::io::Read;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use palisade_core::limits::TOKEN_MAX;
 use palisade_proto::convert::common::ended_word;
+use palisade_proto::convert::expected::enforce;
 use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 
@@ -12,6 +14,7 @@ use super::{Failure, columns};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, Tone};
+use crate::values::{count, count_in};
 
 /// `palisade check`
 #[derive(Debug, Args)]
@@ -23,6 +26,24 @@ pub(crate) struct CheckArgs {
     /// Name of the lock that the sequencer must belong to
     #[arg(long)]
     pub(crate) lock: Option<String>,
+    /// Mode that the sequencer must have [default: any]
+    #[arg(long, value_enum)]
+    mode: Option<ExpectedMode>,
+    /// Slot that the sequencer must belong to [default: any]
+    #[arg(long, value_parser = count::<u32>)]
+    slot: Option<u32>,
+    /// Number of slots; the sequencer must belong to one of them [default: any]
+    #[arg(long, value_parser = count_in::<u32>(1..=u64::from(u32::MAX)))]
+    capacity: Option<u32>,
+    /// Fencing token that the sequencer must have [default: any]
+    #[arg(long, value_parser = count_in::<u64>(1..=TOKEN_MAX))]
+    token: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ExpectedMode {
+    Exclusive,
+    Shared,
 }
 
 /// Maximum number of bytes to read from stdin. A sequencer has about 400, and more if the lock has a long name.
@@ -34,12 +55,22 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
         sequencer.clear();
         std::io::stdin().lock().take(SEQUENCER_BYTES_MAX).read_to_string(&mut sequencer)?;
     }
-    let item = v1::CheckItem {
+    let mode = match arguments.mode {
+        None => v1::Mode::Unspecified,
+        Some(ExpectedMode::Exclusive) => v1::Mode::Exclusive,
+        Some(ExpectedMode::Shared) => v1::Mode::Shared,
+    };
+    let item = v1::HttpCheckItem::from(v1::CheckSequencerRequest {
         sequencer: sequencer.trim().to_owned(),
         lock: arguments.lock.clone().unwrap_or_default(),
-        ..v1::CheckItem::default()
-    };
-    let response = v1::CheckResponse { results: connect(globals).await?.check_all(vec![item]).await? };
+        slot: arguments.slot,
+        mode: mode.into(),
+        token: arguments.token.unwrap_or(0),
+        capacity: arguments.capacity.unwrap_or(0),
+    });
+    let results = connect(globals).await?.check_all(vec![item.clone().into()]).await?;
+    let results = results.into_iter().map(|result| enforce(&item, result)).collect();
+    let response = v1::CheckResponse { results };
     let Some(result) = response.results.first() else {
         return Err(Failure::new(Exit::DEFECT, anyhow::anyhow!("the node returned no result")));
     };
@@ -48,6 +79,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
 }
 
 fn lines(output: Output, result: &v1::CheckResult) -> String {
+    let mismatch = format!("The signature is valid, but {}.", result.message);
     let (word, tone, meaning) = match result.state() {
         State::Current => (
             "CURRENT",
@@ -75,9 +107,7 @@ fn lines(output: Output, result: &v1::CheckResult) -> String {
             Tone::Bad,
             "The cluster didn't sign this sequencer. Don't trust its content.",
         ),
-        State::WrongLock => {
-            ("WRONG LOCK", Tone::Bad, "The signature is valid, but the sequencer belongs to another lock.")
-        }
+        State::WrongLock => ("WRONG LOCK", Tone::Bad, mismatch.as_str()),
         State::NeverGranted => ("NEVER GRANTED", Tone::Bad, "The cluster never granted this token."),
         State::Unspecified => (
             "UNKNOWN",

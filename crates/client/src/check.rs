@@ -8,7 +8,7 @@ use palisade_core::ids::{ClientName, LockName, Slot};
 use palisade_core::mode::Mode;
 use palisade_core::reply::EndReason;
 use palisade_core::token::Token;
-use palisade_proto::convert::common;
+use palisade_proto::convert::{common, expected};
 use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 
@@ -40,8 +40,8 @@ pub enum CheckResult {
         /// True if the lock is in lock-delay, so that nobody can acquire it yet.
         in_lock_delay: bool,
     },
-    /// The sequencer is forged or malformed, belongs to another lock or cluster, or was signed with a key that a
-    /// rotation has dropped.
+    /// The sequencer is forged or malformed, belongs to another cluster, or isn't for the lock, slot or mode that you
+    /// named.
     Invalid {
         /// An explanation for people.
         message: String,
@@ -84,14 +84,15 @@ impl Client {
     /// Asks the cluster whether the holder of this sequencer still has its lock. Linearizable.
     ///
     /// A caller can send you a valid sequencer of a different lock, and the result is then `Current` too. So compare the lock
-    /// in the result with the lock that protects your data. [`Client::check_lock`] does this for you, and so does a `Fence` of
+    /// in the result with the lock that protects your data. [`Client::check_sequencer`] does this for you, and so does a `Fence` of
     /// `palisade-fence` if you pass it the result.
     ///
     /// # Errors
     ///
     /// See [`CallError`].
     pub async fn check(&self, sequencer: &str) -> Result<CheckResult, CallError> {
-        self.check_one(v1::CheckItem { sequencer: sequencer.to_owned(), ..v1::CheckItem::default() }).await
+        let sequencer = sequencer.to_owned();
+        self.check_sequencer(v1::CheckSequencerRequest { sequencer, ..Default::default() }).await
     }
 
     /// Does the same as [`Client::check`], but treats the sequencer of another lock as invalid.
@@ -101,11 +102,19 @@ impl Client {
     /// See [`CallError`].
     pub async fn check_lock(&self, lock: &LockName, sequencer: &str) -> Result<CheckResult, CallError> {
         let (lock, sequencer) = (lock.as_str().to_owned(), sequencer.to_owned());
-        self.check_one(v1::CheckItem { lock, sequencer, ..v1::CheckItem::default() }).await
+        self.check_sequencer(v1::CheckSequencerRequest { lock, sequencer, ..Default::default() }).await
     }
 
-    async fn check_one(&self, item: v1::CheckItem) -> Result<CheckResult, CallError> {
-        let result = self.check_all(vec![item]).await?.pop();
+    /// Does the same as [`Client::check`], but treats a sequencer as invalid unless it matches each field that is set.
+    ///
+    /// # Errors
+    ///
+    /// See [`CallError`].
+    pub async fn check_sequencer(
+        &self,
+        request: v1::CheckSequencerRequest,
+    ) -> Result<CheckResult, CallError> {
+        let result = self.check_items(vec![request.into()]).await?.pop();
         result.and_then(convert).ok_or_else(wire::unexpected)
     }
 
@@ -115,12 +124,18 @@ impl Client {
     ///
     /// See [`CallError`].
     pub async fn check_all(&self, items: Vec<v1::CheckItem>) -> Result<Vec<v1::CheckResult>, CallError> {
+        self.check_items(items.into_iter().map(Into::into).collect()).await
+    }
+
+    async fn check_items(&self, items: Vec<v1::HttpCheckItem>) -> Result<Vec<v1::CheckResult>, CallError> {
         let bytes: usize = items.iter().map(|item| item.sequencer.len() + item.lock.len() + ITEM_BYTES).sum();
         if bytes > CHECK_BYTES_MAX {
             let message = format!("a check must have at most {CHECK_BYTES_MAX} bytes, but has {bytes}");
             return Err(CallError::Refused { name: "TOO_LARGE".to_owned(), message });
         }
-        Ok(call!(self, Check, v1::CheckRequest { items })?.results)
+        let request = v1::CheckRequest { items: items.iter().cloned().map(Into::into).collect() };
+        let results = call!(self, Check, request)?.results;
+        Ok(items.iter().zip(results).map(|(item, result)| expected::enforce(item, result)).collect())
     }
 }
 

@@ -160,6 +160,7 @@ async fn check_node_operations(matrix: &mut Matrix) {
     let opening = json!({ "key": new_key(), "ttl_ms": 2_000_000_000 });
     matrix.check::<v1::BatchRequest>("Batch", None, "acquire foreign", opening).await;
     matrix.check::<v1::PollRequest>("Poll", None, ANY, json!({ "key": new_key() })).await;
+    matrix.check::<v1::CheckSequencerRequest>("CheckSequencer", None, ANY, json!({ "token": 1 })).await;
     matrix.check::<v1::GetFloorRequest>("GetFloor", None, "fence", lock.clone()).await;
     matrix.check::<v1::GetKeysRequest>("GetKeys", None, PUBLIC, json!({})).await;
     matrix.check::<v1::GetStatusRequest>("GetStatus", None, ANY, json!({ "local": true })).await;

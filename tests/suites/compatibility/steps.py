@@ -127,6 +127,7 @@ READS = [
     get("/openapi.json") | {"only_status": True},
     get("/v1/get_status?local=true") | {"token": "wrong"},
     post("check", items=[{"sequencer": "${get_sequencer.sequencer}"}, CLAIM]),
+    post("check_sequencer", sequencer="${get_sequencer.sequencer}", lock="orders", mode="exclusive", slot=0),
     post("get_floor", lock="orders", slot=0),
     post("backup", cursor=""),
     *map(read, ["status", "status --local", "locks", "who orders", "who lost", "why orders", "why lost", "history lost"]),

@@ -17,6 +17,7 @@ mod bad_argument;
 mod batch;
 pub mod common;
 pub mod error;
+pub mod expected;
 pub mod floor;
 pub mod lock;
 pub mod refusal;

@@ -39,7 +39,11 @@ pub enum Claim {
 
 /// Converts a request, which must have between 1 and `max` items.
 pub fn check(message: &v1::CheckRequest, max: usize) -> Result<Vec<Check>, BadArgument> {
-    let items = message.items.len();
+    check_count(message.items.len(), max)?;
+    message.items.iter().map(check_item).collect()
+}
+
+pub(super) fn check_count(items: usize, max: usize) -> Result<(), BadArgument> {
     if items == 0 || items > max {
         let limit = u64::try_from(max).unwrap_or(u64::MAX);
         return Err(BadArgument::out_of_range(
@@ -47,7 +51,7 @@ pub fn check(message: &v1::CheckRequest, max: usize) -> Result<Vec<Check>, BadAr
             limit,
         ));
     }
-    message.items.iter().map(check_item).collect()
+    Ok(())
 }
 
 /// Converts an item. It has either a sequencer or the details of a grant.

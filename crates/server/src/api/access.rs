@@ -1,16 +1,19 @@
 //! Describes which session and which right a caller needs for an operation. Each row of the table in `operations.rs` has an
 //! `Access`, and `coordinator/authorize.rs` enforces it.
 
+use std::fmt::Debug;
+
 use palisade_core::access::Target;
 use palisade_core::ids::{LockName, LockPrefix, NameError, SessionId};
 use palisade_core::rights::{Rights, Verb};
 use palisade_core::table::LockTable;
+use palisade_proto::convert::expected::is_unsigned;
 use palisade_proto::v1;
 
 /// What a caller needs besides a valid credential.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access<'a> {
-    /// Needs no right. `bind` and `unlock` use this, because they check the session key in their request themselves.
+    /// Needs no right. `bind`, `unlock` and `check_sequencer` use this, because they verify the secret in their request themselves.
     Anyone,
     /// Needs no right, because the operation only reads, and its response reveals nothing about the locks of other principals.
     Status,
@@ -45,7 +48,27 @@ pub(crate) enum Locks<'a> {
     Reported(&'a v1::ReportRejectionsRequest),
     /// The locks of those check items that name a lock and a token instead of a signed sequencer. A sequencer can't be guessed,
     /// so checking one needs no right. But anybody could guess plain values, to learn who holds a lock.
-    Unsigned(&'a [v1::CheckItem]),
+    Unsigned(&'a dyn CheckItems),
+}
+
+/// The items of a check, as gRPC or HTTP has them.
+pub(crate) trait CheckItems: Debug + Sync {
+    /// Returns the locks of the items that have the details of a grant in place of a sequencer.
+    fn unsigned_locks(&self) -> Vec<&str>;
+}
+
+impl CheckItems for Vec<v1::CheckItem> {
+    fn unsigned_locks(&self) -> Vec<&str> {
+        let without_sequencer = self.iter().filter(|item| item.sequencer.is_empty());
+        let unsigned = without_sequencer.filter(|item| is_unsigned(&(*item).clone().into()));
+        unsigned.map(|item| item.lock.as_str()).collect()
+    }
+}
+
+impl CheckItems for Vec<v1::HttpCheckItem> {
+    fn unsigned_locks(&self) -> Vec<&str> {
+        self.iter().filter(|item| is_unsigned(item)).map(|item| item.lock.as_str()).collect()
+    }
 }
 
 impl Access<'_> {
@@ -65,6 +88,11 @@ impl Access<'_> {
             Self::Acquire(_, locks) => Some((Verb::Acquire, *locks)),
             Self::To(verb, locks) => Some((*verb, *locks)),
         }
+    }
+
+    /// Returns whether the operation reads the state of locks, and changes nothing.
+    pub(super) fn only_observes(&self) -> bool {
+        matches!(self, Self::To(Verb::Observe, _))
     }
 
     /// Returns whether the operation only reads, and its request has no secret. Only such operations allow HTTP `GET`.
@@ -108,9 +136,7 @@ impl Locks<'_> {
                 let denied_unnamed = || report.stale.is_empty().then(|| denied_every_lock_in("")).flatten();
                 foreign.chain(accepted).find_map(denied_lock).or_else(denied_unnamed)
             }
-            Self::Unsigned(items) => {
-                items.iter().filter(|item| item.sequencer.is_empty()).find_map(|item| denied_lock(&item.lock))
-            }
+            Self::Unsigned(items) => items.unsigned_locks().into_iter().find_map(denied_lock),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use palisade_core::access::Caller;
 use palisade_core::lease;
+use palisade_proto::convert::expected;
 use palisade_proto::v1::{self, item::Item, request::Op, response};
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ impl Api {
     /// Sends a request to the leader, and returns its response. If an acquire request has to queue, the call waits for the grant.
     ///
     /// If the leader changes meanwhile, the request is sent again if a second copy is harmless. Any other request fails with
-    /// `OUTCOME_UNKNOWN`, and so does a request that gets no response in time.
+    /// `OUTCOME_UNKNOWN`, and so does a request that gets no response in time. A read fails with `NO_QUORUM` instead.
     pub(super) async fn call<R: LeaderRequest>(
         &self,
         caller: &Caller,
@@ -90,10 +91,15 @@ impl Api {
         return_queued_at: Option<Instant>,
     ) -> Result<CallResponse<response::Result>, v1::Error> {
         let mut call = UnaryCall::new(&op, return_queued_at);
-        let limit = Operation::of(&op).limit;
+        let Operation { limit, access, .. } = Operation::of(&op);
+        let is_read = access.only_observes();
         let request = v1::Request { tag: 0, session, op: Some(op) };
         let mut stream = InternalStream::open(self, caller, limit, vec![request], OnNewLeader::Repeat)?;
-        match call.wait(&mut stream).await? {
+        match call.wait(&mut stream).await.unwrap_or_else(response::Result::Error) {
+            // A read has no effect. gRPC libraries and proxies repeat a call after `UNAVAILABLE`, but not after `UNKNOWN`.
+            response::Result::Error(error) if is_read && error == error::outcome_unknown() => {
+                Err(error::no_quorum())
+            }
             response::Result::Error(error) => Err(error),
             result => Ok(CallResponse { result, renewed: call.renewed }),
         }
@@ -132,13 +138,27 @@ impl Api {
     pub(super) async fn check_sequencers(
         &self,
         caller: &Caller,
-        request: v1::CheckRequest,
+        request: impl Into<v1::HttpCheckRequest>,
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let items = self.coordinator.verify_items(&request).await?;
-        if let Some(response) = self.coordinator.check_without_leader(&items) {
+        let v1::HttpCheckRequest { items } = request.into();
+        let verified = self.coordinator.verify_items(&items).await?;
+        if let Some(response) = self.coordinator.check_without_leader(&verified) {
             return Ok(response);
         }
-        self.call(caller, request).await
+        let forwarded = v1::CheckRequest { items: items.iter().cloned().map(Into::into).collect() };
+        let results = self.call(caller, forwarded).await?.results;
+        let results = items.iter().zip(results).map(|(item, result)| expected::enforce(item, result));
+        Ok(v1::CheckResponse { results: results.collect() })
+    }
+
+    pub(super) async fn check_one_sequencer(
+        &self,
+        caller: &Caller,
+        request: v1::CheckSequencerRequest,
+    ) -> Result<v1::CheckSequencerResponse, v1::Error> {
+        let request = v1::HttpCheckRequest { items: vec![request.into()] };
+        let result = self.check_sequencers(caller, request).await?.results.pop();
+        Ok(v1::CheckSequencerResponse { result })
     }
 
     pub(super) async fn keys(&self) -> Result<v1::GetKeysResponse, v1::Error> {

@@ -260,8 +260,11 @@ operations! {
         poll(api, caller, m: PollRequest) -> PollResponse {
             access: Session(&m.key), run: poll::poll(api, caller, m),
         }
-        check(api, caller, m: CheckRequest) -> CheckResponse {
+        check(api, caller, m: CheckRequest | HttpCheckRequest) -> CheckResponse {
             access: To(Observe, Unsigned(&m.items)), run: api.check_sequencers(caller, m),
+        }
+        check_sequencer(api, caller, m: CheckSequencerRequest) -> CheckSequencerResponse {
+            access: Anyone, run: api.check_one_sequencer(caller, m),
         }
         get_floor(api, _caller, m: GetFloorRequest) -> GetFloorResponse {
             access: To(Fence, One(&m.lock)), run: api.coordinator.signed_floor(&m),

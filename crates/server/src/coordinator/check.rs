@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use palisade_core::ids::{ClientName, KeyId};
 use palisade_core::table::{CheckResult, ClaimedHold, LockTable};
-use palisade_proto::convert;
-use palisade_proto::convert::sequencer::{Check, Claim};
+use palisade_proto::convert::sequencer::Claim;
+use palisade_proto::convert::{self, expected};
 use palisade_proto::v1::{self, check_result::State, response};
 use palisade_raft::Proposal;
 
@@ -29,7 +29,7 @@ pub(crate) enum CheckItem {
         client: Option<ClientName>,
         key: Option<KeyId>,
     },
-    /// The result is known without the table: invalid signature, unknown key, or another lock than expected.
+    /// The result is known without the table: invalid signature, unknown key, or another hold than expected.
     Done(v1::CheckResult),
 }
 
@@ -38,9 +38,9 @@ impl Call<'_> {
     /// log.
     pub(crate) fn check(&self, request: &v1::CheckRequest) -> Option<Proposal> {
         let (coordinator, stream, tag) = (self.coordinator.clone(), self.stream.clone(), self.tag);
-        let request = request.clone();
+        let request = v1::HttpCheckRequest::from(request.clone());
         tokio::spawn(async move {
-            let result = match coordinator.check_confirmed(&request).await {
+            let result = match coordinator.check_confirmed(&request.items).await {
                 Ok(response) => response::Result::Check(response),
                 Err(error) => response::Result::Error(error),
             };
@@ -54,9 +54,9 @@ impl Coordinator {
     /// Answers a check. If a result could be outdated, this node first confirms that it still leads.
     async fn check_confirmed(
         self: &Arc<Self>,
-        check: &v1::CheckRequest,
+        requested: &[v1::HttpCheckItem],
     ) -> Result<v1::CheckResponse, v1::Error> {
-        let items = self.verify_items(check).await?;
+        let items = self.verify_items(requested).await?;
         if let Some(response) = self.check_without_leader(&items) {
             return Ok(response);
         }
@@ -69,37 +69,35 @@ impl Coordinator {
     /// Verifies the signatures of a check. Fails if one item is malformed.
     pub(crate) async fn verify_items(
         self: &Arc<Self>,
-        check: &v1::CheckRequest,
+        requested: &[v1::HttpCheckItem],
     ) -> Result<Vec<CheckItem>, v1::Error> {
-        let checks = convert::sequencer::check(check, self.config.api_limits.check_items_max)
-            .map_err(v1::Error::from)?;
-        let mut items = Vec::with_capacity(checks.len());
-        for check in checks {
-            items.push(self.verify_item(check).await?);
+        let claims = expected::claims(requested, self.config.api_limits.check_items_max)?;
+        let mut items = Vec::with_capacity(claims.len());
+        for (claim, requested) in claims.into_iter().zip(requested) {
+            items.push(compare(self.verify_claim(claim).await?, requested));
         }
         Ok(items)
     }
 
-    async fn verify_item(&self, check: Check) -> Result<CheckItem, v1::Error> {
-        let item = match check.claim {
+    async fn verify_claim(&self, claim: Claim) -> Result<CheckItem, v1::Error> {
+        match claim {
             Claim::Plain { presented, grant_index } => {
                 // 0 means that the caller doesn't know the grant index. The token equals it, except for holders that
                 // joined a shared lock later.
                 let grant_index = if grant_index == 0 { presented.token.get() } else { grant_index };
-                CheckItem::Hold { hold: presented, grant_index, client: None, key: None }
+                Ok(CheckItem::Hold {
+                    hold: presented,
+                    grant_index,
+                    client: None,
+                    key: None,
+                })
             }
-            Claim::Sequencer(text) => self.verify_sequencer(&text).await?,
-        };
-        Ok(match (item, check.expected) {
-            (CheckItem::Hold { hold, key, .. }, Some(expected)) if hold.lock != expected => {
-                let text =
-                    format!("the sequencer is for {}, not for {expected}; reject the request", hold.lock);
-                let result = convert::sequencer::refused(State::WrongLock, text);
-                let lock = hold.lock.as_str().to_owned();
-                CheckItem::Done(v1::CheckResult { lock, key_id: key_id(key.as_ref()), ..result })
+            Claim::Sequencer(text) if text.is_empty() => {
+                let text = "the sequencer is empty; reject the request";
+                Ok(CheckItem::Done(convert::sequencer::refused(State::InvalidSignature, text)))
             }
-            (item, _) => item,
-        })
+            Claim::Sequencer(text) => self.verify_sequencer(&text).await,
+        }
     }
 
     /// Verifies the signature of a sequencer, unless the result is cached. Fails if too many verifications are running.
@@ -156,12 +154,20 @@ impl Coordinator {
     }
 }
 
+/// Refuses a hold that isn't the one that the caller expects.
+fn compare(item: CheckItem, requested: &v1::HttpCheckItem) -> CheckItem {
+    let CheckItem::Hold { hold, grant_index, key, .. } = &item else { return item };
+    match expected::mismatch(requested, hold, *grant_index) {
+        Some(result) => CheckItem::Done(v1::CheckResult { key_id: key_id(key.as_ref()), ..result }),
+        None => item,
+    }
+}
+
 fn respond(table: &LockTable, items: &[CheckItem]) -> v1::CheckResponse {
     let header = table.header();
+    let index = header.token_base.at(header.applied);
     let results = items.iter().map(|item| match item {
-        CheckItem::Done(result) => {
-            v1::CheckResult { index: header.token_base.at(header.applied), ..result.clone() }
-        }
+        CheckItem::Done(result) => v1::CheckResult { index, ..result.clone() },
         CheckItem::Hold { hold, client, key, .. } => {
             let checked = table.check(hold);
             let client = client.as_ref().map(|name| name.as_str().to_owned()).unwrap_or_default();

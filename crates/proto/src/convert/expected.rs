@@ -1,0 +1,127 @@
+//! Compares a hold with what the caller of a check expects of it, such as its lock, slot and mode.
+//!
+//! The API has three forms of an item. `HttpCheckItem` has the fields of all, so the other two are converted to it.
+
+use palisade_core::ids::LockName;
+use palisade_core::sequencer::Sequencer;
+use palisade_core::sequencer_text;
+use palisade_core::table::ClaimedHold;
+
+use super::sequencer::{Claim, check_count, check_item, presented, refused};
+use super::{BadArgument, common};
+use crate::v1::check_result::State;
+use crate::v1::{self, HttpCheckItem};
+
+/// Returns whether an item has the details of a grant in place of a sequencer. An item with neither comes from a resource whose
+/// caller sent no sequencer.
+pub fn is_unsigned(item: &HttpCheckItem) -> bool {
+    item.sequencer.is_empty() && (item.token != 0 || item.session != 0 || item.number != 0)
+}
+
+/// Returns what each item claims. There must be between 1 and `max` items.
+pub fn claims(items: &[HttpCheckItem], max: usize) -> Result<Vec<Claim>, BadArgument> {
+    check_count(items.len(), max)?;
+    items.iter().map(claim).collect()
+}
+
+fn claim(item: &HttpCheckItem) -> Result<Claim, BadArgument> {
+    common::mode_from(item.mode)?;
+    if !item.sequencer.is_empty() || is_unsigned(item) {
+        return Ok(check_item(&item.clone().into())?.claim);
+    }
+    if !item.lock.is_empty() {
+        LockName::new(&item.lock)?;
+    }
+    Ok(Claim::Sequencer(String::new()))
+}
+
+/// Returns the result for a hold that differs from a field that is set in `item`, or `None` if all match.
+pub fn mismatch(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<v1::CheckResult> {
+    let difference = different_place(item, hold).or_else(|| different_grant(item, hold, grant_index))?;
+    let result = refused(State::WrongLock, format!("the sequencer is for {difference}; reject the request"));
+    Some(v1::CheckResult { lock: hold.lock.as_str().to_owned(), ..result })
+}
+
+fn different_place(item: &HttpCheckItem, hold: &ClaimedHold) -> Option<String> {
+    let slot = hold.slot.0;
+    let mode = i32::from(common::mode(hold.mode));
+    if !item.lock.is_empty() && item.lock != hold.lock.as_str() {
+        return Some(format!("{}, not for {}", hold.lock, item.lock));
+    }
+    if let Some(expected) = item.slot.filter(|expected| *expected != slot) {
+        return Some(format!("slot {slot}, not for slot {expected}"));
+    }
+    if item.capacity != 0 && slot >= item.capacity {
+        return Some(format!("slot {slot}, but the capacity is {}", item.capacity));
+    }
+    (item.mode != 0 && item.mode != mode)
+        .then(|| format!("{} mode, not for {} mode", common::mode_word(mode), common::mode_word(item.mode)))
+}
+
+fn different_grant(item: &HttpCheckItem, hold: &ClaimedHold, grant_index: u64) -> Option<String> {
+    let numbers = [
+        ("token", hold.token.get(), item.token),
+        ("session", hold.acquisition.session.0, item.session),
+        ("request number", hold.acquisition.number.0, item.number),
+        ("grant index", grant_index, item.grant_index),
+    ];
+    let differs = |(_, actual, expected): &(&str, u64, u64)| *expected != 0 && expected != actual;
+    let (name, actual, expected) = numbers.into_iter().find(differs)?;
+    Some(format!("{name} {actual}, not for {name} {expected}"))
+}
+
+/// Applies [`mismatch`] to the leader's result for an item. The leader gets a `CheckItem`, which has neither a capacity nor
+/// slot 0. And a leader of an earlier release compares only the lock.
+pub fn enforce(item: &HttpCheckItem, result: v1::CheckResult) -> v1::CheckResult {
+    // Without a token, the leader has already refused the item. Otherwise it has verified the signature.
+    if result.token == 0 {
+        return result;
+    }
+    match claimed_hold(item).and_then(|(hold, grant_index)| mismatch(item, &hold, grant_index)) {
+        Some(refusal) => v1::CheckResult { key_id: result.key_id, index: result.index, ..refusal },
+        None => result,
+    }
+}
+
+/// Returns the hold of an item and its grant index, without verifying a signature.
+fn claimed_hold(item: &HttpCheckItem) -> Option<(ClaimedHold, u64)> {
+    match claim(item).ok()? {
+        Claim::Plain { presented, grant_index } => Some((presented, grant_index)),
+        Claim::Sequencer(text) => {
+            let claims = sequencer_text::parse(&text).ok()?.sequencer_claims().ok()?;
+            let sequencer = Sequencer::try_from(claims).ok()?;
+            Some((presented(&sequencer), sequencer.grant_index))
+        }
+    }
+}
+
+impl From<v1::CheckRequest> for v1::HttpCheckRequest {
+    fn from(request: v1::CheckRequest) -> Self {
+        Self { items: request.items.into_iter().map(Into::into).collect() }
+    }
+}
+
+impl From<v1::CheckItem> for HttpCheckItem {
+    fn from(item: v1::CheckItem) -> Self {
+        let v1::CheckItem { sequencer, lock, slot, mode, token, session, number, grant_index } = item;
+        let slot = (slot != 0).then_some(slot);
+        Self { sequencer, lock, slot, mode, token, session, number, grant_index, capacity: 0 }
+    }
+}
+
+impl From<v1::CheckSequencerRequest> for HttpCheckItem {
+    fn from(request: v1::CheckSequencerRequest) -> Self {
+        let v1::CheckSequencerRequest { sequencer, lock, slot, mode, token, capacity } = request;
+        // With a token, an empty sequencer would turn the item into the details of a grant, which need a right.
+        let token = if sequencer.is_empty() { 0 } else { token };
+        Self { sequencer, lock, slot, mode, token, capacity, ..Self::default() }
+    }
+}
+
+/// This loses the capacity and slot 0, so pass the result of the item to [`enforce`].
+impl From<HttpCheckItem> for v1::CheckItem {
+    fn from(item: HttpCheckItem) -> Self {
+        let HttpCheckItem { sequencer, lock, slot, mode, token, session, number, grant_index, .. } = item;
+        Self { sequencer, lock, slot: slot.unwrap_or(0), mode, token, session, number, grant_index }
+    }
+}

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::private_file::private_file;
+use super::sequencer_file::SequencerFile;
 use crate::compat::names::with_aliases;
 
 /// The values of the environment variables for one command.
@@ -139,6 +140,12 @@ impl ExposedLock {
     /// Returns why the command gets no file with the sequencer.
     pub(crate) fn file_error(&self) -> Option<&io::Error> {
         self.file.as_ref().err()
+    }
+
+    pub(crate) fn sequencer_file(&self) -> SequencerFile {
+        let sequencer = self.values.sequencer.clone();
+        let file = self.file.as_ref().ok().filter(|_| !sequencer.is_empty());
+        SequencerFile { file: file.and_then(|file| file.as_file().try_clone().ok()), sequencer }
     }
 
     /// Gives the command its variables.

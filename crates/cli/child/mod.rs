@@ -27,6 +27,7 @@ mod private_file;
 mod processes;
 mod reports;
 mod scope;
+mod sequencer_file;
 mod signals;
 mod stopper;
 mod terminal;

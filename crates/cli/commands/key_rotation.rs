@@ -12,6 +12,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use palisade_client::{Client, ClientConfig, Context};
+use palisade_core::command::ClusterVersion;
 use palisade_host::SystemEntropy;
 use palisade_host::tls::NODE_NAME;
 use palisade_proto::v1::{self, node::Role};
@@ -20,6 +21,7 @@ use serde_json::json;
 
 use super::Failure;
 use super::endpoints::check_reachable;
+use super::status::committed;
 use crate::args::{Format, Globals};
 use crate::exit::Exit;
 
@@ -30,6 +32,8 @@ struct KeyUsers {
     /// If the user's context has an access token of `root`, this is the ID of the key that issued it. The cluster doesn't know
     /// about root's access tokens, because they are created offline from the key file. So only this one can be checked.
     root_key_id: Option<String>,
+    /// No hold has a higher grant index so far. `None` if a node may be too old to read a file with retired keys.
+    last_grant_index: Option<u64>,
 }
 
 pub(super) async fn status(globals: &Globals, file: &Path) -> Result<Exit, Failure> {
@@ -50,7 +54,10 @@ pub(super) async fn rotate(globals: &Globals, file: &Path) -> Result<Exit, Failu
         );
         return Err(Failure::new(Exit::NO, error));
     }
-    key.rotate(&SystemEntropy);
+    match users.last_grant_index {
+        Some(index) => key.rotate_keeping_holders(&SystemEntropy, index),
+        None => key.rotate(&SystemEntropy),
+    }
     key.replace(file)?;
     print(globals, file, &key, &users.obstacles(&key))?;
     Ok(Exit::OK)
@@ -84,7 +91,15 @@ impl KeyUsers {
                 anyhow!("the key belongs to the cluster {ours}, but the context to {theirs}; pass --context");
             return Err(Failure::new(Exit::USAGE, error));
         }
-        Ok(Self { nodes: status.nodes, principals: client.principals().await?, root_key_id })
+        // Retired keys came with the same release as this version.
+        let reads_retired_keys = status.cluster_version >= u32::from(ClusterVersion::REMEMBERS_JOBS.0);
+        let last_grant_index = reads_retired_keys.then(|| status.token_base + committed(&status));
+        Ok(Self {
+            nodes: status.nodes,
+            principals: client.principals().await?,
+            root_key_id,
+            last_grant_index,
+        })
     }
 
     /// Returns what the admin must do before the next step.
@@ -153,7 +168,8 @@ fn print(globals: &Globals, file: &Path, key: &ClusterKey, obstacles: &[String])
     if key.next_step() == RotationStep::Drop {
         writeln!(
             out,
-            "Step 3 also invalidates the sequencers and root contexts that were created before step 2."
+            "Step 3 invalidates the root contexts from before step 2. Services that verify signatures themselves then reject \
+             the sequencers of that time."
         )?;
     }
     if steps_left > 0 {

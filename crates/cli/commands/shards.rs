@@ -205,9 +205,11 @@ impl Workers {
             }
         };
         let stall = Cell::new(None);
+        let sequencer_file = exposed.sequencer_file();
         let stop = async {
             tokio::select! {
                 () = shard.leaving() => {}
+                never = sequencer_file.refresh(shard.guard()) => match never {},
                 stalled = self.until_stalled(&name, &files) => stall.set(Some(stalled)),
             }
         };

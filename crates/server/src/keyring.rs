@@ -14,6 +14,7 @@ use palisade_host::tls::{
 use palisade_host::{SharedClock, SharedNet, host_of};
 use palisade_raft::PeerKeys;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::config::{KeySource, ServerConfig};
@@ -42,6 +43,8 @@ pub(crate) struct Loaded {
     public_keys: Arc<KeySet>,
     client_authority: Option<String>,
     expiry: Option<Expiry>,
+    /// When this node has switched to the key that signs now. `None` if it has started with that key.
+    switched_at: Option<Instant>,
 }
 
 /// The contents of the files. `None` means that the configuration doesn't name the file or directory.
@@ -80,6 +83,11 @@ impl Keyring {
     /// Returns the keys that verify sequencers.
     pub(crate) fn public_keys(&self) -> Arc<KeySet> {
         self.current.borrow().public_keys.clone()
+    }
+
+    /// Returns whether this node has begun to sign with another key within this time.
+    pub(crate) fn has_switched_within(&self, time: Duration) -> bool {
+        self.current.borrow().switched_at.is_some_and(|at| at.elapsed() < time)
     }
 
     /// Returns the authority that clients must trust, in PEM format. `None` with `--insecure`.
@@ -137,7 +145,8 @@ impl Keyring {
         if files == self.current.borrow().files {
             return Ok(());
         }
-        let loaded = Loaded::new(&self.config, files)?;
+        let mut loaded = Loaded::new(&self.config, files)?;
+        loaded.switched_at = self.current.borrow().switch_time_of(&loaded);
         loaded.check_cluster(self.key().map(|key| key.cluster_id()))?;
         if let (Some((clients, peers)), Some(client_port), Some(peer_port)) =
             (loaded.ports(&self.config)?, &self.client_port, &self.peer_port)
@@ -198,7 +207,14 @@ impl Loaded {
             }
             expiries.extend(Expiry::of_folder(folder, &files.chain, &files.authorities));
         }
-        Ok(Self { files, key, public_keys, client_authority, expiry: expiries.into_iter().min() })
+        let expiry = expiries.into_iter().min();
+        Ok(Self { files, key, public_keys, client_authority, expiry, switched_at: None })
+    }
+
+    /// Returns `switched_at` for the files that replace these.
+    fn switch_time_of(&self, next: &Self) -> Option<Instant> {
+        let signing = |loaded: &Self| loaded.key.as_ref().and_then(|key| key.key_ids().into_iter().next());
+        if signing(self) == signing(next) { self.switched_at } else { Some(Instant::now()) }
     }
 
     fn check_cluster(&self, expected: Option<ClusterId>) -> Result<(), KeyError> {

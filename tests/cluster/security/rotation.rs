@@ -7,10 +7,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use palisade_client::{CheckResult, Client, ClientConfig, Context};
+use palisade_fence::keys::KeySet;
 use palisade_host::Host;
 use palisade_host::tls::{ClientTls, NODE_NAME};
 use palisade_server::ClusterKey;
-use palisade_testkit::live::{Live, eventually, hold};
+use palisade_testkit::live::{Job, Live, eventually, hold};
 
 use super::peer_port::{connect_as, identify};
 
@@ -102,7 +103,32 @@ async fn a_rotation_locks_out_only_the_thief_of_the_old_key() {
     assert!(identify(&thief).await.is_err(), "the open connection must end");
     assert!(!admin.is_trusted_with(&old.authority()).await);
     assert_eq!(live.http_as(0, Some(&old.root_token())).get("/v1/get_status").await.unwrap().status, 401);
-    assert!(!matches!(worker.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
+    // The holder from before the rotation can still write, but services that verify signatures no longer get the old key.
+    assert!(matches!(worker.check(&sequencer).await.unwrap(), CheckResult::Current(_)));
+    assert_eq!(KeySet::from_jwks(&worker.keys().await.unwrap()).unwrap().len(), 1);
     guard.release().await.unwrap();
     eventually("nothing is left to do", async || admin.run(&["key", "status", "admin.key"]).ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_command_gets_a_sequencer_of_the_new_key() {
+    let live = Live::start(1).await;
+    let script = r#"echo started; while [ "$(cat "$PALISADE_SEQUENCER_FILE")" = "$PALISADE_SEQUENCER" ]; do sleep 0.1; done
+        "$0" check --lock "$PALISADE_LOCK" - < "$PALISADE_SEQUENCER_FILE" && echo current; exec sleep 600"#;
+    let start = |wrapper: &[&str]| {
+        let mut command = live.palisade();
+        command.args(wrapper).args(["--", "sh", "-c", script, env!("CARGO_BIN_EXE_palisade")]);
+        Job::spawn(command, &[])
+    };
+    let mut programs = [start(&["lock", "orders"]), start(&["shards", "mail", "--count", "1"])];
+    for program in &mut programs {
+        program.wait_for_line("started").await;
+    }
+    let mut key = live.cluster.key();
+    key.rotate(&*Host::system().entropy);
+    key.rotate(&*Host::system().entropy);
+    key.replace(&live.cluster.key_file()).unwrap();
+    for program in &mut programs {
+        program.wait_for_line("current").await;
+    }
 }

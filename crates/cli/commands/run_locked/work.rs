@@ -80,9 +80,11 @@ impl Work<'_> {
         if let Some(error) = exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet) {
             say!("palisade: warning: PALISADE_SEQUENCER_FILE isn't set: {error}");
         }
+        let sequencer_file = exposed.sequencer_file();
         let mut ended = tokio::select! {
             ended = child::watch(child, &program, exposed, signals, Terminal::open(), self.hold_until(pending())) => ended?,
             never = self.report_progress(&files) => match never {},
+            never = sequencer_file.refresh(self.guard()) => match never {},
         };
         if ended.is_within_hold()
             && let Err(error) = persist(self.save_command_checkpoint(&files), &mut ended, signals).await

@@ -14,7 +14,7 @@ use palisade_raft::Proposal;
 
 use super::{Call, Coordinator};
 use crate::error;
-use crate::signer::{SequencerError, Verified};
+use crate::signer::{SequencerError, Verified, is_granted_after};
 
 /// One item of a check, after its signature was verified.
 pub(crate) enum CheckItem {
@@ -28,6 +28,8 @@ pub(crate) enum CheckItem {
         /// token.
         client: Option<ClientName>,
         key: Option<KeyId>,
+        /// If a rotation has retired that key, the last grant index that it is valid for.
+        retired_at: Option<u64>,
     },
     /// The result is known without the table: invalid signature, unknown key, or another hold than expected.
     Done(v1::CheckResult),
@@ -90,6 +92,7 @@ impl Coordinator {
                     grant_index,
                     client: None,
                     key: None,
+                    retired_at: None,
                 })
             }
             Claim::Sequencer(text) if text.is_empty() => {
@@ -118,6 +121,7 @@ impl Coordinator {
                 hold: convert::sequencer::presented(&sequencer),
                 grant_index: sequencer.grant_index,
                 client: Some(sequencer.client),
+                retired_at: keys.retired_at(&key),
                 key: Some(key),
             },
             Err(why) => {
@@ -168,6 +172,12 @@ fn respond(table: &LockTable, items: &[CheckItem]) -> v1::CheckResponse {
     let index = header.token_base.at(header.applied);
     let results = items.iter().map(|item| match item {
         CheckItem::Done(result) => v1::CheckResult { index, ..result.clone() },
+        CheckItem::Hold { hold, key, retired_at: Some(last), .. }
+            if is_granted_after(table, hold.acquisition, *last) =>
+        {
+            let why = SequencerError::UnknownKey(key_id(key.as_ref()));
+            v1::CheckResult { index, ..convert::sequencer::refused(State::UnknownKey, why.to_string()) }
+        }
         CheckItem::Hold { hold, client, key, .. } => {
             let checked = table.check(hold);
             let client = client.as_ref().map(|name| name.as_str().to_owned()).unwrap_or_default();

@@ -3,6 +3,8 @@
 //! The response comes from the lock table, so a repeated call misses nothing. Only the leader may tell a client of a grant,
 //! because it skips the lock-delay for grants that nobody was told of (`lease/unnotified.rs`).
 
+use std::time::Duration;
+
 use palisade_core::ids::{AcquisitionId, LogIndex, RequestNumber, SessionId};
 use palisade_core::session::Session;
 use palisade_core::table::LockTable;
@@ -57,7 +59,27 @@ impl Coordinator {
                 grants.filter_map(|number| self.signed_grant(table, id, number, index)).collect();
             response.also_granted = numbers.map(|number| number.0).collect();
         }
+        if self.keyring.has_switched_within(Duration::from_millis(session.ttl.0)) {
+            self.repeat_grants(table, id, session, &mut response);
+        }
         Ok(response)
+    }
+
+    /// Adds the earlier grants of a session, signed with the new key. Otherwise a holder would send its old sequencer until the
+    /// rotation drops that key. Each live session renews within its TTL, so it gets such a response.
+    fn repeat_grants(
+        &self,
+        table: &LockTable,
+        id: SessionId,
+        session: &Session,
+        response: &mut v1::PollResponse,
+    ) {
+        let is_missing =
+            |number: &RequestNumber| response.granted.iter().all(|grant| grant.number != number.0);
+        let numbers = session.acquisitions.iter_full().map(|(number, _)| number).filter(is_missing);
+        let grants = numbers.filter_map(|number| self.signed_grant(table, id, number, response.index));
+        let repeated: Vec<_> = grants.take(GRANTS_MAX - response.granted.len()).collect();
+        response.granted.extend(repeated);
     }
 
     /// The opening counts as an end. The key may have had an earlier session, whose waits the client still counts on.

@@ -18,10 +18,12 @@ use ring::hmac;
 
 use super::error::KeyError;
 use super::secret::{Secret, SecretBytes};
-use crate::signer::{KeySet, Signer};
+use crate::signer::{KeySet, RetiredKey, Signer};
 
 /// An access token has the form `pal1.PRINCIPAL.GENERATION.MAC`.
 const TOKEN_PREFIX: &str = "pal1.";
+/// The file keeps this many retired public keys. So a hold can last through a year of weekly rotations.
+const RETIRED_MAX: usize = 64;
 
 /// The content of `cluster.key`. Anyone who has it controls the cluster.
 #[derive(Clone)]
@@ -36,6 +38,8 @@ pub struct ClusterKey {
     pub(super) other: Option<Arc<Secret>>,
     /// The public keys of sequencers that the cluster has signed before it had this file. The next rotation removes them.
     pub(super) imported: BTreeMap<KeyId, [u8; 32]>,
+    /// The public keys that rotations have dropped. The latest comes first.
+    pub(super) retired: Vec<RetiredKey>,
 }
 
 /// The content of an access token with a valid MAC. The lock table knows whether the token was revoked.
@@ -70,7 +74,7 @@ impl ClusterKey {
     pub fn generate_for(cluster: ClusterId, host: &Host) -> Self {
         let created = wall_time(WallTime(host.clock.wall_micros()));
         let issuing = random_secret(cluster, 1, &*host.entropy);
-        Self { cluster, created, issuing, other: None, imported: BTreeMap::new() }
+        Self { cluster, created, issuing, other: None, imported: BTreeMap::new(), retired: Vec::new() }
     }
 
     /// Lets these Ed25519 keys verify sequencers as well, until the next rotation ends.
@@ -116,6 +120,16 @@ impl ClusterKey {
                 None
             }
         };
+    }
+
+    /// Like `rotate`, but if the step drops a key, `check` still accepts its sequencers for the grants up to this grant index.
+    pub fn rotate_keeping_holders(&mut self, entropy: &dyn Entropy, grant_index: u64) {
+        let before = self.public_keys();
+        self.rotate(entropy);
+        let mut retired = before.retire_missing(&self.public_keys(), grant_index);
+        retired.append(&mut self.retired);
+        retired.truncate(RETIRED_MAX);
+        self.retired = retired;
     }
 
     /// Returns a copy that has only the oldest secret. Its authority and access tokens work with all nodes, also with those that
@@ -203,7 +217,8 @@ impl ClusterKey {
 
     /// Returns the public keys that verify sequencers.
     pub(crate) fn public_keys(&self) -> KeySet {
-        KeySet::new(self.cluster, self.secrets().map(|secret| &secret.signer)).with(&self.imported)
+        let signers = self.secrets().map(|secret| &secret.signer);
+        KeySet::new(self.cluster, signers).with(&self.imported).with_retired(&self.retired)
     }
 }
 

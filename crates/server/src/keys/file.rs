@@ -17,6 +17,7 @@ use zeroize::{Zeroize, Zeroizing};
 use super::cluster_key::ClusterKey;
 use super::error::KeyError;
 use super::secret::{Secret, SecretBytes};
+use crate::signer::RetiredKey;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,6 +29,18 @@ struct Document {
     /// Ed25519 keys in base64url that only verify sequencers, by their ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     imported_public_keys: BTreeMap<KeyId, String>,
+    /// Nodes of the release 4b18279 and earlier refuse a file with this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    retired_public_keys: Vec<RetiredEntry>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RetiredEntry {
+    id: KeyId,
+    /// An Ed25519 key in base64url.
+    public: String,
+    retired_at: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -72,12 +85,18 @@ impl ClusterKey {
             [first, second] if first.number != second.number => (secret(first)?, Some(secret(second)?)),
             _ => return Err(malformed("it must have one key, or two keys with different numbers")),
         };
-        let imported = document.imported_public_keys.into_iter().map(|(id, text)| {
-            let public = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-            Ok((id, public.ok_or_else(|| malformed("an imported public key doesn't have 32 bytes"))?))
-        });
+        let public_key = |text: String| {
+            let public = URL_SAFE_NO_PAD.decode(text).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
+            public.ok_or_else(|| malformed("a public key doesn't have 32 bytes"))
+        };
+        let imported =
+            document.imported_public_keys.into_iter().map(|(id, text)| Ok((id, public_key(text)?)));
         let imported = imported.collect::<Result<_, KeyError>>()?;
-        Ok(Self { cluster, created: document.created, issuing, other, imported })
+        let retired = document.retired_public_keys.into_iter().map(|entry| {
+            Ok(RetiredKey { id: entry.id, public: public_key(entry.public)?, retired_at: entry.retired_at })
+        });
+        let retired = retired.collect::<Result<_, KeyError>>()?;
+        Ok(Self { cluster, created: document.created, issuing, other, imported, retired })
     }
 
     /// Writes a new file that only its owner can read. Fails if the file exists.
@@ -111,11 +130,17 @@ impl ClusterKey {
         };
         let keys = self.secrets().map(entry).collect();
         let imported = self.imported.iter().map(|(id, public)| (id.clone(), URL_SAFE_NO_PAD.encode(public)));
+        let retired = self.retired.iter().map(|key| RetiredEntry {
+            id: key.id.clone(),
+            public: URL_SAFE_NO_PAD.encode(key.public),
+            retired_at: key.retired_at,
+        });
         let document = Document {
             cluster_id: self.cluster.to_string(),
             created: self.created.clone(),
             keys,
             imported_public_keys: imported.collect(),
+            retired_public_keys: retired.collect(),
         };
         serde_json::to_writer_pretty(&mut to, &document)?;
         to.write_all(b"\n")

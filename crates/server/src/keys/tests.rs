@@ -63,3 +63,18 @@ fn derived_keys_stay_the_same() {
     let key = ClusterKey::parse(&file.to_string(), "cluster.key".as_ref()).unwrap();
     assert_eq!(key.root_token(), "pal1.root.0.UNr8JW5DdWazfkwlf9RkSuTpNYuEk2esovj6rFlOaNE");
 }
+
+#[test]
+fn the_file_keeps_the_latest_64_retired_keys() {
+    let mut key = ClusterKey::generate(&Host::system());
+    for rotation in 1..=65 {
+        for _ in 0..3 {
+            key.rotate_keeping_holders(&SystemEntropy, rotation);
+        }
+    }
+    let mut file = Vec::new();
+    key.write_to(&mut file).unwrap();
+    let read = ClusterKey::parse(&String::from_utf8(file).unwrap(), "cluster.key".as_ref()).unwrap();
+    assert_eq!(read.public_keys(), key.public_keys());
+    assert!(read.retired.iter().map(|key| key.retired_at).eq((2..=65).rev()));
+}

@@ -18,7 +18,7 @@ use palisade_core::table::LockTable;
 use sha2::{Digest, Sha256};
 
 use self::key::SigningKey;
-pub(crate) use self::verifier::{KeySet, SequencerError, SequencerVerifier, Verified};
+pub(crate) use self::verifier::{KeySet, RetiredKey, SequencerError, SequencerVerifier, Verified};
 
 /// One Ed25519 signing key.
 pub(crate) struct Signer {
@@ -86,6 +86,12 @@ pub(crate) fn sequencer(table: &LockTable, grant: &Grant, part: &GrantedPart) ->
         client: session.client.clone(),
         granted_at: holder.granted_at,
     })
+}
+
+/// Returns whether a hold is too new for a key that was retired at this grant index. It asks the table, because somebody who
+/// still has the key can write any grant index into a sequencer.
+pub(crate) fn is_granted_after(table: &LockTable, acquisition: AcquisitionId, retired_at: u64) -> bool {
+    table.grant(acquisition).is_some_and(|grant| grant.grant_index > retired_at)
 }
 
 #[cfg(test)]

@@ -47,6 +47,10 @@ fn bootstrapped() -> LockTable {
 
 /// Returns the sequencer of a held lock.
 fn held_sequencer() -> Sequencer {
+    table_with_hold().1
+}
+
+fn table_with_hold() -> (LockTable, Sequencer) {
     let mut table = bootstrapped();
     let open = OpenSession {
         key: KeyHash([3; 32]),
@@ -76,7 +80,7 @@ fn held_sequencer() -> Sequencer {
     let acquisition = AcquisitionId { session, number: RequestNumber(1) };
     let mut sequencers = sequencers(&table, acquisition);
     assert_eq!(sequencers.len(), 1);
-    sequencers.remove(0)
+    (table, sequencers.remove(0))
 }
 
 #[test]
@@ -195,4 +199,21 @@ fn the_public_keys_are_a_jwks_document() {
     let key = &document["keys"][0];
     assert_eq!((key["kid"].as_str(), key["crv"].as_str()), (Some(signer.id.as_str()), Some("Ed25519")));
     assert_eq!(key["x"].as_str(), Some(URL_SAFE_NO_PAD.encode(signer.public()).as_str()));
+}
+
+#[test]
+fn a_retired_key_is_valid_only_for_earlier_grants() {
+    let (signer, keys) = signer();
+    let (table, sequencer) = table_with_hold();
+    let text = signer.sign(&sequencer);
+    let remaining = KeySet::new(CLUSTER, []);
+    let retired_at = |index| remaining.clone().with_retired(&keys.retire_missing(&remaining, index));
+    let verifier = SequencerVerifier::new(16);
+    assert!(verifier.verify(&text, &retired_at(sequencer.grant_index)).is_ok());
+    assert!(!is_granted_after(&table, sequencer.acquisition, sequencer.grant_index));
+    assert_eq!(retired_at(sequencer.grant_index).jwks(), remaining.jwks());
+
+    let earlier = sequencer.grant_index - 1;
+    assert!(matches!(verifier.verify(&text, &retired_at(earlier)), Err(SequencerError::UnknownKey(_))));
+    assert!(is_granted_after(&table, sequencer.acquisition, earlier));
 }

@@ -19,17 +19,57 @@ use super::Signer;
 pub(crate) struct KeySet {
     cluster: Option<ClusterId>,
     keys: BTreeMap<KeyId, [u8; 32]>,
+    retired: Vec<RetiredKey>,
+}
+
+/// The public key of a secret that a rotation has dropped. Holders from before the rotation still send sequencers of this key.
+///
+/// Somebody may still have the secret, so the key is valid only for these holders. A JWKS can't express that, and leaves it out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RetiredKey {
+    pub(crate) id: KeyId,
+    pub(crate) public: [u8; 32],
+    /// The last grant index that the key is valid for.
+    pub(crate) retired_at: u64,
 }
 
 impl KeySet {
     pub(crate) fn new<'a>(cluster: ClusterId, signers: impl IntoIterator<Item = &'a Signer>) -> Self {
         let keys = signers.into_iter().map(|signer| (signer.id.clone(), signer.public()));
-        Self { cluster: Some(cluster), keys: keys.collect() }
+        Self { cluster: Some(cluster), keys: keys.collect(), retired: Vec::new() }
     }
 
     pub(crate) fn with(mut self, more: &BTreeMap<KeyId, [u8; 32]>) -> Self {
         self.keys.extend(more.iter().map(|(id, public)| (id.clone(), *public)));
         self
+    }
+
+    pub(crate) fn with_retired(self, retired: &[RetiredKey]) -> Self {
+        Self { retired: retired.to_vec(), ..self }
+    }
+
+    /// Returns the keys of this set that `remaining` lacks, as retired ones.
+    pub(crate) fn retire_missing(&self, remaining: &Self, retired_at: u64) -> Vec<RetiredKey> {
+        let missing = self.keys.iter().filter(|(id, _)| !remaining.keys.contains_key(*id));
+        missing.map(|(id, public)| RetiredKey { id: id.clone(), public: *public, retired_at }).collect()
+    }
+
+    /// Returns the last grant index that a key is valid for, if it is retired.
+    pub(crate) fn retired_at(&self, id: &KeyId) -> Option<u64> {
+        self.find_retired(id).map(|key| key.retired_at)
+    }
+
+    fn find_retired(&self, id: &KeyId) -> Option<&RetiredKey> {
+        self.retired.iter().find(|key| key.id == *id)
+    }
+
+    fn public(&self, id: &KeyId) -> Option<[u8; 32]> {
+        self.keys.get(id).copied().or_else(|| Some(self.find_retired(id)?.public))
+    }
+
+    /// Returns whether a key was retired before the grant that a sequencer names.
+    fn is_too_old_for(&self, id: &KeyId, sequencer: &Sequencer) -> bool {
+        self.retired_at(id).is_some_and(|last| sequencer.grant_index.max(sequencer.token.get()) > last)
     }
 
     /// Returns the keys as a JWKS document (RFC 7517).
@@ -91,8 +131,10 @@ impl SequencerVerifier {
                 found
             }
         };
-        (keys.keys.get(&verified.key) == Some(&public) && keys.cluster == Some(verified.sequencer.cluster))
-            .then_some(verified)
+        let is_valid = keys.public(&verified.key) == Some(public)
+            && keys.cluster == Some(verified.sequencer.cluster)
+            && !keys.is_too_old_for(&verified.key, &verified.sequencer);
+        is_valid.then_some(verified)
     }
 
     /// Verifies a sequencer and caches the result. Checking a signature is slow, so the caller should let other tasks run between
@@ -130,7 +172,7 @@ fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerEr
     }
     let unknown = || SequencerError::UnknownKey(compact.header.kid.clone());
     let key = KeyId::new(&compact.header.kid).map_err(|_| unknown())?;
-    let public = *keys.keys.get(&key).ok_or_else(unknown)?;
+    let public = keys.public(&key).ok_or_else(unknown)?;
     let verifying = VerifyingKey::from_bytes(&public).map_err(|error| forged(&error))?;
     // `verify_strict` also rejects weak keys, and variants of a valid signature that can be computed without the key.
     verifying
@@ -140,6 +182,9 @@ fn verify(text: &str, keys: &KeySet) -> Result<(Verified, [u8; 32]), SequencerEr
     let sequencer = Sequencer::try_from(claims).map_err(|error| forged(&error))?;
     if keys.cluster != Some(sequencer.cluster) {
         return Err(forged(&format!("it belongs to cluster {}", sequencer.cluster)));
+    }
+    if keys.is_too_old_for(&key, &sequencer) {
+        return Err(unknown());
     }
     Ok((Verified { sequencer, key }, public))
 }

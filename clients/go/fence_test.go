@@ -197,6 +197,17 @@ func TestInheritedLockEndsWithItsFile(t *testing.T) {
 	expect(t, "the statements", base.take(), "")
 }
 
+func TestInheritedLockTakesANewSequencerFromItsFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "sequencer")
+	must(t, os.WriteFile(file, []byte("new.other.new\n"), 0o600))
+	t.Setenv("PALISADE_SEQUENCER_FILE", file)
+	hold := inherit(t, "orders", "")
+	expect(t, "the sequencer", hold.Sequencer(), os.Getenv("PALISADE_SEQUENCER"))
+	latest := "new" + hold.Sequencer() + "new"
+	must(t, os.WriteFile(file, []byte(latest+"\n"), 0o600))
+	expect(t, "the sequencer", hold.Sequencer(), latest)
+}
+
 func TestEnvironmentNamesItsLocks(t *testing.T) {
 	inherit(t, "orders", "")
 	t.Setenv("PALISADE_HELD", `[{"lock": "stock", "slot": 1, "token": 5, "sequencer": ""}]`)

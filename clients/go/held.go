@@ -184,7 +184,15 @@ func (l *InheritedLock) Token() int64 { return l.held.Token }
 func (l *InheritedLock) Slot() int { return l.held.Slot }
 
 // Sequencer is like [Lock.Sequencer].
-func (l *InheritedLock) Sequencer() string { return l.held.Sequencer }
+func (l *InheritedLock) Sequencer() string {
+	// After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock.
+	content, _ := os.ReadFile(l.file)
+	latest := strings.TrimSpace(string(content))
+	if parts := strings.Split(l.held.Sequencer, "."); len(parts) == 3 && strings.Contains(latest, "."+parts[1]+".") {
+		return latest
+	}
+	return l.held.Sequencer
+}
 
 // String returns the name and the token.
 func (l *InheritedLock) String() string { return fmt.Sprintf("%s (token %d)", l.Name(), l.Token()) }

@@ -43,8 +43,12 @@ func (l *Lock) Token() int64 {
 func (l *Lock) Slot() int { return l.acquisition.grant.Slot }
 
 // Sequencer returns a signed JWT that proves the grant to other services. It is empty if the cluster has no key.
+// Call it for each request, because a rotation of the cluster key replaces it.
 func (l *Lock) Sequencer() string {
 	l.isReliedOn.Store(true)
+	if sequencer := l.acquisition.newSequencer.Load(); sequencer != nil {
+		return *sequencer
+	}
 	return l.acquisition.grant.Sequencer
 }
 

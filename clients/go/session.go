@@ -10,6 +10,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -38,6 +39,8 @@ type acquisition struct {
 	// index is a log entry at which the acquisition waited or held. It is 0 until the cluster has responded.
 	index int64
 	grant *grant
+	// newSequencer replaces that of the grant after a rotation of the cluster key. Readers don't have the mutex of the session.
+	newSequencer atomic.Pointer[string]
 	// holdMax is 0 if the hold has no limit. holdTime counts from the first sending of the start.
 	holdMax   time.Duration
 	holdTime  lease
@@ -211,6 +214,9 @@ func (s *session) abandonLocked(reason Error) {
 // updateLocked applies what a response says about one acquisition. Responses can overtake each other.
 func (s *session) updateLocked(state *grant) {
 	a := s.acquisitions[state.Number]
+	if a != nil && a.grant != nil && state.Token != 0 {
+		a.newSequencer.Store(&state.Sequencer)
+	}
 	if a == nil || a.grant != nil {
 		return
 	}

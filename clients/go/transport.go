@@ -36,6 +36,7 @@ type response struct {
 	RenewMs   int64 `json:"renew_ms"`
 	Addresses *addresses
 	Lock      *lockState
+	Result    *CheckResult
 	Revision  *int64
 	ClusterID string `json:"cluster_id"`
 	// sent is when the client sent the request. The lease counts from then.
@@ -70,6 +71,10 @@ type grant struct {
 	Number, Index, Token int64
 	Slot                 int
 	Sequencer            string
+}
+
+func (r *response) isFromNode() bool {
+	return r.Granted != nil || r.Lock != nil || r.Revision != nil || r.ClusterID != "" || r.Result != nil && r.Result.Message != ""
 }
 
 func (r *response) lease() lease {
@@ -173,7 +178,7 @@ func (t *transport) exchange(ctx context.Context, to *route, m message, limits l
 
 func decode(endpoint string, status int, content []byte, sent instant) (*response, *Error) {
 	reply := &response{sent: sent}
-	if status == http.StatusOK && unmarshalResponse(content, reply) == nil && (reply.Granted != nil || reply.Lock != nil || reply.Revision != nil || reply.ClusterID != "") {
+	if status == http.StatusOK && unmarshalResponse(content, reply) == nil && reply.isFromNode() {
 		return reply, nil
 	}
 	failure := &Error{status: status, mayHaveArrived: status >= 500}

@@ -68,6 +68,33 @@ export interface Client {
   holder(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Holder | null>;
   /** Asks a node for the ID of its cluster. */
   clusterId(options?: { signal?: AbortSignal | undefined }): Promise<string>;
+  /**
+   * Asks the cluster whether the sender of a sequencer still holds `lock`. The sequencer must also match each option that you give.
+   * The holder can lose the lock right after the call, so still compare the token in one step with your write.
+   */
+  check(sequencer: string | null | undefined, lock: string, options?: CheckOptions): Promise<CheckResult>;
+}
+
+export interface CheckOptions {
+  mode?: "exclusive" | "shared" | undefined;
+  slot?: number | undefined;
+  /** The number of slots that you have. The slot of the sequencer must be lower. */
+  capacity?: number | undefined;
+  token?: number | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+export interface CheckResult {
+  /** Whether the holder had its lock during the call. Reject its request otherwise. */
+  isCurrent: boolean;
+  /** `current`, `superseded`, `ended`, `wrong_lock`, `invalid_signature`, `unknown_key` or `never_granted`. */
+  state: string;
+  message: string;
+  /** This and the following fields are empty unless the sequencer is genuine, and matches what you have named. */
+  token: number;
+  slot: number;
+  mode: "exclusive" | "shared" | null;
+  client: string;
 }
 
 /**

@@ -133,6 +133,14 @@ class Actor:
         holder = await (self.client.holder(call["name"]) if IS_ASYNC else asyncio.to_thread(self.client.holder, call["name"]))
         return {"holder": holder and dataclasses.asdict(holder)}
 
+    async def check_sequencer(self, call):
+        request = call["request"]
+        result = await (self.client.check(**request) if IS_ASYNC else asyncio.to_thread(self.client.check, **request))
+        return {"current": bool(result), "state": result.state, "token": result.token, "slot": result.slot}
+
+    async def sequencer(self, call):
+        return {"sequencer": self.holds[call["lock"]][0].sequencer}
+
 
 def options_of(call):
     options = {name: call[name] for name in ("capacity", "shared", "metadata") if name in call}

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use palisade_client::{
-    AcquireBuilder, AcquireError, CallError, Client, ClientConfig, ConfigError, EndReason, HoldError,
-    LockGuard, LockName, LostReason, OnceError, RecordError, ReleaseError, Run,
+    AcquireBuilder, AcquireError, CallError, CheckResult, Client, ClientConfig, ConfigError, EndReason,
+    HoldError, LockGuard, LockName, LostReason, OnceError, RecordError, ReleaseError, Run, v1,
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -39,6 +39,8 @@ struct Call {
     lock: u64,
     /// For `cancel`: the ID of the call to cancel.
     of: u64,
+    /// For `check_sequencer`: the sequencer, and what it must match.
+    request: v1::CheckSequencerRequest,
 }
 
 /// The fields of an answer, without its `id`.
@@ -65,6 +67,7 @@ impl Actor {
             "check" | "finish" if self.jobs.lock().contains_key(&call.lock) => self.ask_job(call).await,
             "check" => self.check(&call),
             "unlock" => self.unlock(&call).await,
+            "check_sequencer" => self.check_sequencer(call).await,
             "holder" => self.holder(&call).await,
             // `main` has already aborted the task of the canceled call.
             "cancel" => Ok(json!({ "ok": true })),
@@ -153,6 +156,12 @@ impl Actor {
             ReleaseError::Unavailable | ReleaseError::ClientClosed => failure("UNAVAILABLE", error),
         })?;
         Ok(json!({ "ok": true }))
+    }
+
+    async fn check_sequencer(&self, call: Call) -> Answer {
+        let result = self.client().check_sequencer(call.request).await.map_err(call_failed)?;
+        let CheckResult::Current(held) = result else { return Ok(json!({ "ok": true, "current": false })) };
+        Ok(json!({ "ok": true, "current": true, "token": held.token.get(), "slot": held.slot.0 }))
     }
 
     async fn holder(&self, call: &Call) -> Answer {

@@ -8,6 +8,7 @@ import process from "node:process";
 import { Acquisition } from "./acquisition.js";
 import { checkOptions, checkTime, checkWork, LOCK_OPTIONS, ONCE_OPTIONS, requestOf } from "./arguments.js";
 import { Calls, waitUntil } from "./calls.js";
+import { checkSequencer } from "./check.js";
 import { CALL_TIMEOUT_MS, Cluster } from "./cluster.js";
 import { badArgument, LockLost, LockTimeout, unwrapLoss } from "./errors.js";
 import { askClusterId } from "./hold.js";
@@ -100,6 +101,10 @@ class Client {
   async clusterId(options = {}) {
     checkOptions(options, ["signal"]);
     return await askClusterId(this.#calls, options.signal);
+  }
+
+  async check(sequencer, lock, options = {}) {
+    return await checkSequencer(this.#calls, sequencer, lock, options);
   }
 
   /** Returns an acquisition that holds its lock. */

@@ -2,7 +2,7 @@
 // Describes a hold to a fence. A hold is a `Lock`, a `Run`, or the lock of the `palisade` command that started this process.
 
 import { Buffer } from "node:buffer";
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import process from "node:process";
 import { Calls } from "./calls.js";
@@ -75,8 +75,22 @@ export function holdFromEnvironment(name) {
     },
   };
   // These aren't enumerable, so that logging the hold doesn't print the sequencer.
-  const hidden = { sequencer: { value: sequencer }, [GRANT]: { value: () => grant } };
+  const hidden = { sequencer: { get: () => latestSequencer(sequencer, file) }, [GRANT]: { value: () => grant } };
   return Object.defineProperties({ name: lock, token, slot, check: grant.check }, hidden);
+}
+
+/**
+ * After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock.
+ * @param {string} first @param {string | undefined} file
+ */
+function latestSequencer(first, file) {
+  if (!first || !file) return first;
+  try {
+    const latest = readFileSync(file, "utf8").trim();
+    return latest.split(".")[1] === first.split(".")[1] ? latest : first;
+  } catch {
+    return first;
+  }
 }
 
 /** @param {Record<string, string | undefined>} environment @param {string | undefined} name */

@@ -186,6 +186,6 @@ export class Attempt {
       },
     };
     // It isn't enumerable, so that logging the run doesn't print it.
-    return Object.defineProperties(run, { sequencer: { value: lock.sequencer }, [GRANT]: { value: () => lock[GRANT]() } });
+    return Object.defineProperties(run, { sequencer: { get: () => lock.sequencer }, [GRANT]: { value: () => lock[GRANT]() } });
   }
 }

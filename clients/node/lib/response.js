@@ -41,6 +41,7 @@ function parse(text) {
  */
 function isSuccess(body, operation) {
   if (operation === "get_status") return typeof body?.cluster_id === "string";
+  if (operation === "check_sequencer") return typeof body?.result?.message === "string";
   if (operation === "report_rejections") return isListOfObjects([body]);
   if (body?.lock) return isListOfObjects(body.lock.slots);
   if (body?.revision) return true;

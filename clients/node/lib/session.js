@@ -138,6 +138,8 @@ export class Session {
   /** Applies what a response says about one acquisition. Responses can overtake each other. */
   update(state) {
     const acquisition = this.acquisitions.get(state.number);
+    // During a rotation of the cluster key, the nodes repeat each grant with a new sequencer.
+    if (acquisition?.grant && state.token) acquisition.grant = state;
     if (!acquisition || acquisition.grant) return;
     acquisition.index = state.index;
     acquisition.isPatient = true;

@@ -65,6 +65,7 @@ export interface Bodies {
   poll: { index?: number; active?: { numbers: number[] }; granted?: Granted[]; also_granted?: number[]; safe_ms?: number };
   get_lock: { lock: { token: number; slots: { slot: number; checkpoint?: string }[] } };
   get_status: { cluster_id: string };
+  check_sequencer: { result: Omit<import("../index.d.ts").CheckResult, "isCurrent"> };
   set_checkpoint: object;
   report_rejections: object;
 }

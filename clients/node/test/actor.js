@@ -42,6 +42,11 @@ const commands = {
   check: ({ lock }) => locks.get(lock).check(),
   unlock: ({ lock }) => locks.get(lock).unlock(),
   holder: async ({ name }) => ({ holder: await client.holder(name) }),
+  check_sequencer: async ({ request: { sequencer, lock, ...options } }) => {
+    const { isCurrent, state, token, slot } = await client.check(sequencer, lock, options);
+    return { current: isCurrent, state, token, slot };
+  },
+  sequencer: ({ lock }) => ({ sequencer: locks.get(lock).sequencer }),
 };
 
 function optionsOf({ id, timeout_ms, metadata, lock_delay_ms, hold_max_ms }) {

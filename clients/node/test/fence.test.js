@@ -63,6 +63,20 @@ test("a hold from the environment ends with its file", async (t) => {
   await assert.rejects(presented(Fence.postgres("b"), hold), { name: "LockLost" });
 });
 
+test("a hold from the environment takes a new sequencer from its file", (t) => {
+  const file = join(temporaryFolder(t), "sequencer");
+  writeFileSync(file, "new.other.new\n");
+  const hold = holdWith({
+    PALISADE_LOCK: "a",
+    PALISADE_TOKEN: "7",
+    PALISADE_SEQUENCER: "old.e30.old",
+    PALISADE_SEQUENCER_FILE: file,
+  });
+  assert.equal(hold.sequencer, "old.e30.old");
+  writeFileSync(file, "new.e30.new\n");
+  assert.equal(hold.sequencer, "new.e30.new");
+});
+
 test("an environment without a valid hold is an error", () => {
   assert.throws(() => holdWith({ PALISADE_LOCK: "" }), { code: "NO_HOLD" });
   assert.throws(() => holdWith({ PALISADE_LOCK: "a", PALISADE_TOKEN: "7" }, "b"), { code: "NO_HOLD" });

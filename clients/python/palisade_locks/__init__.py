@@ -10,6 +10,7 @@ The client renews the lock while the block runs. Send the token with every write
 holder. `palisade_locks.fence` does this in databases, and `palisade_locks.web` in services.
 """
 
+from ._check import CheckResult
 from ._client import AsyncClient, Client, Holder, connect, connect_async
 from ._errors import LockLost, LockTimeout, PalisadeError
 from ._held import Held, Shard
@@ -19,6 +20,7 @@ from ._once import Run
 __all__ = [
     "AsyncClient",
     "AsyncLock",
+    "CheckResult",
     "Client",
     "Held",
     "Holder",

@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _context
 from ._acquisition import Sessions
+from ._check import CheckResult, Mode, check
 from ._engine import engine, prepare_for_fork
 from ._errors import PalisadeError
 from ._held import Shard
@@ -109,6 +110,24 @@ class Client(BaseClient[Lock]):
         """Asks a node for the ID of its cluster, which is part of each high-water mark."""
         return _call(self._cluster_id())
 
+    def check(
+        self,
+        sequencer: str | None,
+        lock: str,
+        *,
+        mode: Mode | None = None,
+        slot: int | None = None,
+        capacity: int | None = None,
+        token: int | None = None,
+    ) -> CheckResult:
+        """Asks the cluster whether the sender of a sequencer still holds `lock`. The result is true if it does.
+
+        The sequencer must also match each option that you give. With `capacity`, its slot must be below that number.
+        The holder can lose the lock right after the call, so still compare the token in one step with your write.
+        """
+        request = {"sequencer": sequencer, "lock": lock, "mode": mode, "slot": slot, "capacity": capacity, "token": token}
+        return _call(check(self._nodes, request))
+
     def once(
         self,
         name: str,
@@ -163,6 +182,20 @@ class AsyncClient(BaseClient[AsyncLock]):
     async def cluster_id(self) -> str:
         """Works like `Client.cluster_id`."""
         return await _call_async(self._cluster_id())
+
+    async def check(
+        self,
+        sequencer: str | None,
+        lock: str,
+        *,
+        mode: Mode | None = None,
+        slot: int | None = None,
+        capacity: int | None = None,
+        token: int | None = None,
+    ) -> CheckResult:
+        """Works like `Client.check`."""
+        request = {"sequencer": sequencer, "lock": lock, "mode": mode, "slot": slot, "capacity": capacity, "token": token}
+        return await _call_async(check(self._nodes, request))
 
     def once(
         self,

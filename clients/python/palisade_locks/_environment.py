@@ -6,6 +6,7 @@ import json
 import math
 import os
 import time
+from pathlib import Path
 from typing import Any
 
 from . import _context
@@ -27,14 +28,25 @@ class EnvironmentHeld(Held):
         self.name = str(grant["lock"])
         self.token = int(grant["token"])
         self.slot = int(grant["slot"])
-        self.sequencer = str(grant["sequencer"])
-        claims = json.loads(base64.urlsafe_b64decode(self.sequencer.split(".")[1] + "==")) if self.sequencer else {}
+        sequencer = str(grant["sequencer"])
+        claims = json.loads(base64.urlsafe_b64decode(sequencer.split(".")[1] + "==")) if sequencer else {}
         self.shared = claims.get("mode", "x") != "x"
         self.client = claims.get("client", "")
         self._file = file
-        self._state = HoldState()
+        self._state = HoldState(sequencer)
         self._claims = {}
         self._nodes = Nodes(_context.find(None, None), TTL_SECONDS)
+
+    def _latest_sequencer(self) -> str:
+        """After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock."""
+        first = self._state.sequencer
+        if not self._file or not first:
+            return first
+        try:
+            latest = Path(self._file).read_text().strip()
+        except (OSError, ValueError):
+            return first
+        return latest if latest.split(".")[1:2] == first.split(".")[1:2] else first
 
     @property
     def remaining(self) -> float:

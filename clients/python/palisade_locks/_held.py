@@ -20,7 +20,8 @@ STOP_ADVICE = "Stop the work, then acquire the lock again."
 class HoldState:
     """The part of a `Held` that changes. The application's `Held` shares it with that of the engine."""
 
-    def __init__(self) -> None:
+    def __init__(self, sequencer: str) -> None:
+        self.sequencer = sequencer
         self.mutex = new_mutex()
         self.loss: LockLost | None = None
         self.is_released = False
@@ -52,14 +53,12 @@ class Held:
     shared: bool
     client: str
     """The name under which others see this holder: `client_name` of `connect`, or its default."""
-    sequencer: str
-    """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key."""
 
     def __init__(self, request: Document, grant: Document, lease: LocalLease, nodes: Nodes | None = None) -> None:
         self.name, self.client, self.shared = request["lock"], request["client"], request["mode"] == "shared"
-        self.token, self.slot, self.sequencer = grant["token"], grant["slot"], grant["sequencer"]
+        self.token, self.slot = grant["token"], grant["slot"]
         self._engine, self._local_lease = engine(), lease
-        self._state = HoldState()
+        self._state = HoldState(grant["sequencer"])
         self._nodes = nodes
         # The databases that `attach` has claimed for this hold.
         self._claims: dict[object, Any] = {}
@@ -68,6 +67,21 @@ class Held:
 
     def __repr__(self) -> str:
         return f"Held(name={self.name!r}, token={self.token}, slot={self.slot})"
+
+    @property
+    def sequencer(self) -> str:
+        """The signed proof of this grant, for the header `Palisade-Sequencer`. It is empty if the cluster has no key.
+
+        Read it for each request, because a rotation of the cluster key replaces it.
+        """
+        return self._latest_sequencer()
+
+    @sequencer.setter
+    def sequencer(self, sequencer: str) -> None:
+        self._state.sequencer = sequencer
+
+    def _latest_sequencer(self) -> str:
+        return self._state.sequencer
 
     @staticmethod
     def from_environment(name: str | None = None) -> "Held":

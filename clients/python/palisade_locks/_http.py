@@ -179,11 +179,17 @@ def parse_body(operation: str, status: int, body: bytes) -> Document:
         document = json.loads(body)
         if isinstance(document, dict) and status >= 400 and is_problem(document):
             return document
-        if isinstance(document, dict) and status == 200 and ("granted" in document or operation not in ("batch", "poll")):
+        if isinstance(document, dict) and status == 200 and is_result(operation, document):
             return document
     if status == 413:
         return {"title": "TOO_LARGE", "detail": "a proxy has refused the request as too large", "advice": "Raise its limit."}
     raise ValueError(f"the response with status {status} doesn't come from a Palisade node")
+
+
+def is_result(operation: str, document: Document) -> bool:
+    if operation == "check_sequencer":
+        return isinstance(document.get("result"), dict) and "state" in document["result"]
+    return "granted" in document or operation not in ("batch", "poll")
 
 
 def is_problem(document: Document) -> bool:

@@ -120,6 +120,8 @@ class Session:
         for state in (*document.get("granted", ()), *document.get("queued", ())):
             if (request := self.requests.get(state["number"])) and not request.grant:
                 self._update(request, state)
+            elif request and "token" in state:
+                self._replace_grant(request, state)
         for number in document.get("also_granted", ()):
             if (request := self.requests.get(number)) and not request.grant:
                 self._outbox.acquire(request)
@@ -149,6 +151,12 @@ class Session:
         else:
             self.waiters.add(request)
             self._poller.await_grants()
+
+    def _replace_grant(self, request: Request, grant: Document) -> None:
+        """During a rotation of the cluster key, the nodes repeat each grant with a new sequencer."""
+        request.grant = grant
+        if request.held:
+            request.held.sequencer = grant["sequencer"]
 
     def _deliver(self) -> None:
         """Gives the granted locks to their callers. A grant can arrive late, for example after this process was frozen.

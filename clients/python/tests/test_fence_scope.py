@@ -60,3 +60,14 @@ def test_missing_or_bad_variables_are_a_clear_error(monkeypatch):
     monkeypatch.setenv("PALISADE_TOKEN", "many")
     with pytest.raises(PalisadeError, match="no valid hold"):
         Held.from_environment()
+
+
+def test_hold_of_the_environment_takes_a_new_sequencer_from_its_file(cluster, monkeypatch, tmp_path):
+    file = tmp_path / "sequencer"
+    for variable, value in {"LOCK": "a", "TOKEN": "7", "SEQUENCER": "old.e30.old", "SEQUENCER_FILE": str(file)}.items():
+        monkeypatch.setenv(f"PALISADE_{variable}", value)
+    file.write_text("new.other.new\n")
+    held = Held.from_environment()
+    assert held.sequencer == "old.e30.old"
+    file.write_text("new.e30.new\n")
+    assert held.sequencer == "new.e30.new"

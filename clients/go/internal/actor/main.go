@@ -25,6 +25,14 @@ type command struct {
 	TTL                              time.Duration  `json:"ttl_ms"`
 	Timeout                          *time.Duration `json:"timeout_ms"`
 	LockDelay                        *time.Duration `json:"lock_delay_ms"`
+	Request                          checkRequest
+}
+
+type checkRequest struct {
+	Sequencer, Lock, Mode string
+	Slot                  *int
+	Capacity              int
+	Token                 int64
 }
 
 type message map[string]any
@@ -77,11 +85,30 @@ func perform(ctx context.Context, c command) (message, error) {
 		return message{}, held.(interface{ Err() error }).Err()
 	case "unlock":
 		return message{}, held.(*palisade.Lock).Unlock()
+	case "sequencer":
+		return message{"sequencer": held.(*palisade.Lock).Sequencer()}, nil
+	case "check_sequencer":
+		return checkSequencer(ctx, c.Request)
 	case "holder":
 		holder, err := client.Holder(ctx, c.Name)
 		return message{"holder": holder}, err
 	}
 	return nil, fmt.Errorf("the command %q is unknown", c.Do)
+}
+
+func checkSequencer(ctx context.Context, request checkRequest) (message, error) {
+	expected := []palisade.Expectation{palisade.ExpectCapacity(request.Capacity), palisade.ExpectToken(request.Token)}
+	if request.Slot != nil {
+		expected = append(expected, palisade.ExpectSlot(*request.Slot))
+	}
+	switch request.Mode {
+	case "exclusive":
+		expected = append(expected, palisade.ExpectExclusive())
+	case "shared":
+		expected = append(expected, palisade.ExpectShared())
+	}
+	result, err := client.Check(ctx, request.Sequencer, request.Lock, expected...)
+	return message{"current": result.IsCurrent(), "state": result.State, "token": result.Token, "slot": result.Slot}, err
 }
 
 func optionsOf(c command) []palisade.Option {

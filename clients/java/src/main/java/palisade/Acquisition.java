@@ -33,7 +33,7 @@ final class Acquisition {
     boolean hasTimedOut;
     /** A log entry at which the acquisition waited or held. It is 0 until the cluster has responded. */
     long index;
-    Json grant;
+    volatile Json grant;
     /** When the start of a limited hold was first sent, or null. The cluster counts from its arrival, so it ends the hold later. */
     Moment startSent;
     /** Is null until the caller gets the lock. */

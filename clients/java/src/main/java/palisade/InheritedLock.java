@@ -1,5 +1,6 @@
 package palisade;
 
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -75,7 +76,18 @@ final class InheritedLock extends Held {
 
     @Override
     public String sequencer() {
-        return sequencer;
+        String file = environment.getOrDefault("PALISADE_SEQUENCER_FILE", "");
+        String[] parts = sequencer.split("\\.");
+        if (file.isEmpty() || parts.length != 3) {
+            return sequencer;
+        }
+        try {
+            // After a rotation of the cluster key, the file has the same claims with a new signature. It may be of another lock.
+            String latest = Files.readString(Path.of(file)).strip();
+            return latest.contains("." + parts[1] + ".") ? latest : sequencer;
+        } catch (IOException removed) {
+            return sequencer;
+        }
     }
 
     @Override

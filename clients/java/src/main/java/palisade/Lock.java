@@ -19,7 +19,6 @@ public final class Lock extends Held implements AutoCloseable {
     final Hold hold;
     private final long token;
     private final int slot;
-    private final String sequencer;
 
     Lock(Session session, Acquisition acquisition) {
         this.session = session;
@@ -27,7 +26,6 @@ public final class Lock extends Held implements AutoCloseable {
         hold = new Hold(this, acquisition, session.forgotten.queue);
         token = acquisition.grant.number("token");
         slot = (int) acquisition.grant.number("slot");
-        sequencer = acquisition.grant.text("sequencer");
     }
 
     /** Returns the name of the lock. */
@@ -49,11 +47,14 @@ public final class Lock extends Held implements AutoCloseable {
         return slot;
     }
 
-    /** Returns the signed proof of the grant, for services that verify it. It is empty if the cluster has no key. */
+    /**
+     * Returns the signed proof of the grant, for services that verify it. It is empty if the cluster has no key. Call this for each
+     * request, because a rotation of the cluster key replaces it.
+     */
     @Override
     public String sequencer() {
         noteUseOfToken();
-        return sequencer;
+        return acquisition.grant.text("sequencer");
     }
 
     /** Returns whether you can still rely on the lock. It only reads the clocks, and is correct right after a pause of the JVM. */

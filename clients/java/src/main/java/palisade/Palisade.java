@@ -28,7 +28,7 @@ import java.util.concurrent.Semaphore;
  * <p>Errors are unchecked {@link PalisadeException}s. Locks aren't reentrant: a thread that requests its own lock waits for itself.
  */
 public final class Palisade implements AutoCloseable {
-    /** Limits the calls of {@link #holder} that are under way, and with them the connections. */
+    /** Limits the calls of {@link #holder} and {@link #check} that are under way, and with them the connections. */
     private static final int READS_MAX = 2;
     /** The timeout of calls that don't wait in a lock's queue. */
     static final long CALL_MILLIS_MAX = 10_000;
@@ -164,8 +164,26 @@ public final class Palisade implements AutoCloseable {
      * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
      */
     public Optional<Holder> holder(String name) throws InterruptedException {
+        return read("get_lock", Json.write(Map.of("lock", name))).object("lock").list("slots", Json.class).stream()
+                .filter(slot -> slot.has("held"))
+                .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
+                .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
+                .findFirst();
+    }
+
+    /**
+     * Asks the cluster whether the sender of a sequencer still holds its lock. An invalid or missing sequencer is a result, and no
+     * error. The holder can lose the lock right after the call, so still compare the token in one step with your write.
+     *
+     * @throws PalisadeException if the cluster refuses the request, or doesn't respond within 10 s
+     */
+    public CheckResult check(String sequencer, Expected expected) throws InterruptedException {
+        return CheckResult.of(read("check_sequencer", expected.toRequest(sequencer)).object("result"));
+    }
+
+    private Json read(String operation, String body) throws InterruptedException {
         Moment started = Moment.now();
-        var request = Request.of("get_lock", Json.write(Map.of("lock", name)), ttlMillis, Request.Kind.IMMEDIATE);
+        var request = Request.of(operation, body, ttlMillis, Request.Kind.IMMEDIATE);
         var call = new Call(nodes, request, Call.Persistence.WHILE_REACHABLE, failure -> {});
         Response response;
         reads.acquire();
@@ -178,11 +196,7 @@ public final class Palisade implements AutoCloseable {
         if (response.kind() != Response.Kind.DONE) {
             throw response.error();
         }
-        return response.body().object("lock").list("slots", Json.class).stream()
-                .filter(slot -> slot.has("held"))
-                .flatMap(slot -> slot.object("held").list("holders", Json.class).stream())
-                .map(holder -> new Holder(holder.number("token"), holder.text("client"), holder.text("metadata")))
-                .findFirst();
+        return response.body();
     }
 
     /**

@@ -217,6 +217,10 @@ final class Session {
     /** Applies what a response says about one acquisition. Responses can overtake each other. */
     void update(Json state) {
         Acquisition acquisition = acquisitions.get(state.number("number"));
+        if (acquisition != null && acquisition.grant != null && state.has("token")) {
+            // During a rotation of the cluster key, the nodes repeat each grant with a new sequencer.
+            acquisition.grant = state;
+        }
         if (acquisition == null || acquisition.grant != null) {
             return;
         }

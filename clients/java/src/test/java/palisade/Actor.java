@@ -80,6 +80,14 @@ final class Actor {
                 Duration timeout = Duration.ofMillis(call.has("timeout_ms") ? call.number("timeout_ms") : Long.MAX_VALUE);
                 return Map.of("ran", client.once(call.text("name"), call.text("key"), timeout, readOptions(call), run -> work(call, run)));
             }
+            case "check_sequencer" -> {
+                Json request = call.object("request");
+                CheckResult result = client.check(request.text("sequencer"), readExpected(request));
+                return Map.of("current", result.isCurrent(), "state", result.state(), "token", result.token(), "slot", result.slot());
+            }
+            case "sequencer" -> {
+                return Map.of("sequencer", locks.get(call.number("lock")).sequencer());
+            }
             case "holder" -> {
                 return Collections.singletonMap("holder", client.holder(call.text("name"))
                         .map(holder -> Map.of("token", holder.token(), "client", holder.client(), "metadata", holder.metadata()))
@@ -118,6 +126,20 @@ final class Actor {
     private void keep(Json call, Lock lock) {
         locks.put(call.number("id"), lock);
         lock.onLost(() -> output.println(Json.write(Map.of("event", "lost", "lock", call.number("id")))));
+    }
+
+    private static Expected readExpected(Json request) {
+        Expected expected = Expected.lock(request.text("lock"));
+        if (request.has("mode")) {
+            expected = request.text("mode").equals("shared") ? expected.shared() : expected.exclusive();
+        }
+        if (request.has("slot")) {
+            expected = expected.slot((int) request.number("slot"));
+        }
+        if (request.has("capacity")) {
+            expected = expected.capacity((int) request.number("capacity"));
+        }
+        return request.has("token") ? expected.token(request.number("token")) : expected;
     }
 
     private static LockOptions readOptions(Json call) {

@@ -8,6 +8,8 @@ import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
 import java.io.File;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Base64;
@@ -161,6 +163,15 @@ public class FenceTest {
         held.check();
         assertTrue(file.delete());
         assertThrows(LockLostException.class, held::check);
+    }
+
+    @Test
+    public void holdTakesANewSequencerFromItsFile() throws Exception {
+        Path file = Files.writeString(folder.newFile().toPath(), "new.other.new\n");
+        Held held = hold(5, "PALISADE_SEQUENCER", "old.e30.old", "PALISADE_SEQUENCER_FILE", file.toString());
+        assertEquals("old.e30.old", held.sequencer());
+        Files.writeString(file, "new.e30.new\n");
+        assertEquals("new.e30.new", held.sequencer());
     }
 
     @Test

@@ -1,0 +1,45 @@
+"""Starts the service of orders.py, and checks sequencers with plain gRPC: python3 with_grpc.py PORT CONTEXT_FILE
+
+The principal of the context needs no rights. This program uses only the first node, so give it a load balancer.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+import grpc  # type: ignore[import-untyped]
+from orders import Rejected, Unavailable, serve
+from palisade.v1 import fence_pb2, lock_service_pb2_grpc, types_pb2  # type: ignore[import-not-found]
+
+# A check changes nothing, so gRPC can repeat it until the cluster has a new leader.
+RETRY_POLICY = {
+    "retryableStatusCodes": ["UNAVAILABLE", "RESOURCE_EXHAUSTED"],
+    "maxAttempts": 5,
+    "initialBackoff": "0.2s",
+    "maxBackoff": "2s",
+    "backoffMultiplier": 2,
+}
+
+context = json.loads(Path(sys.argv[2]).read_text())
+credentials = grpc.composite_channel_credentials(
+    grpc.ssl_channel_credentials(context["authority"].encode()),
+    grpc.access_token_call_credentials(context["token"]),
+)
+options = [("grpc.service_config", json.dumps({"methodConfig": [{"name": [{}], "retryPolicy": RETRY_POLICY}]}))]
+if server_name := context.get("server_name"):
+    options.append(("grpc.ssl_target_name_override", server_name))
+service = lock_service_pb2_grpc.LockServiceStub(grpc.secure_channel(context["endpoints"][0], credentials, options))
+
+
+def current_token(sequencer: str) -> int:
+    request = fence_pb2.CheckSequencerRequest(sequencer=sequencer, lock="orders", mode=types_pb2.MODE_EXCLUSIVE, slot=0)
+    try:
+        result = service.CheckSequencer(request, timeout=10).result
+    except grpc.RpcError as error:
+        raise Unavailable(error.details()) from error
+    if result.state != fence_pb2.CheckResult.STATE_CURRENT:
+        raise Rejected(result.message)
+    return int(result.token)
+
+
+serve(int(sys.argv[1]), current_token)

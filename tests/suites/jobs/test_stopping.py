@@ -9,16 +9,23 @@ import sys
 import pytest
 from cluster import wait_until
 
-# Writes down each signal, except for the copies that a parent such as `timeout` passes on.
+# Writes down each signal, except for the copies that a parent such as `timeout` passes on. A copy can arrive before the signal
+# itself, and also swallow it while both are pending. So a copy counts if nothing else arrives.
 WORKER = """
 import os, signal, sys
 wanted, parent = [signal.SIGTERM, signal.SIGINT, signal.SIGHUP], os.getppid()
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
 with open("signals", "w", buffering=1) as log:
-    print(signal.Signals(signal.sigwait(wanted)).name, file=log)
+    first = signal.sigwaitinfo(wanted)
+    print(signal.Signals(first.si_signo).name, file=log)
+    is_copy = lambda got: sys.argv[1:] and got.si_pid == parent
+    overtaken = first.si_signo if is_copy(first) else None
     while got := signal.sigtimedwait(wanted, 0.4):
-        if not (sys.argv[1:] and got.si_pid == parent):
+        if is_copy(got):
+            continue
+        if got.si_signo != overtaken:
             print(signal.Signals(got.si_signo).name, file=log)
+        overtaken = None
 """
 SCRIPTS = {
     "below a shell": "trap 'sleep 0.1; exit 1' TERM; $WORK & wait",

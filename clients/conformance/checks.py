@@ -51,6 +51,7 @@ def check_compares_all_named_fields(test):
         assert answer.get("state", case["state"]) == case["state"], (case, answer)
         if answer["current"]:
             assert (answer["token"], answer["slot"]) == (hold["token"], hold["slot"]), (case, answer)
+    resource.send("check_sequencer", request={"sequencer": holds["writer"]["sequencer"], "lock": ""}).fails_with("BAD_ARGUMENT")
 
 
 @scenario

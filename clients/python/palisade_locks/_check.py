@@ -28,5 +28,7 @@ class CheckResult:
 
 async def check(nodes: Link, request: Document) -> CheckResult:
     named = {name: value for name, value in request.items() if value is not None}
+    # The nodes refuse an empty name. Without any, the holder of each lock would pass.
+    named.setdefault("lock", "")
     result = (await nodes.ask("check_sequencer", named))["result"]
     return CheckResult(**{field.name: result[field.name] for field in fields(CheckResult)})

@@ -60,14 +60,16 @@ pub(crate) async fn run(globals: &Globals, arguments: &CheckArgs) -> Result<Exit
         Some(ExpectedMode::Exclusive) => v1::Mode::Exclusive,
         Some(ExpectedMode::Shared) => v1::Mode::Shared,
     };
-    let item = v1::HttpCheckItem::from(v1::CheckSequencerRequest {
+    let item = v1::HttpCheckItem::try_from(v1::CheckSequencerRequest {
         sequencer: sequencer.trim().to_owned(),
-        lock: arguments.lock.clone().unwrap_or_default(),
+        lock: arguments.lock.clone(),
         slot: arguments.slot,
         mode: mode.into(),
-        token: arguments.token.unwrap_or(0),
-        capacity: arguments.capacity.unwrap_or(0),
+        token: arguments.token,
+        capacity: arguments.capacity,
     });
+    let item =
+        item.map_err(|why| Failure::new(Exit::USAGE, anyhow::anyhow!(v1::Error::from(why).message)))?;
     let results = connect(globals).await?.check_all(vec![item.clone().into()]).await?;
     let results = results.into_iter().map(|result| enforce(&item, result)).collect();
     let response = v1::CheckResponse { results };

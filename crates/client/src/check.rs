@@ -101,7 +101,7 @@ impl Client {
     ///
     /// See [`CallError`].
     pub async fn check_lock(&self, lock: &LockName, sequencer: &str) -> Result<CheckResult, CallError> {
-        let (lock, sequencer) = (lock.as_str().to_owned(), sequencer.to_owned());
+        let (lock, sequencer) = (Some(lock.as_str().to_owned()), sequencer.to_owned());
         self.check_sequencer(v1::CheckSequencerRequest { lock, sequencer, ..Default::default() }).await
     }
 
@@ -114,7 +114,8 @@ impl Client {
         &self,
         request: v1::CheckSequencerRequest,
     ) -> Result<CheckResult, CallError> {
-        let result = self.check_items(vec![request.into()]).await?.pop();
+        let item = v1::HttpCheckItem::try_from(request).map_err(|why| wire::call_error(why.into()))?;
+        let result = self.check_items(vec![item]).await?.pop();
         result.and_then(convert).ok_or_else(wire::unexpected)
     }
 

@@ -13,7 +13,7 @@ def current_token(sequencer: str) -> int:
     try:
         result = client.check(sequencer, "orders", mode="exclusive", slot=0)
     except palisade_locks.PalisadeError as error:
-        raise Unavailable(error) from error
+        raise (Rejected if error.name == "BAD_ARGUMENT" else Unavailable)(error) from error
     if not result:
         raise Rejected(result.message)
     return result.token

@@ -3,9 +3,11 @@
 The principal of the context needs no rights. This program uses only the first node, so give it a load balancer.
 """
 
+import functools
 import json
 import sys
 from pathlib import Path
+from typing import Any
 
 import grpc  # type: ignore[import-untyped]
 from orders import Rejected, Unavailable, serve
@@ -20,23 +22,28 @@ RETRY_POLICY = {
     "backoffMultiplier": 2,
 }
 
-context = json.loads(Path(sys.argv[2]).read_text())
-credentials = grpc.composite_channel_credentials(
-    grpc.ssl_channel_credentials(context["authority"].encode()),
-    grpc.access_token_call_credentials(context["token"]),
-)
-options = [("grpc.service_config", json.dumps({"methodConfig": [{"name": [{}], "retryPolicy": RETRY_POLICY}]}))]
-if server_name := context.get("server_name"):
-    options.append(("grpc.ssl_target_name_override", server_name))
-service = lock_service_pb2_grpc.LockServiceStub(grpc.secure_channel(context["endpoints"][0], credentials, options))
+
+@functools.lru_cache(maxsize=1)
+def connect(context_text: str) -> Any:
+    context = json.loads(context_text)
+    credentials = grpc.composite_channel_credentials(
+        grpc.ssl_channel_credentials(context["authority"].encode()),
+        grpc.access_token_call_credentials(context["token"]),
+    )
+    options = [("grpc.service_config", json.dumps({"methodConfig": [{"name": [{}], "retryPolicy": RETRY_POLICY}]}))]
+    if server_name := context.get("server_name"):
+        options.append(("grpc.ssl_target_name_override", server_name))
+    return lock_service_pb2_grpc.LockServiceStub(grpc.secure_channel(context["endpoints"][0], credentials, options))
 
 
 def current_token(sequencer: str) -> int:
+    # A key rotation replaces the file.
+    service = connect(Path(sys.argv[2]).read_text())
     request = fence_pb2.CheckSequencerRequest(sequencer=sequencer, lock="orders", mode=types_pb2.MODE_EXCLUSIVE, slot=0)
     try:
         result = service.CheckSequencer(request, timeout=10).result
     except grpc.RpcError as error:
-        raise Unavailable(error.details()) from error
+        raise (Rejected if error.code() == grpc.StatusCode.INVALID_ARGUMENT else Unavailable)(error.details()) from error
     if result.state != fence_pb2.CheckResult.STATE_CURRENT:
         raise Rejected(result.message)
     return int(result.token)

@@ -153,17 +153,37 @@ async fn the_rust_client_and_the_program_compare_all_fields() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_expectation_is_an_error() {
+    let setup = Setup::start(1).await;
+    let token = add(&setup.client, "resource", &[]).await;
+    let sequencer = setup.cases[0].request().sequencer;
+    for empty in [json!({ "lock": "" }), json!({ "token": 0 }), json!({ "capacity": 0 })] {
+        let fields = merged(json!({ "sequencer": sequencer }), &empty);
+        let response = call(&setup.live, 0, Some(&token), "check_sequencer", fields.clone()).await;
+        assert_eq!(response.status, 400, "{empty}");
+        assert!(
+            setup.client.check_sequencer(serde_json::from_value(fields).unwrap()).await.is_err(),
+            "{empty}"
+        );
+    }
+    let output = setup.live.palisade().args(["check", "--lock=", &sequencer]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+}
+
 /// Returns the scope that expects the same as a request. A scope can't require a token, shared mode, or a slot above 0.
 fn scope_of(request: &v1::CheckSequencerRequest, own: Scope) -> Option<Scope> {
     let capacity = match (request.slot, request.capacity) {
-        (None, 0) => 64,
-        (None, capacity) => capacity,
+        (None, capacity) => capacity.unwrap_or(64),
         (Some(0), _) => 1,
         (Some(_), _) => return None,
     };
-    let scope = if request.lock.is_empty() { own } else { Scope::new(own.cluster(), name(&request.lock)) };
+    let scope = match &request.lock {
+        Some(lock) => Scope::new(own.cluster(), name(lock)),
+        None => own,
+    };
     match request.mode() {
-        _ if request.token != 0 => None,
+        _ if request.token.is_some() => None,
         v1::Mode::Shared => None,
         v1::Mode::Exclusive => Some(scope.with_capacity(capacity)),
         v1::Mode::Unspecified => Some(scope.with_capacity(capacity).shared_writers()),

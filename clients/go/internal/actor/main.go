@@ -97,7 +97,13 @@ func perform(ctx context.Context, c command) (message, error) {
 }
 
 func checkSequencer(ctx context.Context, request checkRequest) (message, error) {
-	expected := []palisade.Expectation{palisade.ExpectCapacity(request.Capacity), palisade.ExpectToken(request.Token)}
+	var expected []palisade.Expectation
+	if request.Capacity != 0 {
+		expected = append(expected, palisade.ExpectCapacity(request.Capacity))
+	}
+	if request.Token != 0 {
+		expected = append(expected, palisade.ExpectToken(request.Token))
+	}
 	if request.Slot != nil {
 		expected = append(expected, palisade.ExpectSlot(*request.Slot))
 	}

@@ -109,12 +109,24 @@ impl From<v1::CheckItem> for HttpCheckItem {
     }
 }
 
-impl From<v1::CheckSequencerRequest> for HttpCheckItem {
-    fn from(request: v1::CheckSequencerRequest) -> Self {
+/// Fails for a field that is set, but empty. It probably comes from a missing value, and an item wouldn't compare it.
+impl TryFrom<v1::CheckSequencerRequest> for HttpCheckItem {
+    type Error = BadArgument;
+
+    fn try_from(request: v1::CheckSequencerRequest) -> Result<Self, BadArgument> {
         let v1::CheckSequencerRequest { sequencer, lock, slot, mode, token, capacity } = request;
+        if let Some(lock) = &lock {
+            LockName::new(lock)?;
+        }
+        if token == Some(0) || capacity == Some(0) {
+            return Err(BadArgument::new(
+                "the token and the capacity must be at least 1; leave a field out to accept any",
+            ));
+        }
         // With a token, an empty sequencer would turn the item into the details of a grant, which need a right.
-        let token = if sequencer.is_empty() { 0 } else { token };
-        Self { sequencer, lock, slot, mode, token, capacity, ..Self::default() }
+        let token = token.filter(|_| !sequencer.is_empty()).unwrap_or(0);
+        let lock = lock.unwrap_or_default();
+        Ok(Self { sequencer, lock, slot, mode, token, capacity: capacity.unwrap_or(0), ..Self::default() })
     }
 }
 

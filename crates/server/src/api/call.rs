@@ -156,7 +156,7 @@ impl Api {
         caller: &Caller,
         request: v1::CheckSequencerRequest,
     ) -> Result<v1::CheckSequencerResponse, v1::Error> {
-        let request = v1::HttpCheckRequest { items: vec![request.into()] };
+        let request = v1::HttpCheckRequest { items: vec![request.try_into()?] };
         let result = self.check_sequencers(caller, request).await?.results.pop();
         Ok(v1::CheckSequencerResponse { result })
     }

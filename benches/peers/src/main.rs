@@ -20,6 +20,7 @@ mod zookeeper;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, Parser, Subcommand};
@@ -78,11 +79,15 @@ struct ProgramArgs {
     /// Path of palisade
     #[arg(long, default_value = "../../target/release/palisade")]
     palisade: PathBuf,
+    /// Milliseconds that a round trip between two nodes takes longer; only for etcd and Palisade
+    #[arg(long, default_value_t = 0)]
+    round_trip_ms: u64,
 }
 
 impl ProgramArgs {
     fn programs(&self) -> Programs {
-        Programs { etcd: self.etcd.clone(), palisade: self.palisade.clone() }
+        let round_trip = Duration::from_millis(self.round_trip_ms);
+        Programs { etcd: self.etcd.clone(), palisade: self.palisade.clone(), round_trip }
     }
 }
 

@@ -4,10 +4,11 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use palisade_testkit::process::serve;
+use palisade_testkit::process::serve_with;
 
 use super::{CONTEXT, NODES, Service, StartKind};
 
@@ -16,6 +17,8 @@ use super::{CONTEXT, NODES, Service, StartKind};
 pub(crate) struct Programs {
     pub(crate) etcd: String,
     pub(crate) palisade: PathBuf,
+    /// What a round trip between two nodes of etcd or Palisade takes longer.
+    pub(crate) round_trip: Duration,
 }
 
 /// Ports on 127.0.0.1. Each constant is the port of the first node.
@@ -48,6 +51,16 @@ pub(super) fn endpoint(service: Service, node: usize) -> String {
     format!("127.0.0.1:{}", port(service, node))
 }
 
+/// Returns the address at which a node of etcd or Palisade listens for the others.
+pub(super) fn peer_listen(service: Service, node: usize) -> String {
+    format!("127.0.0.1:{}", port(service, node) + 1)
+}
+
+/// Returns the address at which the others reach it. With a longer round trip, that is a relay.
+pub(super) fn peer_address(service: Service, node: usize, programs: &Programs) -> String {
+    format!("127.0.0.1:{}", port(service, node) + if programs.round_trip.is_zero() { 1 } else { 3 })
+}
+
 /// Returns the address at which a node of Palisade serves its metrics without TLS.
 pub(crate) fn metrics_endpoint(node: usize) -> String {
     format!("127.0.0.1:{}", port(Service::Palisade, node) + 2)
@@ -75,7 +88,7 @@ pub(super) fn command(
     kind: StartKind,
 ) -> Result<Vec<String>> {
     match service {
-        Service::Etcd => Ok(etcd(node, folder, &programs.etcd, kind)),
+        Service::Etcd => Ok(etcd(node, folder, programs, kind)),
         Service::ZooKeeper => zookeeper(node, folder),
         Service::Redis => Ok(redis(folder)),
         Service::BareLog => {
@@ -91,8 +104,9 @@ pub(super) fn command(
             ]))
         }
         Service::Palisade => {
-            let peer = |node| format!("127.0.0.1:{}", PALISADE + 1 + PORT_STEP * node);
-            let addresses: Vec<_> = (0..NODES).map(|node| (endpoint(service, node), peer(node))).collect();
+            let member = |node| format!("n{}={}", node + 1, peer_address(service, node, programs));
+            let members = format!("--members={}", (0..NODES).map(member).collect::<Vec<_>>().join(","));
+            let addresses = (endpoint(service, node), peer_listen(service, node));
             let program = programs.palisade.canonicalize()?;
             let key = folder.with_file_name("cluster.key").display().to_string();
             run(&program, &["key", "new", "--if-missing", &key])?;
@@ -101,7 +115,8 @@ pub(super) fn command(
                 let (context, endpoints) = (context.display().to_string(), service.endpoints().join(","));
                 run(&program, &["context", "new", &context, "--key", &key, "--endpoints", &endpoints])?;
             }
-            let serve = serve(&program, &addresses, node, &folder.join("data"));
+            let serve =
+                serve_with(&program, &format!("n{}", node + 1), members, &addresses, &folder.join("data"));
             Ok([serve, words(["--key", &key, "--metrics-listen", &metrics_endpoint(node)])].concat())
         }
     }
@@ -113,12 +128,12 @@ fn run(program: &Path, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn etcd(node: usize, folder: &Path, program: &str, kind: StartKind) -> Vec<String> {
-    let peer = |node: usize| format!("http://127.0.0.1:{}", ETCD + 1 + PORT_STEP * node);
+fn etcd(node: usize, folder: &Path, programs: &Programs, kind: StartKind) -> Vec<String> {
+    let peer = |node: usize| format!("http://{}", peer_address(Service::Etcd, node, programs));
     let client = format!("http://{}", endpoint(Service::Etcd, node));
     let members: Vec<String> = (0..NODES).map(|node| format!("n{node}={}", peer(node))).collect();
     words([
-        program,
+        &programs.etcd,
         "--name",
         &format!("n{node}"),
         "--data-dir",
@@ -128,7 +143,7 @@ fn etcd(node: usize, folder: &Path, program: &str, kind: StartKind) -> Vec<Strin
         "--advertise-client-urls",
         &client,
         "--listen-peer-urls",
-        &peer(node),
+        &format!("http://{}", peer_listen(Service::Etcd, node)),
         "--initial-advertise-peer-urls",
         &peer(node),
         "--initial-cluster",

@@ -2,6 +2,7 @@
 //! the others do. Only Palisade has TLS and access tokens by default.
 
 mod commands;
+mod distance;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,10 +59,25 @@ pub(crate) struct Cluster {
     nodes: Vec<Process>,
 }
 
+fn start_relays(service: Service, programs: &Programs) -> Result<()> {
+    if !matches!(service, Service::Etcd | Service::Palisade) {
+        bail!("--round-trip-ms works only with etcd and Palisade");
+    }
+    for node in 0..NODES {
+        let address = commands::peer_address(service, node, programs);
+        distance::relay(&address, commands::peer_listen(service, node), programs.round_trip)
+            .context(address)?;
+    }
+    Ok(())
+}
+
 impl Cluster {
     /// Starts a new cluster with its data below `data`, and waits until it serves.
     pub(crate) async fn start(service: Service, data: &Path, programs: Programs) -> Result<Self> {
         (0..service.nodes()).try_for_each(|node| commands::check_port(service, node))?;
+        if !programs.round_trip.is_zero() {
+            start_relays(service, &programs)?;
+        }
         let folder = data.join(format!("{service:?}"));
         // Remove the data of an interrupted run.
         let _ = fs::remove_dir_all(&folder);

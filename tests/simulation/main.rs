@@ -24,7 +24,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Report, Scenario, crash_storage, now, run};
+use palisade_testkit::sim::{Report, SLOW_CASES, Scenario, crash_storage, now, run};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
@@ -170,8 +170,8 @@ fn faults_cause_no_conflicts_and_lose_nothing() {
     check_all(
         "faults_cause_no_conflicts_and_lose_nothing",
         Scenario::new,
-        &SHORT_FINDS,
-        &["command: tick", "command: record_keepalives", "admin: Shrink"],
+        &seeds(&SHORT_FINDS),
+        &[&EVENTS[..], &["command: tick", "command: record_keepalives", "admin: Shrink"]].concat(),
     );
 }
 
@@ -180,9 +180,18 @@ fn a_majority_makes_progress_despite_lasting_faults() {
     check_all(
         "a_majority_makes_progress_despite_lasting_faults",
         Scenario::lasting,
-        &LASTING_FINDS,
-        &["node: refused its damaged data", "status: disk_full"],
+        &seeds(&LASTING_FINDS),
+        &[&EVENTS[..], &["node: refused its damaged data", "status: disk_full"]].concat(),
     );
+}
+
+#[test]
+fn a_slow_cluster_loses_no_lock_in_a_failover() {
+    let mut seeds = seeds(&[]);
+    if number_from_env("PALISADE_SIM_SEEDS").or(number_from_env("PALISADE_SIM_SEED")).is_none() {
+        seeds = (0..SLOW_CASES).collect();
+    }
+    check_all("a_slow_cluster_loses_no_lock_in_a_failover", Scenario::slow, &seeds, &["told: renewed"]);
 }
 
 #[test]
@@ -212,13 +221,12 @@ fn far_too_much_drift_lets_holders_overlap_but_not_write() {
 }
 
 /// Checks the scenario of each seed. `test` is the name of the calling test, which each child process runs again.
-/// `more_events` must happen in addition to [`EVENTS`].
-fn check_all(test: &str, scenario: fn(u64) -> Scenario, finds: &[u64], more_events: &[&str]) {
+/// Each of `events` must happen in some run.
+fn check_all(test: &str, scenario: fn(u64) -> Scenario, seeds: &[u64], events: &[&str]) {
     if let Some(seed) = number_from_env(CHILD_SEED) {
         return check(scenario(seed));
     }
-    let (seeds, next, frozen_clock) =
-        (seeds(finds), AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
+    let (next, frozen_clock) = (AtomicUsize::new(0), CAN_FREEZE_CLOCK.then(build_frozen_clock));
     let total = Mutex::default();
     let work = || {
         let mine = std::iter::from_fn(|| seeds.get(next.fetch_add(1, Ordering::Relaxed)));
@@ -232,7 +240,6 @@ fn check_all(test: &str, scenario: fn(u64) -> Scenario, finds: &[u64], more_even
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
     let total = total.into_inner();
     total.iter().for_each(|(event, count)| println!("{count:>9} {event}"));
-    let missing: Vec<_> =
-        EVENTS.iter().chain(more_events).filter(|event| !total.contains_key(**event)).collect();
+    let missing: Vec<_> = events.iter().filter(|event| !total.contains_key(**event)).collect();
     assert!(missing.is_empty() || seeds.len() < SEEDS_FOR_ALL_EVENTS, "this never happened: {missing:?}");
 }

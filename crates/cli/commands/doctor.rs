@@ -101,10 +101,16 @@ fn good_results(status: &GetStatusResponse) -> [(Topic, String); 8] {
     let nodes = if reachable().count() == status.nodes.len() { "nodes" } else { "reachable nodes" };
     let release = reachable().next().map_or("", |node| &node.version);
     let flush_ms = reachable().map(|node| node.flush_p99_us).max().unwrap_or(0) as f64 / 1_000.0;
+    let round_trip = match reachable().map(|node| node.round_trip_us).max() {
+        None | Some(0) => String::new(),
+        Some(micros) => {
+            format!(" The longest round trip between them takes {:.1} ms.", micros as f64 / 1_000.0)
+        }
+    };
     let members = match status.voters {
         0 | 1 => "The only voter is ready; the cluster survives no failure.".to_owned(),
         voters => format!(
-            "{voters} of {voters} voters are ready; the cluster survives the loss of {}.",
+            "{voters} of {voters} voters are ready; the cluster survives the loss of {}.{round_trip}",
             (voters - 1) / 2
         ),
     };

@@ -100,14 +100,14 @@ pub(crate) struct ServeArgs {
     /// Write a line of JSON to stderr for each change and each refusal
     #[arg(long, env = "PALISADE_AUDIT", value_parser = boolean, hide_short_help = true)]
     pub(crate) audit: bool,
-    /// Interval between heartbeats of the leader
+    /// Interval between heartbeats of the leader; at most 1s
     #[arg(long, value_parser = duration, default_value = "75ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) heartbeat: Duration,
     /// Shortest random wait between the end of a silent leader's lease and an election
     #[arg(long, value_parser = duration, default_value = "150ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_min: Duration,
     /// Longest random wait before an election, and the leader's lease; a failed leader is replaced within about twice this
-    /// time; at most 333ms, a sixth of the shortest TTL
+    /// time; at most 10s
     #[arg(long, value_parser = duration, default_value = "300ms", hide_short_help = true, help_heading = "Timing")]
     pub(crate) election_max: Duration,
     /// Raise the cluster version when all nodes have supported a newer one for this time

@@ -29,7 +29,9 @@ pub use locked_file::{LockedFile, boot_id, create_private};
 pub use net::{BoxFuture, BoxedIo, Io, Listener, Net, SharedNet, TcpNet, host_of};
 pub use pause::PauseMeter;
 pub use process::{disable_core_dumps, disk_free_bytes, open_files_max, process_name, raise_open_files_max};
-pub use transport::{Connection, Incoming, Remote, channel, server, server_for_clients};
+pub use transport::{
+    Connection, Incoming, Remote, channel, channel_with_ping_timeout, server, server_for_clients,
+};
 
 /// Everything that a node or a client needs from the operating system.
 #[derive(Clone)]

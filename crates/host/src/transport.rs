@@ -55,11 +55,22 @@ pub fn channel(
     address: &str,
     keepalive: Duration,
 ) -> Result<Channel, tonic::transport::Error> {
+    channel_with_ping_timeout(net, address, keepalive, keepalive)
+}
+
+/// Does the same as [`channel`], but waits for `ping_timeout` for the response to a ping. On a slow link, a ping can wait behind
+/// much data.
+pub fn channel_with_ping_timeout(
+    net: SharedNet,
+    address: &str,
+    keepalive: Duration,
+    ping_timeout: Duration,
+) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keep_alive_interval(keepalive)
-        .keep_alive_timeout(keepalive)
+        .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(true)
         .http2_max_header_list_size(16 << 10)
         .connect_timeout(CONNECT_TIMEOUT);

@@ -11,13 +11,15 @@ use palisade_core::reply::{Applied, EntryMeta};
 use palisade_core::table::LockTable;
 use tempfile::TempDir;
 
+use crate::elections::Elections;
 use crate::engine::{Engine, EngineKind, Identity};
 use crate::log_store::LogStore;
 use crate::network::credentials::Credentials;
 use crate::snapshot_store::{FileSnapshots, MemorySnapshots, SnapshotStore};
 use crate::state_machine::StateMachine;
+use crate::timeouts::Timeouts;
 use crate::types::Types;
-use crate::{MemoryEngine, Observer};
+use crate::{MemoryEngine, Observer, ReplicaConfig};
 
 struct NoObserver;
 
@@ -39,7 +41,8 @@ async fn store(engine: Arc<dyn Engine>, snapshots: Arc<dyn SnapshotStore>) -> (L
     let credentials = Arc::new(Credentials::new(identity, engine.clone(), None));
     let (machine, _) =
         StateMachine::open(snapshots, Box::new(NoObserver), credentials).await.expect("the storage opens");
-    (LogStore::new(engine, recovered), machine)
+    let elections = Arc::new(Elections::new(Timeouts::new(&ReplicaConfig::default())));
+    (LogStore::new(engine, recovered, elections), machine)
 }
 
 /// Where the log is stored. Each type of builder would compile openraft's tests again, so all engines share this one.

@@ -9,10 +9,11 @@
 //! - [`codec`] defines the bytes of everything that is stored or sent.
 //! - `raft_replica` implements `Replica`. `replica` has the types that it exchanges with the server.
 //! - `log_store` and `state_machine` implement openraft's storage traits.
-//! - `network` connects the nodes.
+//! - `network` connects the nodes, `timeouts` has its deadlines, and `elections` keeps slow elections from interrupting each other.
 //! - `types` binds openraft's generic types to Palisade's. No other crate depends on openraft.
 
 pub mod codec;
+mod elections;
 pub mod engine;
 mod error;
 mod flush_meter;
@@ -30,6 +31,7 @@ mod snapshot_repair;
 pub mod snapshot_store;
 mod state_hash;
 mod state_machine;
+mod timeouts;
 mod types;
 mod version;
 

@@ -14,8 +14,10 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
 
 use crate::codec::peer::APPEND_BYTES_MAX;
+use crate::elections::Elections;
 use crate::engine::{Engine, LogPoint, Record, Recovered};
 use crate::log_window::LogWindow;
 use crate::types::{Entry, LogId, Types, Vote};
@@ -31,6 +33,7 @@ pub(crate) struct LogStore {
     /// One permit for each byte that may still wait for the disk.
     unflushed: Arc<Semaphore>,
     engine: Arc<dyn Engine>,
+    elections: Arc<Elections>,
     state: Arc<Mutex<State>>,
 }
 
@@ -48,7 +51,7 @@ struct State {
 }
 
 impl LogStore {
-    pub(crate) fn new(engine: Arc<dyn Engine>, mut recovered: Recovered) -> Self {
+    pub(crate) fn new(engine: Arc<dyn Engine>, mut recovered: Recovered, elections: Arc<Elections>) -> Self {
         let state = State {
             window: LogWindow::new(&mut recovered),
             purged: recovered.purged,
@@ -57,7 +60,7 @@ impl LogStore {
             truncations: 0,
         };
         let unflushed = Arc::new(Semaphore::new(UNFLUSHED_BYTES_MAX as usize));
-        Self { unflushed, engine, state: Arc::new(Mutex::new(state)) }
+        Self { unflushed, engine, elections, state: Arc::new(Mutex::new(state)) }
     }
 
     /// Returns the first entries of `range` that are in the log, with a total of about `bytes_max` bytes. The first
@@ -162,8 +165,10 @@ impl RaftLogStorage<Types> for LogStore {
             // This fails if openraft has stopped.
             let _ = sender.send(result);
         };
+        let began = Instant::now();
         self.engine.save_vote((*vote).into(), Box::new(done));
         receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed")))?;
+        self.elections.note_vote(began.elapsed());
         self.state.lock().vote = Some(*vote);
         Ok(())
     }

@@ -4,7 +4,6 @@
 //! code a second time.
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
 use openraft::EntryPayload;
 use palisade_core::table::LockTable;
 use palisade_host::BoxFuture;
@@ -16,9 +15,9 @@ use crate::types::{
     AppendRequest, Entry, Membership, Snapshot, SnapshotMeta, StoredMembership, Vote, log_id,
 };
 
-/// Returns whether this node has paused openraft's periodic timer checks (see `raft_replica/heartbeat.rs`).
-pub fn ticks_are_paused(replica: &Replica) -> bool {
-    replica.leader_contact().ticks_paused()
+/// Keeps a node from starting elections. It still votes.
+pub fn never_stand_for_election(replica: &Replica) {
+    replica.raft().runtime_config().elect(false);
 }
 
 /// Pretends to be the leader, and passes Raft messages to `replica` without a network. It acts as node 1 of a cluster
@@ -26,9 +25,6 @@ pub fn ticks_are_paused(replica: &Replica) -> bool {
 #[derive(Clone)]
 pub struct FakeLeader {
     pub replica: Replica,
-    /// If true, entries and snapshots go directly to openraft. If false, they go through the `AppendGate`, which keeps
-    /// entries and a snapshot from arriving at the same time.
-    pub bypass_gate: bool,
 }
 
 impl FakeLeader {
@@ -42,18 +38,7 @@ impl FakeLeader {
     /// Sends entries without commands, with the indexes from `prev + 1` to `last`.
     pub fn entries(&self, prev: u64, last: u64) -> BoxFuture<'static, ()> {
         let (raft, request) = (self.replica.raft().clone(), append(1, prev, last));
-        if self.bypass_gate {
-            return Box::pin(async move { drop(raft.append_entries(request).await) });
-        }
-        let requests = self.replica.append_gate().appends(stream::iter([request]));
-        Box::pin(async move { raft.stream_append(requests).for_each(|_| std::future::ready(())).await })
-    }
-
-    /// Waits until the gate lets a request with the entries from `prev + 1` to `last` pass. The request isn't
-    /// delivered.
-    pub fn wait_for_open_gate(&self, prev: u64, last: u64) -> BoxFuture<'static, ()> {
-        let requests = self.replica.append_gate().appends(stream::iter([append(1, prev, last)]));
-        Box::pin(async move { drop(Box::pin(requests).next().await) })
+        Box::pin(async move { drop(raft.append_entries(request).await) })
     }
 
     /// Sends a snapshot of an empty table that covers the log up to `last`. Returns whether it was installed.
@@ -61,10 +46,7 @@ impl FakeLeader {
         let this = self.clone();
         Box::pin(async move {
             let (raft, vote) = (this.replica.raft(), Vote::new_committed(term, 1));
-            match this.bypass_gate {
-                true => raft.install_full_snapshot(vote, snapshot(term, last)).await.is_ok(),
-                false => this.replica.append_gate().snapshot(raft, vote, snapshot(term, last)).await.is_ok(),
-            }
+            raft.install_full_snapshot(vote, snapshot(term, last)).await.is_ok()
         })
     }
 }

@@ -12,7 +12,6 @@ use openraft::raft::ClientWriteResult;
 use openraft::raft::responder::Responder;
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
-use serde::{Deserialize, Serialize};
 
 use crate::raft_replica::admission::Admitted;
 use crate::replica::{Committed, Outcome, PeerNode};
@@ -31,6 +30,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, PeerNode>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -45,18 +46,17 @@ impl RaftTypeConfig for Types {
     type ErrorSource = BoxedErrorSource;
 }
 
-pub(crate) type Payload = EntryPayload<EncodedCommand, u64, PeerNode>;
+pub(crate) type Payload = EntryPayload<EncodedCommand, Membership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId<u64>, Payload>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 pub(crate) type Vote = openraft::Vote<LeaderId<u64, u64>>;
 pub(crate) type Membership = openraft::Membership<u64, PeerNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, u64, PeerNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, u64, PeerNode>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId<u64>, u64, PeerNode, SnapshotData>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId<u64>, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId<u64>, Membership, SnapshotData>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
-pub(crate) type AppendResult = openraft::raft::StreamAppendResult<Types>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<Types>;
 pub(crate) type RpcError = openraft::errors::RPCError<Types>;
-pub(crate) type RaftFailure = openraft::errors::RaftError<Types>;
 pub(crate) type ClientWriteError = openraft::errors::ClientWriteError<Types>;
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
@@ -64,7 +64,7 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 }
 
 /// An encoded command. It is encoded once, and the same bytes go to the disk and to all followers.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct EncodedCommand {
     pub(crate) bytes: Bytes,
 }
@@ -82,7 +82,7 @@ impl fmt::Display for EncodedCommand {
 }
 
 /// The result of applying one log entry. The state machine returns it to the proposer.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ApplyResult {
     /// `None` for entries that contain no command.
     pub(crate) committed: Option<Committed>,

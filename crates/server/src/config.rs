@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use palisade_core::ids::{ClusterName, NodeName};
-use palisade_core::limits::{Limits, TTL_MIN};
+use palisade_core::limits::Limits;
 use palisade_raft::EngineKind;
 
 use crate::keys::ClusterKey;
 use crate::rejections::RejectionLimits;
+use crate::timing::Timing;
 use crate::watches::WatchLimits;
 
 /// Where a node stores its log, its vote and its snapshots.
@@ -39,35 +40,6 @@ pub struct InitialMember {
     pub name: NodeName,
     /// The address for other nodes, as `host:port`.
     pub peer_address: String,
-}
-
-/// The timeouts of Raft.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// Time between two heartbeats of the leader.
-    pub heartbeat: Duration,
-    /// Minimum of the random part of an election timeout.
-    pub election_min: Duration,
-    /// Maximum of the random part of an election timeout. It is also the length of Raft's leader lease: the time after a
-    /// message from the leader in which a follower neither starts an election nor votes for another node.
-    pub election_max: Duration,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(75),
-            election_min: Duration::from_millis(150),
-            election_max: Duration::from_millis(300),
-        }
-    }
-}
-
-impl Timing {
-    /// Returns the longest election timeout: the leader's lease plus the longest random wait.
-    pub fn election_timeout(self) -> Duration {
-        self.election_max * 2
-    }
 }
 
 /// Limits for the clients of this node. Each node has its own; [`ServerConfig::limits`] are those of the cluster.
@@ -299,22 +271,7 @@ impl ServerConfig {
         if self.rejections.storm_rejections == 0 {
             return Err(ConfigError::ZeroLimit("--storm-rejections"));
         }
-        let timing = self.timing;
-        // One late heartbeat must not start an election.
-        if timing.heartbeat.is_zero() || timing.election_min < timing.heartbeat * 2 {
-            return Err(ConfigError::Timing("--election-min must be at least twice --heartbeat"));
-        }
-        if timing.election_max <= timing.election_min {
-            return Err(ConfigError::Timing("--election-max must be longer than --election-min"));
-        }
-        // Clients renew a lease after each third of its TTL. If an election takes less time than that, no lease ends
-        // because of it.
-        if timing.election_timeout() * 3 > Duration::from_millis(TTL_MIN.0) {
-            return Err(ConfigError::Timing(
-                "--election-max must be at most a sixth of the shortest TTL (2 s), or leases could end during an election",
-            ));
-        }
-        Ok(())
+        self.timing.check().map_err(ConfigError::Timing)
     }
 
     fn check_security(&self) -> Result<(), ConfigError> {
@@ -350,6 +307,7 @@ fn check_address(what: &'static str, address: &str) -> Result<(), ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::timing::ELECTION_MAX_LIMIT;
 
     fn config() -> ServerConfig {
         let name = |text: &str| NodeName::new(text).expect("a valid name");
@@ -388,9 +346,11 @@ mod tests {
     }
 
     #[test]
-    fn long_election_timeouts_are_rejected() {
+    fn election_timeouts_up_to_10_s_are_accepted() {
         let mut slow = config();
-        slow.timing.election_max = Duration::from_secs(2);
+        slow.timing.election_max = ELECTION_MAX_LIMIT;
+        assert_eq!(slow.check(), Ok(()));
+        slow.timing.election_max += Duration::from_millis(1);
         assert!(matches!(slow.check(), Err(ConfigError::Timing(_))));
     }
 }

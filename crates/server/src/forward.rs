@@ -77,15 +77,16 @@ async fn relay(
     leader: NodeId,
     peer: PeerNode,
 ) -> Result<(), Status> {
-    let channel =
-        palisade_host::channel(coordinator.replica.net_to(Some(&peer.name)), &peer.peer_address, KEEPALIVE)
-            .map_err(|why| Status::internal(why.to_string()))?;
+    let replica = &coordinator.replica;
+    let net = replica.net_to(Some(&peer.name));
+    let channel = palisade_host::channel(net, &peer.peer_address, replica.stretch(KEEPALIVE))
+        .map_err(|why| Status::internal(why.to_string()))?;
     let mut client = RelayClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (frames, queue) = mpsc::channel(RELAY_QUEUE);
     let mut request = Request::new(ReceiverStream::new(queue));
-    coordinator.replica.credentials().stamp(request.metadata_mut(), leader);
+    replica.credentials().stamp(request.metadata_mut(), leader);
     let opened = async {
         let (headers, mut answers, _) = client.link(request).await?.into_parts();
         match answers.next().await.transpose()?.and_then(|frame| frame.what) {
@@ -93,10 +94,9 @@ async fn relay(
             _ => Err(Status::unavailable("the node doesn't lead")),
         }
     };
-    let (mut answers, term, token_base) = match tokio::time::timeout(LEADING_WAIT, opened).await {
-        Ok(opened) => opened?,
-        Err(_) => return Err(Status::deadline_exceeded("the leader doesn't serve yet")),
-    };
+    let opened = tokio::time::timeout(replica.stretch(LEADING_WAIT), opened).await;
+    let (mut answers, term, token_base) =
+        opened.map_err(|_| Status::deadline_exceeded("the leader doesn't serve yet"))??;
     let leader = v1::Leader {
         node: leader.0,
         name: peer.name,
@@ -132,7 +132,8 @@ impl relay_server::Relay for RelayService {
         self.coordinator.replica.admit(&request)?;
         // A follower often learns of a new leader before that leader serves. Its request waits here, instead of failing and
         // being retried, so that the relay opens as early as possible.
-        let Ok(serving) = tokio::time::timeout(SERVING_WAIT, self.coordinator.starts_serving()).await else {
+        let wait = self.coordinator.replica.stretch(SERVING_WAIT);
+        let Ok(serving) = tokio::time::timeout(wait, self.coordinator.starts_serving()).await else {
             return Err(Status::unavailable("this node doesn't lead, or doesn't serve yet"));
         };
         let queue = Arc::new(RelayQueue::default());

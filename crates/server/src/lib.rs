@@ -50,6 +50,7 @@ mod state_check;
 mod status;
 mod storage;
 mod stream;
+mod timing;
 mod trace;
 mod upgrade;
 mod vitals;
@@ -57,7 +58,7 @@ mod watches;
 
 #[doc(hidden)]
 pub use api::{compat::session_key, decoders};
-pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage, Timing};
+pub use config::{ApiLimits, InitialMember, KeySource, ServerConfig, Storage};
 pub use coordinator::{BackupSource, backup_page, hash_key};
 pub use failure::{Failure, NodeError};
 pub use keys::{ClusterKey, KeyError, RotationStep, TokenClaims};
@@ -67,6 +68,7 @@ pub use node::Node;
 pub use rejections::RejectionLimits;
 pub use restart::keep_running;
 pub use storage::{NodeStorage, change_engine, read_stopped_node};
+pub use timing::Timing;
 pub use watches::WatchLimits;
 
 pub use palisade_raft::{EngineKind, OpenError};

@@ -1,9 +1,9 @@
-//! Tests the links from this voter to all others, with messages that need several packets.
+//! Tests the links from this voter to all others, with messages that need several packets, and measures their round trips.
 //!
 //! While a leader works, followers send each other nothing. So without these tests, a broken link between two of them would show
 //! only when the leader fails. The same holds for a wrong MTU in a cluster whose entries happen to be small.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::Padding;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_raft::PeerNode;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -22,9 +22,13 @@ use crate::vitals::Links;
 /// More than a jumbo frame.
 const PADDING_BYTES: usize = 10_000;
 const TEST_EVERY: Duration = Duration::from_secs(2);
-/// Replaces `TEST_EVERY` after a failed test.
+/// Replaces `TEST_EVERY` after a failed test, and while the round trip of a link is uncertain.
 const RETRY: Duration = Duration::from_millis(250);
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+/// Replaces `RESPONSE_WAIT` for a new connection, whose handshakes take two more round trips.
+const CONNECT_WAIT: Duration = Duration::from_secs(2);
+/// The round trip of a link is the shortest of this many tests, so that a short pause of a node doesn't count.
+const TIMES_KEPT: usize = 3;
 /// A status waits this long for the first test of a link. Its caller waits twice as long.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 /// A link is broken once this many tests in a row have failed.
@@ -38,11 +42,35 @@ struct Link {
     channel: Option<Channel>,
     failures: u32,
     has_passed: bool,
+    /// How long the latest tests on this connection took, without the one that has opened it.
+    times: VecDeque<Duration>,
 }
 
 impl Link {
     fn new(peer: PeerNode) -> Self {
-        Self { peer, channel: None, failures: 0, has_passed: false }
+        Self { peer, channel: None, failures: 0, has_passed: false, times: VecDeque::new() }
+    }
+
+    /// Records a test. `channel` is `None` if it has failed.
+    fn record(&mut self, channel: Option<Channel>, took: Duration) {
+        if channel.is_none() {
+            self.times.clear();
+        } else if self.channel.is_some() {
+            self.times.truncate(TIMES_KEPT - 1);
+            self.times.push_front(took);
+        }
+        self.failures = if channel.is_some() { 0 } else { self.failures.saturating_add(1) };
+        self.has_passed |= channel.is_some();
+        self.channel = channel;
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        self.times.iter().min().copied().filter(|_| self.times.len() == TIMES_KEPT)
+    }
+
+    /// Returns whether the link isn't measured, or may just have become slower than `limit`.
+    fn is_uncertain(&self, limit: Duration) -> bool {
+        self.round_trip().is_none_or(|time| time < limit && self.times.front() >= Some(&limit))
     }
 }
 
@@ -51,6 +79,13 @@ fn other_voters(coordinator: &Coordinator) -> BTreeMap<NodeId, PeerNode> {
     let mut members = coordinator.replica.membership();
     let votes = members.voters.remove(&coordinator.node);
     members.nodes.into_iter().filter(|(id, _)| votes && members.voters.contains(id)).collect()
+}
+
+/// Returns the time in which the nearest majority responds to this voter. It is zero if that isn't known.
+pub(crate) fn majority_round_trip(coordinator: &Coordinator) -> Duration {
+    let others_needed = coordinator.replica.membership().voters.len() / 2;
+    let links = coordinator.vitals.links.lock();
+    others_needed.checked_sub(1).and_then(|last| links.round_trips.get(last).copied()).unwrap_or_default()
 }
 
 /// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked. So this
@@ -76,27 +111,37 @@ pub(crate) async fn current(coordinator: &Coordinator) -> Links {
 /// Runs forever, and keeps `Vitals::links` up to date.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
+    let limit = coordinator.config.timing.election_min;
     loop {
-        sleep(if links.values().any(|link| link.failures > 0) { RETRY } else { TEST_EVERY }).await;
+        sleep(if links.values().any(|link| link.is_uncertain(limit)) { RETRY } else { TEST_EVERY }).await;
         let voters = other_voters(&coordinator);
         links.retain(|id, link| voters.get(id) == Some(&link.peer));
         for (id, peer) in voters {
             links.entry(id).or_insert(Link::new(peer));
         }
         join_all(links.iter_mut().map(async |(id, link)| {
-            link.channel = echo(&coordinator, *id, link).await;
-            link.failures = if link.channel.is_some() { 0 } else { link.failures.saturating_add(1) };
-            link.has_passed |= link.channel.is_some();
+            let sent = Instant::now();
+            let channel = echo(&coordinator, *id, link).await;
+            link.record(channel, sent.elapsed());
         }))
         .await;
-        let ids = |is_listed: fn(&Link) -> bool| {
-            links.iter().filter(|(_, link)| is_listed(link)).map(|(id, _)| id.0).collect()
-        };
-        *coordinator.vitals.links.lock() = Links {
-            reached: ids(|link| link.failures == 0),
-            unreached: ids(|link| link.failures >= FAILURES_MAX),
-            proven: ids(|link| link.has_passed),
-        };
+        *coordinator.vitals.links.lock() = summarize(&links, limit);
+    }
+}
+
+fn summarize(links: &BTreeMap<NodeId, Link>, limit: Duration) -> Links {
+    let ids = |is_listed: &dyn Fn(&Link) -> bool| {
+        links.iter().filter(|(_, link)| is_listed(link)).map(|(id, _)| id.0).collect()
+    };
+    let mut round_trips: Vec<_> = links.values().filter_map(Link::round_trip).collect();
+    round_trips.sort_unstable();
+    Links {
+        reached: ids(&|link| link.failures == 0),
+        unreached: ids(&|link| link.failures >= FAILURES_MAX),
+        proven: ids(&|link| link.has_passed),
+        near: ids(&|link| link.round_trip().is_some_and(|time| time < limit)),
+        round_trips,
+        channels: links.iter().filter_map(|(id, link)| Some((id.0, link.channel.clone()?))).collect(),
     }
 }
 
@@ -109,7 +154,8 @@ async fn echo(coordinator: &Coordinator, id: NodeId, link: &Link) -> Option<Chan
     let channel = link.channel.clone().or_else(connect)?;
     let mut request = Request::new(Padding { bytes: vec![0; PADDING_BYTES].into() });
     coordinator.replica.credentials().stamp(request.metadata_mut(), id);
-    match timeout(RESPONSE_WAIT, RelayClient::new(channel.clone()).echo(request)).await.ok()? {
+    let wait = coordinator.replica.stretch(if link.channel.is_some() { RESPONSE_WAIT } else { CONNECT_WAIT });
+    match timeout(wait, RelayClient::new(channel.clone()).echo(request)).await.ok()? {
         // Earlier releases don't have the call.
         Err(status) if status.code() != Code::Unimplemented => None,
         Ok(_) | Err(_) => Some(channel),

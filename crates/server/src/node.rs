@@ -191,7 +191,7 @@ impl Node {
         let relay = RelayServer::new(relay)
             .max_decoding_message_size(crate::forward::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(crate::forward::MESSAGE_BYTES_MAX);
-        let server = palisade_host::server(PEER_KEEPALIVE)
+        let server = palisade_host::server(self.coordinator.replica.stretch(PEER_KEEPALIVE))
             .layer(tower::util::MapRequestLayer::new(port::trust_peer))
             .add_service(self.coordinator.replica.peer_server())
             .add_service(relay)
@@ -334,7 +334,8 @@ impl Node {
         self.coordinator.is_stopping.store(true, Ordering::Relaxed);
         if self.serves() && self.coordinator.replica.membership().voters.len() > 1 {
             let node = &self.coordinator.config.name;
-            if self.coordinator.replica.transfer_leadership(TRANSFER_TIMEOUT).await {
+            let replica = &self.coordinator.replica;
+            if replica.transfer_leadership(replica.stretch(TRANSFER_TIMEOUT)).await {
                 tracing::info!(%node, "transferred the leadership");
             } else {
                 tracing::warn!(%node, "could not transfer the leadership; the other nodes must elect a leader");

@@ -168,11 +168,12 @@ async fn compare(replica: &Replica, node: NodeId, index: LogIndex, own: StateHas
 }
 
 async fn ask(replica: &Replica, id: NodeId, peer: &PeerNode, index: LogIndex) -> Option<StateHash> {
-    let channel = palisade_host::channel(replica.net_to(Some(&peer.name)), &peer.peer_address, RESPONSE_WAIT);
+    let wait = replica.stretch(RESPONSE_WAIT);
+    let channel = palisade_host::channel(replica.net_to(Some(&peer.name)), &peer.peer_address, wait);
     let mut client = StateClient::new(channel.ok()?);
     let mut request = Request::new(GetHashRequest { index: index.0 });
     replica.credentials().stamp(request.metadata_mut(), id);
-    let response = timeout(RESPONSE_WAIT, client.get_hash(request)).await.ok()?.ok()?.into_inner();
+    let response = timeout(wait, client.get_hash(request)).await.ok()?.ok()?.into_inner();
     Some(StateHash { bytes: response.bytes, checksum: response.checksum })
 }
 

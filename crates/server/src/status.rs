@@ -6,23 +6,27 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use palisade_core::ids::NodeId;
+use palisade_core::table::LockTable;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{LimitUse, NodeStatusRequest, NodeStatusResponse, Silence};
 use palisade_proto::v1::{self, node};
 use palisade_raft::{PeerNode, Role};
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 use crate::config::Storage;
 use crate::coordinator::{Coordinator, is_large};
-use crate::health::{Member, Survey, limits};
+use crate::health::{Member, Survey, WITHOUT_QUORUM, limits, timing};
 use crate::links;
 use crate::shares::Counted;
 use crate::stream::Router;
 use crate::vitals::Links;
 
-/// A peer that doesn't respond within this time counts as unreachable. Clients wait twice as long for the whole status.
+/// A peer that doesn't respond within this time counts as unreachable.
 const PEER_WAIT: Duration = Duration::from_secs(1);
+/// Longer election timeouts lengthen `PEER_WAIT` only this far, because clients wait 2 s for the whole status.
+const PEER_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// A node that has caught up once stays ready while it lags by at most this many log entries. At full load, the cluster writes
 /// that many in about a second.
 const LAG_MAX: u64 = 50_000;
@@ -37,17 +41,18 @@ const TABLE_PROBLEMS_KEPT: Duration = Duration::from_secs(15);
 /// A rolling update stops the next node as soon as this one is ready. So a voter may be ready only if the cluster can count on it
 /// for its quorum.
 pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<(), &'static str> {
+    let stall_max = coordinator.replica.stretch(STALL_MAX);
     if coordinator.is_stopping.load(Ordering::Relaxed) {
         return Err("is stopping");
     }
     if coordinator.replica.is_disk_full() {
         return Err("waits for room on its full disk");
     }
-    if coordinator.replica.flush_pending_for() > STALL_MAX {
+    if coordinator.replica.flush_pending_for() > stall_max {
         return Err("waits for its disk");
     }
-    if !router.reaches_leader(coordinator) {
-        return Err("reaches no leader with a quorum");
+    if !router.reaches_leader(coordinator) || is_too_far_to_lead(coordinator) {
+        return Err(WITHOUT_QUORUM);
     }
     if coordinator.vitals.is_stalled.get() {
         return Err("leads, but can't store its log entries on a majority");
@@ -61,7 +66,7 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
         return Err("has not caught up with the leader yet");
     }
     if status.role != Role::Leader
-        && coordinator.replica.leader_silence().is_none_or(|silence| silence > STALL_MAX)
+        && coordinator.replica.leader_silence().is_none_or(|silence| silence > stall_max)
     {
         return Err("receives no log entries from the leader");
     }
@@ -78,10 +83,24 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
     Ok(())
 }
 
+/// Returns whether this node leads, but the responses of a majority arrive only after its lease. It can't write to the log then.
+fn is_too_far_to_lead(coordinator: &Coordinator) -> bool {
+    coordinator.serving().is_some()
+        && links::majority_round_trip(coordinator) >= coordinator.config.timing.election_max
+}
+
+fn peer_wait(coordinator: &Coordinator) -> Duration {
+    coordinator.replica.stretch(PEER_WAIT).min(PEER_WAIT_MAX)
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Returns what this node reports to its peers.
 pub(crate) async fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
-    let Links { reached, unreached, .. } = links::current(coordinator).await;
-    NodeStatusResponse { reached, unreached, ..own_without_links(coordinator, router) }
+    let Links { reached, unreached, near, .. } = links::current(coordinator).await;
+    NodeStatusResponse { reached, unreached, near, ..own_without_links(coordinator, router) }
 }
 
 fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
@@ -90,6 +109,7 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         node: id.0,
         seconds: coordinator.leader.member_progress.lock().silence(id, Some(&follower)).as_secs(),
     });
+    let slow_flush = *coordinator.vitals.slow_flush.lock();
     NodeStatusResponse {
         node: Some(own_node(coordinator, router)),
         wall_us: coordinator.host.clock.wall_micros(),
@@ -108,9 +128,12 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         is_stalled: coordinator.vitals.is_stalled.get(),
         certificate_problem: coordinator.keyring.expiry_problem(coordinator.wall_time()).unwrap_or_default(),
         is_disk_full: replica.is_disk_full(),
-        is_disk_too_slow: coordinator.vitals.is_disk_too_slow.get(),
+        is_disk_too_slow: slow_flush.is_some(),
+        slow_flush_us: slow_flush.map_or(0, micros),
         reached: Vec::new(),
         unreached: Vec::new(),
+        near: Vec::new(),
+        election_min_us: micros(config.timing.election_min),
         snapshot_problem: replica.snapshot_problem().unwrap_or_default(),
         limits: own_limits(coordinator),
     }
@@ -131,11 +154,17 @@ fn own_limits(coordinator: &Coordinator) -> Vec<LimitUse> {
     uses.into()
 }
 
-/// Returns the limits of the table that are near. A large table is read on another thread, and the result is kept for a while.
-async fn table_problems(coordinator: &Coordinator) -> Vec<v1::Problem> {
+/// Returns the limits of the table that are near, and whether sessions have a TTL below `ttl_min`. A large table is read on
+/// another thread, and the result is kept for a while.
+async fn table_problems(coordinator: &Coordinator, ttl_min: Duration) -> Vec<v1::Problem> {
     let replica = &coordinator.replica;
+    let check = move |table: &LockTable| {
+        let mut problems = limits::table_problems(table);
+        problems.extend(timing::short_ttls(table, ttl_min));
+        problems
+    };
     if !replica.read(is_large) {
-        return replica.read(limits::table_problems);
+        return replica.read(check);
     }
     let mut known = coordinator.table_problems.lock().await;
     let now = coordinator.host.clock.now();
@@ -143,14 +172,14 @@ async fn table_problems(coordinator: &Coordinator) -> Vec<v1::Problem> {
         return problems.clone();
     }
     let copy = replica.view();
-    let problems =
-        tokio::task::spawn_blocking(move || limits::table_problems(&copy)).await.unwrap_or_default();
+    let problems = tokio::task::spawn_blocking(move || check(&copy)).await.unwrap_or_default();
     known.insert((now, problems)).1.clone()
 }
 
 fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
     let (status, flush) = (coordinator.replica.status(), coordinator.replica.flush_times());
     let peer = coordinator.member(coordinator.node);
+    let round_trip = coordinator.vitals.links.lock().longest_round_trip();
     let role = match status.role {
         Role::Leader => node::Role::Leader,
         Role::Follower => node::Role::Follower,
@@ -177,6 +206,7 @@ fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
         votes: false,
         ready: readiness(coordinator, router).is_ok(),
         newest_version: palisade_raft::newest_version().0.into(),
+        round_trip_us: micros(round_trip),
     }
 }
 
@@ -194,7 +224,7 @@ pub(crate) async fn cluster(
     };
     let mut problems = survey.problems();
     if !local {
-        problems.extend(table_problems(coordinator).await);
+        problems.extend(table_problems(coordinator, survey.ttl_min()).await);
     }
     let leader = router.leader();
     let status = replica.status();
@@ -227,11 +257,11 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
     let members = coordinator.replica.members();
     let others = members.iter().filter(|(id, _, _)| *id != coordinator.node);
     let others = futures_util::future::join_all(others.map(|member| ask(coordinator, member)));
-    let (others, Links { reached, unreached, .. }) =
+    let (others, Links { reached, unreached, near, .. }) =
         futures_util::future::join(others, links::current(coordinator)).await;
     let mut survey = Survey { is_local: false, ..local_survey(coordinator, router, &members) };
     let own = &mut survey.members[0].report;
-    (own.reached, own.unreached) = (reached, unreached);
+    (own.reached, own.unreached, own.near) = (reached, unreached, near);
     survey.members.extend(others);
     survey.members.sort_by(|a, b| a.node.name.cmp(&b.node.name));
     survey
@@ -253,13 +283,15 @@ fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, 
         since_quorum: last_quorum.map(|at| coordinator.host.clock.now().since(at)),
         version: coordinator.replica.read(|table| table.header().version.0.into()),
         is_insecure: coordinator.config.insecure,
+        timing: coordinator.config.timing,
     }
 }
 
 /// Asks a peer for its status, and estimates the offset of its clock. A peer that doesn't respond gets the role `Unreachable`.
 async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, bool)) -> Member {
     let sent = coordinator.host.clock.wall_micros();
-    let response = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, *id, &peer.peer_address)).await;
+    let response =
+        tokio::time::timeout(peer_wait(coordinator), of_peer(coordinator, *id, &peer.peer_address)).await;
     let received = coordinator.host.clock.wall_micros();
     let mut report = response.ok().and_then(Result::ok).unwrap_or_default();
     let unreachable = || v1::Node { role: node::Role::Unreachable.into(), ..v1::Node::default() };
@@ -280,11 +312,11 @@ async fn ask(coordinator: &Coordinator, (id, peer, votes): &(NodeId, PeerNode, b
     }
 }
 
-/// Returns the IDs of the voters that another voter reaches. The list is empty if that one doesn't respond.
-pub(crate) async fn reached_by(coordinator: &Coordinator, node: NodeId) -> Vec<u64> {
+/// Returns the status of another member. It is empty if that one doesn't respond.
+pub(crate) async fn report_of(coordinator: &Coordinator, node: NodeId) -> NodeStatusResponse {
     let address = coordinator.member(node).peer_address;
-    let report = tokio::time::timeout(PEER_WAIT, of_peer(coordinator, node, &address)).await;
-    report.ok().and_then(Result::ok).unwrap_or_default().reached
+    let report = tokio::time::timeout(peer_wait(coordinator), of_peer(coordinator, node, &address)).await;
+    report.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Requests the status of another node.
@@ -293,10 +325,17 @@ pub(crate) async fn of_peer(
     node: NodeId,
     address: &str,
 ) -> Result<NodeStatusResponse, Status> {
+    let ask_on = async |channel| {
+        let mut request = Request::new(NodeStatusRequest {});
+        coordinator.replica.credentials().stamp(request.metadata_mut(), node);
+        RelayClient::new(channel).node_status(request).await.map(Response::into_inner)
+    };
     let net = coordinator.replica.net_to(Some(&coordinator.member(node).name));
-    let channel =
+    let new =
         palisade_host::channel(net, address, PEER_WAIT).map_err(|why| Status::internal(why.to_string()))?;
-    let mut request = Request::new(NodeStatusRequest {});
-    coordinator.replica.credentials().stamp(request.metadata_mut(), node);
-    Ok(RelayClient::new(channel).node_status(request).await?.into_inner())
+    // The handshakes of a new connection can take too long on a slow link. But the one of the link tests may have just died.
+    let links = coordinator.vitals.links.lock().clone();
+    let tested = links.channels.get(&node.0).filter(|_| links.longest_round_trip() > PEER_WAIT / 8);
+    let calls = tested.cloned().into_iter().chain([new]).map(|channel| Box::pin(ask_on(channel)));
+    select_ok(calls).await.map(|(status, _)| status)
 }

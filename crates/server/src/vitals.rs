@@ -1,9 +1,12 @@
 //! Holds the latest measurements of this node's log, disk and links. The tasks in `fitness` and `links` write them. Requests, the
 //! readiness check and the status read them.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tonic::transport::Channel;
 
 #[derive(Default)]
 pub(crate) struct Vitals {
@@ -11,8 +14,8 @@ pub(crate) struct Vitals {
     pub(crate) is_stalled: Flag,
     /// This node follows, and lacks an entry that was committed seconds ago.
     pub(crate) is_behind: Flag,
-    /// For seconds, each flush has been too slow for a vote, so that no election can count on this node.
-    pub(crate) is_disk_too_slow: Flag,
+    /// The time of the latest flush, if for seconds each one has been too slow for the election timeouts.
+    pub(crate) slow_flush: Mutex<Option<Duration>>,
     pub(crate) links: Mutex<Links>,
 }
 
@@ -39,4 +42,17 @@ pub(crate) struct Links {
     pub(crate) unreached: Vec<u64>,
     /// The IDs of the voters that have passed any test.
     pub(crate) proven: Vec<u64>,
+    /// The IDs of the voters whose round trip is below `election_min`.
+    pub(crate) near: Vec<u64>,
+    /// The round trips to the voters that have passed their latest test, the shortest first.
+    pub(crate) round_trips: Vec<Duration>,
+    /// The connections of these tests, by the ID of the voter.
+    pub(crate) channels: BTreeMap<u64, Channel>,
+}
+
+impl Links {
+    /// Returns zero if no link has been measured.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        self.round_trips.last().copied().unwrap_or_default()
+    }
 }

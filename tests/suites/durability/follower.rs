@@ -9,8 +9,7 @@ use super::trace::{Trace, contains, run_under_strace};
 use super::{log_file, prepare_insecure_cluster, with_flags};
 
 /// Flags for the traced node, which must stay a follower. strace slows it down, so with short election timeouts it could miss
-/// heartbeats and start an election. These are close to the limit: a node accepts at most 333 ms for `--election-max`, so
-/// that three elections fit into the shortest TTL.
+/// heartbeats and start an election.
 const LONG_ELECTION_TIMEOUTS: [&str; 6] =
     ["--heartbeat", "50ms", "--election-min", "320ms", "--election-max", "330ms"];
 

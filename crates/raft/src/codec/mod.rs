@@ -6,8 +6,8 @@
 //!
 //! Many functions have a parameter `item`. It names the data for error messages, for example "a vote".
 //!
-//! [`log`] encodes commands and log entries, `peer` encodes messages between nodes, and `snapshot` encodes the whole
-//! lock table. `earlier` recognizes the format of the release 6f68d71.
+//! [`log`] encodes commands and log entries, `peer` and `wire` encode messages between nodes, and `snapshot` encodes the
+//! whole lock table. `earlier` recognizes the format of the release 6f68d71.
 
 pub(crate) mod earlier;
 pub mod log;
@@ -15,6 +15,7 @@ pub(crate) mod peer;
 #[doc(hidden)]
 pub mod round_trip;
 pub(crate) mod snapshot;
+pub(crate) mod wire;
 
 use bincode::Options;
 use bytes::{Buf, Bytes};

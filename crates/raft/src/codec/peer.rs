@@ -1,20 +1,23 @@
 //! Encodes messages between nodes.
 //!
 //! Requests to append entries and the parts of a snapshot have their own layouts, so that their contents, which are
-//! already encoded, are only copied. All other messages are small or rare, and use bincode.
+//! already encoded, are only copied. All other messages are small or rare. `wire` has their types.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use palisade_core::limits::TOKEN_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::log::{Record, put_entries};
+use super::wire::{Message, WireVote};
 use super::{DecodeError, FIRST_VERSION, decode, encode, get_u32, strip_version};
-use crate::types::{AppendRequest, AppendResult, LogId, Vote};
+use crate::engine::LogPoint;
+use crate::types::AppendRequest;
 
-/// Maximum size of a message. The largest ones are requests to append entries, with about 1 MiB.
+/// Maximum size of a message. The largest ones are requests to append entries from earlier releases, with about 1 MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Maximum size of the entries in one request, unless the first entry alone is larger.
-pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of the entries in one request, unless the first entry alone is larger. Only a response shows the leader that a
+/// slow link makes progress, so a request must be small enough to pass within `Timeouts::stalled`.
+pub(crate) const APPEND_BYTES_MAX: usize = 64 << 10;
 /// Size of the chunks of a snapshot.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
@@ -22,18 +25,18 @@ pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 /// consecutive and follow `prev`.
 #[derive(Serialize, Deserialize)]
 struct AppendHead {
-    vote: Vote,
-    prev: Option<LogId>,
-    commit: Option<LogId>,
+    vote: WireVote,
+    prev: Option<LogPoint>,
+    commit: Option<LogPoint>,
     count: u32,
 }
 
 /// Encodes a request to append entries: `[version][length of the head u32][head][entries]`.
 pub(crate) fn encode_append(request: &AppendRequest) -> Bytes {
     let head = encode(&AppendHead {
-        vote: request.vote,
-        prev: request.prev_log_id,
-        commit: request.leader_commit,
+        vote: WireVote(request.vote),
+        prev: request.prev_log_id.map(Into::into),
+        commit: request.leader_commit.map(Into::into),
         count: request.entries.len() as u32,
     });
     // 192 bytes is only an estimate for an entry. The buffer grows if necessary.
@@ -71,28 +74,22 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> Result<AppendRequest, DecodeErr
     if !bytes.is_empty() {
         return Err(DecodeError::damaged(ITEM, "its number of entries is wrong"));
     }
-    Ok(AppendRequest { vote: head.vote, prev_log_id: head.prev, entries, leader_commit: head.commit })
-}
-
-pub(crate) fn encode_append_result(result: &AppendResult) -> Bytes {
-    encode(result).into()
-}
-
-pub(crate) fn decode_append_result(bytes: &[u8]) -> Result<AppendResult, DecodeError> {
-    decode(bytes, "the response to an append", MESSAGE_BYTES_MAX)
+    Ok(AppendRequest {
+        vote: head.vote.0,
+        prev_log_id: head.prev.map(Into::into),
+        entries,
+        leader_commit: head.commit.map(Into::into),
+    })
 }
 
 /// Encodes any small message.
-pub(crate) fn encode_message(message: &impl Serialize) -> Bytes {
-    encode(message).into()
+pub(crate) fn encode_message(message: &impl Message) -> Bytes {
+    encode(&message.to_wire()).into()
 }
 
 /// Decodes any small message.
-pub(crate) fn decode_message<T: serde::de::DeserializeOwned>(
-    bytes: &[u8],
-    item: &'static str,
-) -> Result<T, DecodeError> {
-    decode(bytes, item, MESSAGE_BYTES_MAX)
+pub(crate) fn decode_message<T: Message>(bytes: &[u8], item: &'static str) -> Result<T, DecodeError> {
+    decode(bytes, item, MESSAGE_BYTES_MAX).map(T::from_wire)
 }
 
 /// A message with a part of a snapshot. The head comes first, then the chunks, and then the end.
@@ -106,7 +103,7 @@ pub(crate) enum SnapshotPart {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
-    pub(crate) vote: Vote,
+    pub(crate) vote: WireVote,
     /// Total size of the chunks.
     pub(crate) bytes: u64,
 }
@@ -158,7 +155,7 @@ mod tests {
     use openraft::vote::leader_id_std::LeaderId;
 
     use super::*;
-    use crate::types::{EncodedCommand, Entry, log_id};
+    use crate::types::{EncodedCommand, Entry, Vote, log_id};
 
     fn request(entries: u64) -> AppendRequest {
         let entry = |index| Entry {

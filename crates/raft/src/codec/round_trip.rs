@@ -5,18 +5,18 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use openraft::raft::{SnapshotResponse, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use palisade_core::table::LockTable;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::DecodeError;
 use super::log::{Record, decode_row, encode_row};
 use super::peer::{self, SnapshotHead, SnapshotPart, encode_message};
 use super::snapshot::{decode_snapshot, write_snapshot};
+use super::wire::{Message, WireVote};
 use crate::replica::PeerNode;
 use crate::types::{
-    AppendRequest, EncodedCommand, Entry, Membership, SnapshotMeta, StoredMembership, Types, Vote, log_id,
+    AppendRequest, AppendResult, EncodedCommand, Entry, Membership, SnapshotMeta, StoredMembership, Types,
+    Vote, log_id,
 };
 
 /// The messages between nodes, and the rows of the sled engine, which also contain entries.
@@ -52,8 +52,7 @@ pub fn message(kind: Kind, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     match kind {
         Kind::Append => peer::decode_append(Bytes::copy_from_slice(bytes))
             .map(|append| Decoded::new(&append, peer::encode_append(&append))),
-        Kind::AppendResult => peer::decode_append_result(bytes)
-            .map(|result| Decoded::new(&result, peer::encode_append_result(&result))),
+        Kind::AppendResult => small_message::<AppendResult>(bytes),
         Kind::SnapshotPart => peer::decode_part(Bytes::copy_from_slice(bytes))
             .map(|part| Decoded::new(&part, peer::encode_part(&part))),
         Kind::SnapshotResponse => small_message::<SnapshotResponse<Types>>(bytes),
@@ -64,7 +63,7 @@ pub fn message(kind: Kind, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     }
 }
 
-fn small_message<T: Debug + Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+fn small_message<T: Debug + Message>(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     peer::decode_message::<T>(bytes, "a message").map(|value| Decoded::new(&value, encode_message(&value)))
 }
 
@@ -98,9 +97,12 @@ pub fn sample_messages(command: Bytes) -> Vec<(Kind, Bytes)> {
     vec![
         (Kind::Append, append(entries, last)),
         (Kind::Append, append(Vec::new(), None)),
-        (Kind::AppendResult, peer::encode_append_result(&Ok(last))),
-        (Kind::AppendResult, peer::encode_append_result(&Err(StreamAppendError::HigherVote(vote)))),
-        (Kind::SnapshotPart, peer::encode_part(&SnapshotPart::Head(SnapshotHead { vote, bytes: 5 }))),
+        (Kind::AppendResult, encode_message(&AppendResult::Ok(last))),
+        (Kind::AppendResult, encode_message(&AppendResult::Err(AppendError::HigherVote(vote)))),
+        (
+            Kind::SnapshotPart,
+            peer::encode_part(&SnapshotPart::Head(SnapshotHead { vote: WireVote(vote), bytes: 5 })),
+        ),
         (Kind::SnapshotPart, peer::encode_part(&SnapshotPart::Chunk(Bytes::from_static(b"chunk")))),
         (Kind::SnapshotPart, peer::encode_part(&SnapshotPart::End(9))),
         (Kind::SnapshotResponse, encode_message(&SnapshotResponse::<Types>::new(vote))),

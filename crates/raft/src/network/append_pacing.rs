@@ -7,6 +7,8 @@
 //! A request that contains only a new commit index waits a moment for entries, because the next entries carry the
 //! commit index as well.
 //!
+//! A full request leaves entries behind, which gain nothing by waiting. So more requests may be pending after it.
+//!
 //! Under load, the commit index in these requests advances only every few milliseconds. So the follower applies its entries in
 //! larger groups, and its CPU caches are warm for all but the first.
 //!
@@ -21,13 +23,17 @@ use std::time::Duration;
 
 use futures_util::stream::Fuse;
 use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
+use crate::codec::peer::APPEND_BYTES_MAX;
 use crate::types::{AppendRequest, LogId};
 
 /// Maximum number of pending requests: one that the follower writes to its disk, and one on the way.
 const PENDING_MAX: usize = 2;
+/// Replaces `PENDING_MAX` after a full request. These are about 2 MiB.
+const PENDING_FULL_MAX: usize = 32;
 /// A request with only a new commit index waits this long for entries. Under load, new entries arrive sooner. The wait
 /// delays when followers apply entries. Clients don't notice that, because the leader answers their requests.
 const COMMIT_WAIT: Duration = Duration::from_millis(2);
@@ -69,9 +75,9 @@ impl PendingRequests {
     }
 
     /// Returns whether another request can be sent. If not, the task is woken when it can.
-    fn can_send(&self, context: &Context<'_>) -> bool {
+    fn can_send(&self, pending_max: usize, context: &Context<'_>) -> bool {
         let mut inner = self.0.lock();
-        if inner.sent.len() < PENDING_MAX {
+        if inner.sent.len() < pending_max {
             return true;
         }
         inner.waker = Some(context.waker().clone());
@@ -85,6 +91,7 @@ pub(crate) struct PacedAppends<S> {
     /// Whether a request had a gap. The stream has ended then.
     had_gap: bool,
     pending: PendingRequests,
+    pending_max: usize,
     /// A delayed request without entries, and the end of its delay.
     delayed_commit: Option<(AppendRequest, Pin<Box<Sleep>>)>,
     /// The commit index that the follower has got, and when.
@@ -93,7 +100,14 @@ pub(crate) struct PacedAppends<S> {
 
 impl<S: Stream<Item = AppendRequest> + Unpin> PacedAppends<S> {
     pub(crate) fn new(input: S, pending: PendingRequests) -> Self {
-        Self { input: input.fuse(), had_gap: false, pending, delayed_commit: None, told: None }
+        Self {
+            input: input.fuse(),
+            had_gap: false,
+            pending,
+            pending_max: PENDING_MAX,
+            delayed_commit: None,
+            told: None,
+        }
     }
 
     fn send(&mut self, mut request: AppendRequest) -> Poll<Option<AppendRequest>> {
@@ -106,6 +120,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> PacedAppends<S> {
             }
             Some(_) | None => self.told = Some((request.leader_commit, Instant::now())),
         }
+        self.pending_max = if is_full(&request) { PENDING_FULL_MAX } else { PENDING_MAX };
         self.pending.record_sent();
         Poll::Ready(Some(request))
     }
@@ -120,7 +135,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
             if this.had_gap {
                 return Poll::Ready(None);
             }
-            if !this.pending.can_send(context) {
+            if !this.pending.can_send(this.pending_max, context) {
                 return Poll::Pending;
             }
             match this.input.poll_next_unpin(context) {
@@ -158,6 +173,15 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for PacedAppends<S> {
     }
 }
 
+/// Returns whether the request is so large that the next entry may not have fit into it.
+fn is_full(request: &AppendRequest) -> bool {
+    let sizes = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(command) => command.bytes.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    });
+    sizes.sum::<usize>() >= APPEND_BYTES_MAX / 2
+}
+
 /// Returns true unless the entries are consecutive, and directly follow the entry that the request names as the previous one.
 fn has_gap(request: &AppendRequest) -> bool {
     let first = request.prev_log_id.map_or(0, |previous| previous.index + 1);
@@ -173,7 +197,7 @@ mod tests {
     use openraft::entry::RaftEntry as _;
 
     use super::*;
-    use crate::types::{Entry, Vote, log_id};
+    use crate::types::{EncodedCommand, Entry, Vote, log_id};
 
     #[derive(Default)]
     struct Woken(AtomicBool);
@@ -217,6 +241,15 @@ mod tests {
         pending.completed();
         assert!(woken.0.load(Ordering::Relaxed));
         assert_eq!(committed(outbound.poll_next_unpin(&mut context)), Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_requests_do_not_wait_for_each_other() {
+        let mut full = request(1, 1);
+        full.entries[0].payload =
+            EntryPayload::Normal(EncodedCommand { bytes: vec![0; APPEND_BYTES_MAX].into() });
+        let mut outbound = PacedAppends::new(stream::repeat(full), PendingRequests::default());
+        assert_eq!(std::iter::from_fn(|| outbound.next().now_or_never()).count(), PENDING_FULL_MAX);
     }
 
     #[tokio::test(start_paused = true)]

@@ -8,7 +8,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -17,36 +16,34 @@ use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory};
 
 use openraft::OptionalSend;
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
+    SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::Body;
 use palisade_proto::raft::v1::peer_client::PeerClient as Grpc;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Timeouts;
 use super::append_pacing::{PacedAppends, PendingRequests};
+use super::append_results::{AppendResults, decode_result};
 use super::credentials::Credentials;
 use super::directory::{Connections, Directory};
-use crate::codec::peer::{
-    CHUNK_BYTES, SnapshotHead, SnapshotPart, decode_append_result, decode_message, encode_append,
-    encode_message, encode_part,
-};
+use super::snapshot_sending::{self, PROGRESS_WAIT};
+use crate::codec::peer::{decode_message, encode_append, encode_message};
+use crate::codec::wire::Message;
+use crate::elections::Elections;
 use crate::replica::PeerNode;
 use crate::snapshot_data::SnapshotData;
+use crate::timeouts::Timeouts;
 use crate::types::{AppendRequest, AppendResult, RpcError, Snapshot, Types, Vote};
 
 /// Creates clients for openraft. Clients of the same node share its connections.
 pub(crate) struct Peers {
     pub(crate) directory: Arc<Directory>,
     pub(crate) credentials: Arc<Credentials>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) timeouts: Timeouts,
     /// The ID of this node.
     pub(crate) node: u64,
@@ -63,6 +60,7 @@ impl Peers {
             is_for_heartbeats,
             heartbeat_stream: None,
             credentials,
+            elections: self.elections.clone(),
             timeouts,
         }
     }
@@ -94,6 +92,7 @@ pub(crate) struct PeerClient {
     /// The stream that heartbeats share. `None` before the first heartbeat and after an error.
     heartbeat_stream: Option<HeartbeatStream>,
     credentials: Arc<Credentials>,
+    elections: Arc<Elections>,
     timeouts: Timeouts,
 }
 
@@ -104,12 +103,12 @@ struct HeartbeatStream {
 }
 
 impl PeerClient {
-    /// Sends a heartbeat. openraft calls this client once for each heartbeat, and cancels the call if it is slow. A new
-    /// gRPC call each time would be expensive, so all heartbeats share one gRPC stream until there is an error.
+    /// Sends a heartbeat. openraft calls this client once for each heartbeat. A new gRPC call each time would be expensive,
+    /// so all heartbeats share one gRPC stream until there is an error.
     async fn send_heartbeat(&mut self, request: &AppendRequest) -> Result<AppendResult, RpcError> {
         let request = Body { body: encode_append(request) };
-        let stalled = self.timeouts.stalled;
-        // Take the stream out of `self`, so that it is dropped if openraft cancels this call. Otherwise the next
+        let stalled = self.timeouts.stalled();
+        // Take the stream out of `self`, so that it is dropped after a timeout. Otherwise the next
         // heartbeat would mistake the late response to this heartbeat for its own.
         let stream = self.heartbeat_stream.take();
         let sent = tokio::time::timeout(stalled, self.send_on_stream(stream, request)).await;
@@ -141,7 +140,7 @@ impl PeerClient {
         };
         let response = stream.responses.message().await.map_err(|status| unreachable(&status))?;
         let response = response.ok_or_else(|| Unreachable::from_string("the peer closed the stream"))?;
-        let result = decode_append_result(&response.body).map_err(|why| NetworkError::new(&why))?;
+        let result = decode_result(&response)?;
         Ok((stream, self.directory.check_result(self.target, result)?))
     }
 
@@ -161,7 +160,7 @@ impl PeerClient {
         request
     }
 
-    fn encode_request(&self, message: &impl Serialize) -> Request<Body> {
+    fn encode_request(&self, message: &impl Message) -> Request<Body> {
         self.request(Body { body: encode_message(message) })
     }
 
@@ -169,20 +168,46 @@ impl PeerClient {
         Timeout { action, id: self.node, target: self.target, timeout }.into()
     }
 
-    /// Waits for the single response of `call`, and decodes it.
-    async fn response<T: DeserializeOwned>(
+    /// Waits for the single response of a small call.
+    async fn response<T: Message>(
         &self,
         action: RPCTypes,
-        timeout: Duration,
         call: impl Future<Output = Result<Response<Body>, Status>>,
     ) -> Result<T, RpcError> {
-        match tokio::time::timeout(timeout, call).await {
-            Ok(Ok(response)) => decode_message(&response.into_inner().body, "a response of a peer")
-                .map_err(|why| NetworkError::new(&why).into()),
-            Ok(Err(status)) => Err(unreachable(&status)),
-            Err(_) => Err(self.timed_out(action, timeout)),
+        let stalled = self.timeouts.stalled();
+        decode_response(
+            tokio::time::timeout(stalled, call).await.map_err(|_| self.timed_out(action, stalled))?,
+        )
+    }
+
+    /// Opens the stream for log entries, and returns its results.
+    async fn send_entries(
+        &self,
+        input: impl futures_util::Stream<Item = AppendRequest> + Send + Unpin + 'static,
+    ) -> Result<AppendResults, RpcError> {
+        let mut grpc = self.connections()?.bulk;
+        let pending = PendingRequests::default();
+        let (keep_sending, stopped) = oneshot::channel();
+        let outbound = PacedAppends::new(input, pending.clone()).take_until(stopped);
+        let outbound = outbound.map(|request| Body { body: encode_append(&request) });
+        let stalled = self.timeouts.stalled();
+        let timed_out = self.timed_out(RPCTypes::AppendEntries, stalled);
+        let opened = tokio::time::timeout(stalled, grpc.append(self.request(outbound))).await;
+        let opened = opened.map_err(|_| timed_out.clone())?;
+        let inbound = opened.map_err(|status| unreachable(&status))?.into_inner();
+        Ok(AppendResults { inbound, pending, stalled, timed_out, _keep_sending: keep_sending })
+    }
+
+    fn disconnect_if_timed_out(&self, error: &RpcError) {
+        if let RpcError::Timeout(_) = error {
+            self.directory.disconnect(self.target);
         }
     }
+}
+
+fn decode_response<T: Message>(response: Result<Response<Body>, Status>) -> Result<T, RpcError> {
+    let body = response.map_err(|status| unreachable(&status))?.into_inner().body;
+    decode_message(&body, "a response of a peer").map_err(|why| NetworkError::new(&why).into())
 }
 
 /// Reports every failed call as an unreachable node. openraft waits before it calls such a node again, but repeats a
@@ -199,7 +224,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         _request: AppendRequest,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RpcError> {
+    ) -> Result<AppendResult, RpcError> {
         Err(Unreachable::from_string("entries are sent with stream_append").into())
     }
 
@@ -227,20 +252,8 @@ impl RaftNetworkV2<Types> for PeerClient {
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed() as BoxStream<'s, _>);
             };
-            let input = stream::iter([first]).chain(input);
-            let mut grpc = self.connections()?.bulk;
-            let pending = PendingRequests::default();
-            let (keep_sending, stopped) = oneshot::channel();
-            let outbound = PacedAppends::new(input, pending.clone()).take_until(stopped);
-            let outbound = outbound.map(|request| Body { body: encode_append(&request) });
-            let stalled = self.timeouts.stalled;
-            let inbound = match tokio::time::timeout(stalled, grpc.append(self.request(outbound))).await {
-                Ok(Ok(responses)) => responses.into_inner(),
-                Ok(Err(status)) => return Err(unreachable(&status)),
-                Err(_) => return Err(self.timed_out(RPCTypes::AppendEntries, stalled)),
-            };
-            let timed_out = self.timed_out(RPCTypes::AppendEntries, stalled);
-            let results = AppendResults { inbound, pending, stalled, timed_out, _keep_sending: keep_sending };
+            let results = self.send_entries(stream::iter([first]).chain(input)).await;
+            let results = results.inspect_err(|error| self.disconnect_if_timed_out(error))?;
             let results = stream::unfold(Some(results), |results| async move {
                 let mut results = results?;
                 let next = results.next().await?;
@@ -248,7 +261,10 @@ impl RaftNetworkV2<Types> for PeerClient {
                 let continues = matches!(next, Ok(Ok(_)));
                 Some((next, continues.then_some(results)))
             });
-            let results = results.map(|result| self.directory.check_result(self.target, result?));
+            let results = results.map(|result| {
+                let result = result.inspect_err(|error| self.disconnect_if_timed_out(error))?;
+                self.directory.check_result(self.target, result)
+            });
             Ok(results.boxed() as BoxStream<'s, _>)
         })
     }
@@ -259,7 +275,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let mut grpc = self.small_connection()?;
-        self.response(RPCTypes::Vote, self.timeouts.small, grpc.vote(self.encode_request(&request))).await
+        self.response(RPCTypes::Vote, grpc.vote(self.encode_request(&request))).await
     }
 
     async fn pre_vote(
@@ -268,7 +284,11 @@ impl RaftNetworkV2<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RpcError> {
         let mut grpc = self.small_connection()?;
-        self.response(RPCTypes::Vote, self.timeouts.small, grpc.pre_vote(self.encode_request(&request))).await
+        let sent = self.elections.begin_request(self.target, &request);
+        let sent = sent.ok_or_else(|| Unreachable::from_string("this node waits for another election"))?;
+        let response = self.response(RPCTypes::Vote, grpc.pre_vote(self.encode_request(&request))).await;
+        self.elections.end_request(self.target, sent);
+        response
     }
 
     async fn full_snapshot(
@@ -276,18 +296,17 @@ impl RaftNetworkV2<Types> for PeerClient {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let mut grpc = self.connections()?.bulk;
         let snapshot = snapshot.snapshot.bytes().await;
         let snapshot = snapshot.map_err(|why| RpcError::from(Unreachable::from_string(why)))?;
-        let request = self.request(snapshot_parts(vote, snapshot));
-        // `hard_ttl` is openraft's timeout for a whole snapshot.
-        let call = self.response(RPCTypes::InstallSnapshot, option.hard_ttl(), grpc.snapshot(request));
+        let (parts, stalled) = snapshot_sending::send(vote, snapshot);
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            response = call => Ok(response?),
+            response = grpc.snapshot(self.request(parts)) => Ok(decode_response(response)?),
+            () = stalled => Err(self.timed_out(RPCTypes::InstallSnapshot, PROGRESS_WAIT).into()),
         }
     }
 
@@ -298,65 +317,6 @@ impl RaftNetworkV2<Types> for PeerClient {
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
         let mut grpc = self.small_connection()?;
         let call = grpc.transfer_leader(self.encode_request(&request));
-        self.response(RPCTypes::TransferLeader, self.timeouts.small, call).await
-    }
-}
-
-/// Splits a snapshot into messages: a head, the chunks, and a checksum. The checksum is computed chunk by chunk,
-/// because hashing the whole snapshot at once would block other tasks for too long.
-fn snapshot_parts(vote: Vote, snapshot: Bytes) -> impl futures_util::Stream<Item = Body> + Send + 'static {
-    let head = SnapshotPart::Head(SnapshotHead { vote, bytes: snapshot.len() as u64 });
-    let chunks = stream::unfold(Some((snapshot, crc32fast::Hasher::new())), |left| async move {
-        let (mut snapshot, mut checksum) = left?;
-        if snapshot.is_empty() {
-            return Some((SnapshotPart::End(checksum.finalize()), None));
-        }
-        let chunk = snapshot.split_to(snapshot.len().min(CHUNK_BYTES));
-        checksum.update(&chunk);
-        Some((SnapshotPart::Chunk(chunk), Some((snapshot, checksum))))
-    });
-    stream::iter([head]).chain(chunks).map(|part| Body { body: encode_part(&part) })
-}
-
-/// The results of the requests on one stream.
-struct AppendResults {
-    inbound: Streaming<Body>,
-    pending: PendingRequests,
-    /// How long a request may wait for its response.
-    stalled: Duration,
-    /// The error to return when a request has waited longer.
-    timed_out: RpcError,
-    /// Dropping this sender ends the outgoing stream of requests. A task of the connection polls that stream, so it
-    /// would otherwise outlive this value. The stream can hold one of openraft's mutexes. If it stayed open after a
-    /// timeout, openraft could never send entries to this follower again.
-    _keep_sending: oneshot::Sender<()>,
-}
-
-impl AppendResults {
-    /// Returns the next result, or `None` if the follower has answered all requests and closed the stream. Returns an
-    /// error if the oldest request has waited longer than `stalled`, because the request or its response may be lost.
-    async fn next(&mut self) -> Option<Result<AppendResult, RpcError>> {
-        loop {
-            let oldest = self.pending.oldest();
-            let until = oldest.unwrap_or_else(Instant::now) + self.stalled;
-            match tokio::time::timeout_at(until, self.inbound.message()).await {
-                Ok(Ok(Some(response))) => {
-                    self.pending.completed();
-                    return Some(
-                        decode_append_result(&response.body).map_err(|why| NetworkError::new(&why).into()),
-                    );
-                }
-                Ok(Ok(None)) if self.pending.oldest().is_none() => return None,
-                Ok(Ok(None)) => {
-                    return Some(Err(Unreachable::from_string("the peer closed the stream").into()));
-                }
-                Ok(Err(status)) => return Some(Err(unreachable(&status))),
-                Err(_) if self.pending.oldest().is_some_and(|at| at.elapsed() >= self.stalled) => {
-                    return Some(Err(self.timed_out.clone()));
-                }
-                // No request is pending, or the oldest one was sent during this wait and still has time. Wait again.
-                Err(_) => {}
-            }
-        }
+        self.response(RPCTypes::TransferLeader, call).await
     }
 }

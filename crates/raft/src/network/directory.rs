@@ -8,14 +8,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use openraft::RaftMetrics;
 use openraft::errors::Unreachable;
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
-use palisade_host::{SharedNet, channel};
+use palisade_host::{SharedNet, channel_with_ping_timeout};
 use palisade_proto::raft::v1::peer_client::PeerClient;
 use parking_lot::Mutex;
 use tonic::transport::Channel;
@@ -23,6 +22,7 @@ use tonic::transport::Channel;
 use super::credentials::Credentials;
 use crate::codec::peer::MESSAGE_BYTES_MAX;
 use crate::replica::PeerNode;
+use crate::timeouts::Timeouts;
 use crate::types::{AppendResult, RpcError, Types};
 
 type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
@@ -30,8 +30,7 @@ type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 pub(crate) struct Directory {
     net: SharedNet,
     credentials: Arc<Credentials>,
-    /// Interval of the keepalive pings on each connection.
-    keepalive: Duration,
+    timeouts: Timeouts,
     /// Empty until openraft has started.
     metrics: OnceLock<Metrics>,
     /// The connections by node ID.
@@ -47,8 +46,8 @@ pub(super) struct Connections {
 }
 
 impl Directory {
-    pub(crate) fn new(net: SharedNet, credentials: Arc<Credentials>, keepalive: Duration) -> Self {
-        Self { net, credentials, keepalive, metrics: OnceLock::new(), connections: Mutex::default() }
+    pub(crate) fn new(net: SharedNet, credentials: Arc<Credentials>, timeouts: Timeouts) -> Self {
+        Self { net, credentials, timeouts, metrics: OnceLock::new(), connections: Mutex::default() }
     }
 
     /// Call this once openraft has started. The directory is created earlier, because openraft needs it to start.
@@ -66,24 +65,35 @@ impl Directory {
         if let Some(known) = connections.get(&target).filter(|known| known.address == *address) {
             return Ok(known.clone());
         }
-        let open = || match channel(self.credentials.net_to(&self.net, Some(name)), address, self.keepalive) {
-            Ok(channel) => Ok(PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)),
-            Err(why) => {
-                Err(RpcError::from(Unreachable::from_string(format!("invalid address {address}: {why}"))))
-            }
+        let (net, keepalive) = (self.credentials.net_to(&self.net, Some(name)), self.timeouts.keepalive());
+        let open =
+            |ping_timeout| match channel_with_ping_timeout(net.clone(), address, keepalive, ping_timeout) {
+                Ok(channel) => Ok(PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)),
+                Err(why) => {
+                    Err(RpcError::from(Unreachable::from_string(format!("invalid address {address}: {why}"))))
+                }
+            };
+        let opened = Connections {
+            address: address.clone(),
+            bulk: open(self.timeouts.bulk())?,
+            small: open(keepalive)?,
         };
-        let opened = Connections { address: address.clone(), bulk: open()?, small: open()? };
         // Forget the connections to nodes that are no longer members.
         connections.retain(|id, _| member(*id).is_some());
         connections.insert(target, opened.clone());
         Ok(opened)
     }
 
+    /// Makes the next call use new connections. The pings of `bulk` would need long to find that it is dead.
+    pub(super) fn disconnect(&self, target: u64) {
+        self.connections.lock().remove(&target);
+    }
+
     /// Returns a follower's response unchanged, unless it says that the follower lacks an entry that it has confirmed
     /// earlier. That means that its disk was replaced by an old copy, and the follower is reported as unreachable. If
     /// openraft saw the response, it would count the follower as healthy, or panic in a debug build.
     pub(super) fn check_result(&self, target: u64, result: AppendResult) -> Result<AppendResult, RpcError> {
-        if let Err(StreamAppendError::Conflict(missing)) = &result
+        if let Err(AppendError::Conflict { log_id: missing, .. }) = &result
             && let Some(metrics) = self.metrics.get()
             && let Some(matched) = &metrics.borrow_watched().replication
             && matched.get(&target).copied().flatten().is_some_and(|matched| missing.index <= matched.index)

@@ -76,7 +76,7 @@ impl Replica {
                 .filter(|(_, _, votes)| *votes)
                 .map(|(_, node, _)| node.peer_address)
                 .collect(),
-            has_majority: self.quorum_age().is_some_and(|age| age <= Duration::from_secs(1)),
+            has_majority: self.quorum_age().is_some_and(|age| age <= self.stretch(Duration::from_secs(1))),
             leader_name: leader.name,
             leader_address: leader.peer_address,
             // The last committed entry that the caller has acknowledged to this node. If the caller's log ends before it,

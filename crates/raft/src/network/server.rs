@@ -1,7 +1,6 @@
 //! The server of the gRPC service `Peer`: it passes the messages of other nodes to openraft.
 //!
-//! Each call first checks its sender (`caller.rs`). Log entries and snapshots then go through the `AppendGate`, which
-//! keeps them from reaching openraft at the same time.
+//! Each call first checks its sender (`caller.rs`).
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -10,28 +9,25 @@ use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::type_config::async_runtime::watch::WatchReceiver;
 
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::peer_server::{Peer, PeerServer};
 use palisade_proto::raft::v1::{Body, IdentifyRequest, IdentifyResponse};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::codec::DecodeError;
 use crate::codec::peer::{
-    MESSAGE_BYTES_MAX, SnapshotHead, SnapshotPart, decode_append, decode_message, decode_part,
-    encode_append_result, encode_message,
+    MESSAGE_BYTES_MAX, SnapshotHead, SnapshotPart, decode_append, decode_message, decode_part, encode_message,
 };
 use crate::codec::snapshot::decode_snapshot_meta;
+use crate::codec::wire::{Message, name_transferring_leader};
 use crate::raft_replica::Replica;
 use crate::snapshot_data::SnapshotData;
 use crate::types::{Snapshot, Types, Vote};
 
 /// Maximum size of a snapshot in bytes.
 const SNAPSHOT_BYTES_MAX: u64 = 8 << 30;
-/// Timeout for the next part of a snapshot.
-const PART_WAIT: Duration = Duration::from_secs(10);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
@@ -51,7 +47,7 @@ impl Replica {
 impl PeerService {
     /// Decodes a request that belongs to an election, and checks its sender. Fails if this node has just started and
     /// may not vote yet. `vote_of` returns the term and the sender that the message states.
-    fn admit_election_request<T: DeserializeOwned>(
+    fn admit_election_request<T: Message>(
         &self,
         request: Request<Body>,
         vote_of: fn(&T) -> &Vote,
@@ -78,7 +74,7 @@ fn stopped(fatal: Fatal<Types>) -> Status {
     Status::unavailable(format!("this node has stopped: {fatal}"))
 }
 
-fn response(message: &impl Serialize) -> RpcResult<Body> {
+fn response(message: &impl Message) -> RpcResult<Body> {
     Ok(Response::new(Body { body: encode_message(message) }))
 }
 
@@ -96,27 +92,30 @@ impl Peer for PeerService {
             replica.check_vote(from, &append.vote).ok()?;
             Some((append, (messages, replica)))
         });
-        let appends = self.replica.append_gate().appends(appends);
         let contact = self.replica.leader_contact().clone();
         let responses = self.replica.raft().stream_append(appends).map(move |result| {
             let result = result.map_err(stopped)?;
-            // Note that the leader is up, so that `heartbeat.rs` can keep this node's election timer paused.
             contact.record(&result);
-            Ok(Body { body: encode_append_result(&result) })
+            Ok(Body { body: encode_message(&result) })
         });
         Ok(Response::new(Box::pin(responses)))
     }
 
     async fn vote(&self, request: Request<Body>) -> RpcResult<Body> {
-        let request = self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
+        let mut request =
+            self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
+        name_transferring_leader(&mut request, self.replica.raft().metrics().borrow_watched().vote);
         let result = self.replica.raft().vote(request).await;
         response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
     }
 
     async fn pre_vote(&self, request: Request<Body>) -> RpcResult<Body> {
         let request = self.admit_election_request(request, |request: &VoteRequest<Types>| &request.vote)?;
-        let result = self.replica.raft().pre_vote(request).await;
-        response(&result.map_err(|error| Status::unavailable(error.to_string()))?)
+        let result = self.replica.raft().pre_vote(request.clone()).await;
+        let mut result = result.map_err(|error| Status::unavailable(error.to_string()))?;
+        // Ask only now, because openraft may have been storing a vote when the request arrived.
+        result.vote_granted &= self.replica.elections().may_grant(&request);
+        response(&result)
     }
 
     async fn transfer_leader(&self, request: Request<Body>) -> RpcResult<Body> {
@@ -126,8 +125,8 @@ impl Peer for PeerService {
 
     async fn snapshot(&self, request: Request<Streaming<Body>>) -> RpcResult<Body> {
         let from = self.replica.admit(&request)?;
-        let (head, snapshot) = receive_snapshot(request.into_inner()).await?;
-        self.replica.check_vote(from, &head.vote)?;
+        let (head, snapshot) = receive_snapshot(request.into_inner(), self.replica.timeouts().bulk()).await?;
+        self.replica.check_vote(from, &head.vote.0)?;
         let meta = decode_snapshot_meta(&snapshot).map_err(|why| {
             // If this program is too old for the snapshot's cluster version, the node must stop. Only the current
             // leader may cause that, not any caller.
@@ -137,8 +136,7 @@ impl Peer for PeerService {
             invalid_message(&self.replica, &why)
         })?;
         let snapshot = Snapshot { meta, snapshot: SnapshotData::in_memory(snapshot) };
-        let installed = self.replica.append_gate().snapshot(self.replica.raft(), head.vote, snapshot).await;
-        response(&installed.map_err(|why| Status::unavailable(format!("this node has stopped: {why}")))?)
+        response(&self.replica.raft().install_full_snapshot(head.vote.0, snapshot).await.map_err(stopped)?)
     }
 
     async fn identify(&self, request: Request<IdentifyRequest>) -> RpcResult<IdentifyResponse> {
@@ -156,9 +154,12 @@ impl Peer for PeerService {
     }
 }
 
-/// Receives all parts of a snapshot, and checks that it is complete.
-async fn receive_snapshot(mut parts: Streaming<Body>) -> Result<(SnapshotHead, Bytes), Status> {
-    let SnapshotPart::Head(head) = next_part(&mut parts).await? else {
+/// Receives all parts of a snapshot, and checks that it is complete. `wait` is the timeout for each part.
+async fn receive_snapshot(
+    mut parts: Streaming<Body>,
+    wait: Duration,
+) -> Result<(SnapshotHead, Bytes), Status> {
+    let SnapshotPart::Head(head) = next_part(&mut parts, wait).await? else {
         return Err(Status::invalid_argument("the first part of a snapshot must be its head"));
     };
     if head.bytes > SNAPSHOT_BYTES_MAX {
@@ -169,7 +170,7 @@ async fn receive_snapshot(mut parts: Streaming<Body>) -> Result<(SnapshotHead, B
     }
     let (mut snapshot, mut hasher) = (BytesMut::new(), crc32fast::Hasher::new());
     loop {
-        match next_part(&mut parts).await? {
+        match next_part(&mut parts, wait).await? {
             SnapshotPart::Chunk(chunk) if (snapshot.len() + chunk.len()) as u64 <= head.bytes => {
                 hasher.update(&chunk);
                 snapshot.extend_from_slice(&chunk);
@@ -186,8 +187,8 @@ async fn receive_snapshot(mut parts: Streaming<Body>) -> Result<(SnapshotHead, B
     }
 }
 
-async fn next_part(parts: &mut Streaming<Body>) -> Result<SnapshotPart, Status> {
-    let part = tokio::time::timeout(PART_WAIT, parts.message()).await;
+async fn next_part(parts: &mut Streaming<Body>, wait: Duration) -> Result<SnapshotPart, Status> {
+    let part = tokio::time::timeout(wait, parts.message()).await;
     let part =
         part.map_err(|_| Status::deadline_exceeded("the next part of the snapshot did not arrive in time"))??;
     let part = part.ok_or_else(|| Status::cancelled("the snapshot ended early"))?;

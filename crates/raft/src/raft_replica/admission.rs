@@ -32,7 +32,7 @@ const NEW_WORK_BYTES_SLOW: usize = 128 << 10;
 /// Commits count as slow if the last one took longer than this. It is half of the default election timeout. The leader
 /// gives up confirming its leadership after a whole election timeout, so the queue must shrink before then. Otherwise
 /// the keepalives that wait for the confirmation could be late.
-const SLOW_COMMIT: Duration = Duration::from_millis(300);
+pub(super) const SLOW_COMMIT: Duration = Duration::from_millis(300);
 /// Memory that a pending command needs in addition to its own bytes.
 const COMMAND_OVERHEAD: usize = 512;
 
@@ -43,6 +43,8 @@ pub(crate) struct Admission {
     space: Arc<Semaphore>,
     /// How long the most recently completed command was pending, in microseconds.
     last_commit_micros: Arc<AtomicU64>,
+    /// [`SLOW_COMMIT`] for the configured timeouts.
+    slow_commit: Duration,
 }
 
 /// An admitted command. It occupies its space until it completes.
@@ -64,8 +66,12 @@ impl Admitted {
 }
 
 impl Admission {
-    pub(crate) fn new() -> Self {
-        Self { space: Arc::new(Semaphore::new(PENDING_BYTES_MAX)), last_commit_micros: Arc::default() }
+    pub(crate) fn new(slow_commit: Duration) -> Self {
+        Self {
+            space: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
+            last_commit_micros: Arc::default(),
+            slow_commit,
+        }
     }
 
     /// Rejects all further commands.
@@ -89,7 +95,7 @@ impl Admission {
     /// check the load level.
     pub(crate) fn load_level(&self) -> LoadLevel {
         let pending = self.pending_bytes();
-        let slow = Duration::from_micros(self.last_commit_micros.load(Ordering::Relaxed)) > SLOW_COMMIT;
+        let slow = Duration::from_micros(self.last_commit_micros.load(Ordering::Relaxed)) > self.slow_commit;
         let new_work = if slow { NEW_WORK_BYTES_SLOW } else { NEW_WORK_BYTES };
         match pending {
             _ if pending >= PENDING_BYTES_MAX - LEASE_RESERVE_BYTES => LoadLevel::LeasesOnly,
@@ -115,7 +121,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_completed_command_frees_its_space() {
-        let admission = Admission::new();
+        let admission = Admission::new(SLOW_COMMIT);
         let (sink, outcome) = Sink::oneshot();
         let all = admission.admit(PENDING_BYTES_MAX - COMMAND_OVERHEAD, sink).await.expect("there is space");
         assert_eq!(
@@ -133,7 +139,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_work_is_rejected_earlier_while_commits_are_slow() {
-        let admission = Admission::new();
+        let admission = Admission::new(SLOW_COMMIT);
         let admit = async |bytes: usize| {
             admission.admit(bytes - COMMAND_OVERHEAD, Sink::oneshot().0).await.expect("there is space")
         };

@@ -16,28 +16,20 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use openraft::Instant as _;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use palisade_core::ids::NodeId;
-use palisade_core::limits::TOKEN_MAX;
 use palisade_host::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Replica;
 use crate::replica::Leadership;
-use crate::types::{Vote, log_id};
+use crate::types::Vote;
 
-/// Timeout of the connection that tests whether a node's process runs. It can be short, because a machine refuses
-/// connections to a closed port immediately.
-const CONNECT_WAIT: Duration = Duration::from_millis(100);
 /// Followers that notice the end of the leader together start their elections this far apart, to avoid split votes.
 const CANDIDATE_DELAY: Duration = Duration::from_millis(25);
 /// Interval between two requests for pre-votes. The other nodes may notice the end of the leader a little later.
 const PRE_VOTE_RETRY: Duration = Duration::from_millis(20);
-/// A transfer that hasn't ended after this many election timeouts has failed. Until then, the others can elect a leader.
-const TRANSFER_TIMEOUTS: u32 = 6;
-/// No node has this ID.
-const NOBODY: u64 = 0;
 
 impl Replica {
     /// Call this when the connection to `leader` fails. If the leader's machine refuses connections, this node starts
@@ -69,7 +61,7 @@ impl Replica {
                 leader = leader.0,
                 "the leader's process has ended; starting an election"
             );
-            let until = Instant::now() + self.inner.election_max;
+            let until = Instant::now() + self.inner.timeouts.election_max;
             sleep(CANDIDATE_DELAY * rank).await;
             while *self.inner.leadership.borrow() == before && Instant::now() < until {
                 // `true` requests pre-votes first.
@@ -84,7 +76,9 @@ impl Replica {
     /// Returns whether the machine of `node` refuses connections to its port.
     pub async fn refuses_connections(&self, node: NodeId) -> bool {
         let Some(peer) = self.membership().nodes.remove(&node) else { return false };
-        match timeout(CONNECT_WAIT, self.net_to(Some(&peer.name)).connect(&peer.peer_address)).await {
+        // A machine refuses a connection within one round trip.
+        let wait = self.inner.timeouts.election_min;
+        match timeout(wait, self.net_to(Some(&peer.name)).connect(&peer.peer_address)).await {
             Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
             Ok(Ok(_)) | Err(_) => false,
         }
@@ -122,7 +116,7 @@ impl Replica {
         let successors = self.sort_by_log_length(nodes);
         let transfer = async move {
             if !successors.is_empty() {
-                self.step_down_if_transfer_fails();
+                self.inner.elections.note_handover(leadership.borrow().term.0);
             }
             for to in successors.into_iter().cycle() {
                 if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
@@ -131,7 +125,7 @@ impl Replica {
                 // The chosen voter may not take over in time, for example because its disk stalls. Then try the next
                 // one.
                 let moved = leadership.wait_for(|leadership| !leadership.leads);
-                match timeout(self.inner.election_max, moved).await {
+                match timeout(self.inner.timeouts.election_max, moved).await {
                     Ok(Ok(_)) => return true,
                     Ok(Err(_)) => return false,
                     Err(_) => {}
@@ -140,24 +134,6 @@ impl Replica {
             false
         };
         Box::pin(async move { timeout(wait, transfer).await.unwrap_or(false) })
-    }
-
-    /// openraft's leader accepts no commands once a transfer has begun, and never gives the transfer up. If this node has the
-    /// longest log and the others need its vote, nobody would lead. So this starts a task that makes it a follower, which can
-    /// stand for election again.
-    fn step_down_if_transfer_fails(&self) {
-        let (raft, mut leadership) = (self.inner.raft.clone(), self.inner.leadership.clone());
-        let (before, wait) = (*leadership.borrow(), self.inner.election_max * TRANSFER_TIMEOUTS);
-        tokio::spawn(async move {
-            if before.leads && timeout(wait, leadership.wait_for(|now| *now != before)).await.is_err() {
-                tracing::warn!(term = before.term.0, "no other node has taken over; stepping down");
-                // openraft has no direct way to step down. But a node may always give its vote of the next term to nobody.
-                let (vote, last_log_id) =
-                    (Vote::new(before.term.0 + 1, NOBODY), Some(log_id(before.term.0, TOKEN_MAX)));
-                // This fails only if openraft has stopped.
-                let _ = raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
-            }
-        });
     }
 
     fn other_voters(&self) -> Vec<NodeId> {

@@ -96,7 +96,7 @@ impl Replica {
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: members.entry };
             // `true` keeps former voters as learners.
             let changed = self.inner.raft.change_membership_if(change, true, [unchanged]);
-            match tokio::time::timeout(PROPOSE_WAIT, changed).await {
+            match tokio::time::timeout(self.stretch(PROPOSE_WAIT), changed).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) | Err(_) => Err(ProposeError::OutcomeUnknown),
             }

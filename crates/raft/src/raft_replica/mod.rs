@@ -6,14 +6,16 @@
 //!
 //! - `start` reads the storage and starts openraft.
 //! - `admission` limits the memory of pending commands.
-//! - `heartbeat` sends the leader's heartbeats, and `leader_change` replaces a leader quickly.
+//! - `leader_change` replaces a leader quickly, and `leader_contact` remembers what a follower has confirmed.
+//! - `quorum` says how recently a majority has confirmed the leader.
 //! - `members` reads and changes the members.
 //! - `watch` publishes the current leader, and the failure of the replica.
 
 pub(crate) mod admission;
-pub(crate) mod heartbeat;
 mod leader_change;
+mod leader_contact;
 pub(crate) mod members;
+mod quorum;
 mod start;
 mod watch;
 
@@ -22,9 +24,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::errors::{InitializeError, LinearizableReadError, RaftError};
+use openraft::ServerState;
+use openraft::errors::{InitializeError, RaftError};
 use openraft::type_config::async_runtime::watch::WatchReceiver;
-use openraft::{Instant as _, LinearizerOption, ReadPolicy, ServerState};
 use palisade_core::command::{Command, Envelope};
 use palisade_core::ids::{LogIndex, NodeId, Term, WallTime};
 use palisade_core::table::LockTable;
@@ -32,15 +34,14 @@ use palisade_host::{BoxFuture, Host, SharedClock, SharedNet};
 use parking_lot::Mutex;
 use tokio::sync::watch as tokio_watch;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use self::admission::Admission;
-use self::heartbeat::LeaderContact;
+use self::leader_contact::LeaderContact;
 use crate::codec::log::{COMMAND_BYTES_MAX, encode_command};
+use crate::elections::Elections;
 use crate::engine::Engine;
-use crate::error::{BootstrapError, ConfirmError, ProposeError, ReplicaFailure, StartError, Stopped};
+use crate::error::{BootstrapError, ProposeError, ReplicaFailure, StartError, Stopped};
 use crate::flush_meter::FlushTimes;
-use crate::network::append_gate::AppendGate;
 use crate::network::credentials::Credentials;
 use crate::replica::{
     Committed, Introduction, Leadership, LoadLevel, Observer, Outcome, PeerNode, Proposal, RaftStatus,
@@ -48,13 +49,11 @@ use crate::replica::{
 };
 use crate::snapshot_store::SnapshotStore;
 use crate::state_machine::{Raft, Shared};
+use crate::timeouts::Timeouts;
 use crate::types::{EncodedCommand, SinkResponder};
 
 /// Timeout of [`Replica::propose`] and of `change_members`.
 const PROPOSE_WAIT: Duration = Duration::from_secs(10);
-/// `confirm_leadership` first waits for a majority, and then for the apply loop. The second timeout is this many times
-/// as long as the first, because a long queue of commands doesn't mean that the quorum is lost.
-const APPLY_WAIT_FACTOR: u32 = 4;
 /// Timeout for stopping openraft.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 
@@ -75,18 +74,18 @@ struct Inner {
     node: NodeId,
     clock: SharedClock,
     net: SharedNet,
-    election_max: Duration,
+    timeouts: Timeouts,
+    elections: Arc<Elections>,
     admission: Admission,
     leadership: tokio_watch::Receiver<Leadership>,
     failed: tokio_watch::Receiver<Option<ReplicaFailure>>,
     introduction: Mutex<Introduction>,
-    append_gate: AppendGate,
     leader_contact: Arc<LeaderContact>,
     /// The last result of `is_pristine`. Once it is false, it stays false.
     pristine: AtomicBool,
     /// False between `pause_voting` and `resume_voting`.
     may_vote: AtomicBool,
-    /// The tasks of the modules `watch`, `heartbeat` and `snapshot_repair`.
+    /// The tasks of the modules `watch` and `snapshot_repair`.
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -120,6 +119,7 @@ impl Replica {
     /// server rejects such requests earlier.
     pub fn submit(&self, proposals: Vec<Proposal>) -> BoxFuture<'_, Result<(), Stopped>> {
         Box::pin(async move {
+            self.wait_for_lease().await;
             let wall = WallTime(self.inner.clock.wall_micros());
             for Proposal { command, caller, sink } in proposals {
                 let bytes = encode_command(&Envelope { wall, node: self.inner.node, command, caller });
@@ -141,7 +141,7 @@ impl Replica {
         })
     }
 
-    /// Proposes one command and waits up to 10 s until it is applied.
+    /// Proposes one command and waits up to `PROPOSE_WAIT` until it is applied.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Committed, ProposeError>> {
         Box::pin(async move {
             // The server uses this function only for commands of the cluster itself, not for requests of clients. So
@@ -156,6 +156,7 @@ impl Replica {
             }
             let (sink, outcome) = Sink::oneshot();
             let committed = async {
+                self.wait_for_lease().await;
                 let admitted = self.inner.admission.admit(bytes.len(), sink).await.ok_or(Stopped)?;
                 let responder = Some(SinkResponder::new(admitted));
                 let written = self.inner.raft.client_write_ff(EncodedCommand { bytes }, responder).await;
@@ -166,62 +167,15 @@ impl Replica {
                     Ok(Outcome::Unknown) | Err(_) => Err(ProposeError::OutcomeUnknown),
                 }
             };
-            tokio::time::timeout(PROPOSE_WAIT, committed).await.unwrap_or(Err(ProposeError::OutcomeUnknown))
-        })
-    }
-
-    /// Confirms with a majority that this node still leads, and waits until everything committed so far is applied
-    /// here.
-    ///
-    /// This is Raft's ReadIndex protocol (Ongaro 2014, section 6.4), which doesn't rely on clocks. `wait` is the
-    /// timeout for the majority. Returns the read index: all entries up to it are applied.
-    pub fn confirm_leadership(&self, wait: Duration) -> BoxFuture<'_, Result<LogIndex, ConfirmError>> {
-        Box::pin(async move {
-            let until = Instant::now() + wait;
-            let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(wait);
-            let confirmed = tokio::time::timeout_at(until, self.inner.raft.get_read_linearizer(option)).await;
-            let index = match confirmed.map_err(|_| ConfirmError::NoQuorum)? {
-                Ok(linearizer) => linearizer.read_log_id().index(),
-                Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                    return Err(ConfirmError::NotLeader { leader: forward.leader_id.map(NodeId) });
-                }
-                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                    return Err(ConfirmError::NoQuorum);
-                }
-                Err(RaftError::Fatal(_)) => return Err(Stopped.into()),
-            };
-            let mut applied = self.inner.shared.applied.subscribe();
-            match tokio::time::timeout(
-                wait * APPLY_WAIT_FACTOR,
-                applied.wait_for(|applied| *applied >= index),
-            )
-            .await
-            {
-                Ok(Ok(_)) => Ok(LogIndex(index)),
-                Ok(Err(_)) => Err(Stopped.into()),
-                Err(_) => Err(ConfirmError::NoQuorum),
-            }
+            tokio::time::timeout(self.stretch(PROPOSE_WAIT), committed)
+                .await
+                .unwrap_or(Err(ProposeError::OutcomeUnknown))
         })
     }
 
     /// Returns a channel with the current leader.
     pub fn leadership(&self) -> tokio_watch::Receiver<Leadership> {
         self.inner.leadership.clone()
-    }
-
-    /// Returns the age of the last message that a majority has acknowledged, or `None` if this node doesn't lead. The
-    /// age is [`Duration::MAX`] if there is no such message yet.
-    pub fn quorum_age(&self) -> Option<Duration> {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if !metrics.state.is_leader() {
-            return None;
-        }
-        // A single voter is a majority, and sends no messages.
-        if metrics.membership_config.voter_ids().eq([self.inner.node.0]) {
-            return Some(Duration::ZERO);
-        }
-        Some(metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed()))
     }
 
     /// Reads the lock table. No command is applied meanwhile, so `f` must be fast.
@@ -300,7 +254,9 @@ impl Replica {
                     Ok(())
                 }
                 Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Err(BootstrapError::NotPristine),
-                Err(RaftError::APIError(InitializeError::NotInMembers(_))) => Err(BootstrapError::NotAMember),
+                Err(RaftError::APIError(
+                    InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_),
+                )) => Err(BootstrapError::NotAMember),
                 Err(RaftError::Fatal(_)) => Err(Stopped.into()),
             }
         })
@@ -345,8 +301,18 @@ impl Replica {
         self.inner.credentials.net_to(&self.inner.net, name)
     }
 
-    pub(crate) fn append_gate(&self) -> &AppendGate {
-        &self.inner.append_gate
+    /// Returns a deadline that was chosen for the default election timeouts, lengthened by as much as the configured ones are
+    /// longer. Use it for each wait for another node or for the disk.
+    pub fn stretch(&self, deadline: Duration) -> Duration {
+        self.inner.timeouts.stretch(deadline)
+    }
+
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.inner.timeouts
+    }
+
+    pub(crate) fn elections(&self) -> &Elections {
+        &self.inner.elections
     }
 
     pub(crate) fn leader_contact(&self) -> &Arc<LeaderContact> {

@@ -5,35 +5,32 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use palisade_core::table::LockTable;
 use palisade_host::Host;
 use parking_lot::Mutex;
 
-use super::admission::Admission;
-use super::heartbeat::{self, LeaderContact};
+use super::admission::{Admission, SLOW_COMMIT};
 use super::watch::watch;
 use super::{Inner, Replica};
+use crate::elections::Elections;
 use crate::engine::{Engine, Identity, LogPoint, Recovered};
 use crate::error::{OpenError, StartError};
 use crate::log_store::LogStore;
-use crate::network::Timeouts;
-use crate::network::append_gate::AppendGate;
 use crate::network::client::Peers;
 use crate::network::credentials::Credentials;
 use crate::network::directory::Directory;
 use crate::replica::{Introduction, Observer, ReplicaConfig};
 use crate::snapshot_store::SnapshotStore;
 use crate::state_machine::{Raft, StateMachine};
+use crate::timeouts::Timeouts;
 use crate::types::Types;
 
 /// Maximum number of entries in one message to a follower. `APPEND_BYTES_MAX` limits the bytes of such a message.
 const APPEND_ENTRIES_MAX: u64 = 4_096;
 /// Entries are purged from the log in batches of this size.
 const PURGE_BATCH: u64 = 4_096;
-/// Timeout for sending a snapshot to a follower, in milliseconds.
-const SNAPSHOT_WAIT_MS: u64 = 120_000;
 
 pub(super) async fn start(
     config: ReplicaConfig,
@@ -57,27 +54,30 @@ pub(super) async fn start(
         && snapshot.is_none();
 
     let timeouts = Timeouts::new(&config);
-    let directory = Arc::new(Directory::new(host.net.clone(), credentials.clone(), timeouts.keepalive));
+    let directory = Arc::new(Directory::new(host.net.clone(), credentials.clone(), timeouts));
+    let elections = Arc::new(Elections::new(timeouts));
     let peers = Peers {
         directory: directory.clone(),
         credentials: credentials.clone(),
+        elections: elections.clone(),
         timeouts,
         node: config.node.0,
     };
-    let log = LogStore::new(engine.clone(), recovered);
+    let log = LogStore::new(engine.clone(), recovered, elections.clone());
     let raft = Raft::new(config.node.0, Arc::new(raft_config), peers, log, machine).await;
     let not_started = |fatal: Fatal<Types>| match *shared.too_old.borrow() {
         Some(too_old) => OpenError::TooOld(too_old).into(),
         None => StartError::Raft(fatal.to_string()),
     };
-    let raft = raft.map_err(not_started)?;
+    let raft = raft.map_err(|error| match error {
+        RaftError::APIError(why) => StartError::Config(why.to_string()),
+        RaftError::Fatal(fatal) => not_started(fatal),
+    })?;
     directory.set_metrics(raft.metrics());
     // This empty request waits until openraft's metrics contain the stored members and the end of the log.
     // openraft publishes them before it handles its first request.
     raft.with_raft_state(|_| ()).await.map_err(not_started)?;
     let (leadership, failed, watcher) = watch(&raft, engine.failed(), shared.too_old.subscribe());
-    let contact = Arc::new(LeaderContact::default());
-    let heartbeats = heartbeat::start(raft.clone(), contact.clone(), leadership.clone(), config.heartbeat);
     let repair = tokio::spawn(shared.snapshots.clone().repair(raft.clone()));
     let inner = Inner {
         raft,
@@ -87,16 +87,16 @@ pub(super) async fn start(
         node: config.node,
         clock: host.clock,
         net: host.net,
-        election_max: config.election_max,
-        admission: Admission::new(),
+        timeouts,
+        elections,
+        admission: Admission::new(timeouts.stretch(SLOW_COMMIT)),
         leadership,
         failed,
         introduction: Mutex::new(Introduction::default()),
-        append_gate: AppendGate::default(),
-        leader_contact: contact,
+        leader_contact: Arc::default(),
         pristine: AtomicBool::new(pristine),
         may_vote: AtomicBool::new(true),
-        tasks: vec![watcher, heartbeats, repair],
+        tasks: vec![watcher, repair],
     };
     Ok(Replica { inner: Arc::new(inner) })
 }
@@ -106,19 +106,20 @@ fn raft_config(config: &ReplicaConfig) -> Result<Config, StartError> {
     let raft = Config {
         cluster_name: config.cluster.to_string(),
         heartbeat_interval: millis(config.heartbeat),
+        // A follower that has just confirmed entries needs no heartbeat. Under load, this saves most of them.
+        heartbeat_min_interval: Some(millis(config.heartbeat / 2)),
         election_timeout_min: millis(config.election_min),
         election_timeout_max: millis(config.election_max),
-        install_snapshot_timeout: SNAPSHOT_WAIT_MS,
         max_payload_entries: APPEND_ENTRIES_MAX,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every.max(1)),
         max_in_snapshot_log_to_keep: config.keep_log,
         // openraft purges only when a whole batch can go. With a batch larger than `snapshot_every`, entries would stay
         // in the log for several snapshots.
         purge_batch_size: PURGE_BATCH.min(config.snapshot_every.max(1)),
         // Retry an unreachable follower soon. When it is back, it must get a message before it starts an election.
-        backoff: "20ms 40ms ...200ms".to_owned(),
-        // By default, openraft lets a restarted leader continue to lead in its old term. Here it begins as a follower,
-        // so each term is led by only one process.
+        backoff: Some("20ms 40ms ...200ms".to_owned()),
+        // By default, openraft lets a restarted leader start an election at once. But a node must first learn whether
+        // its disk is an old copy (`pause_voting`).
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         ..Config::default()

@@ -1,7 +1,5 @@
 //! Tests elections, failures, restarts and errors through the API that the server uses.
 
-use palisade_raft::testing::ticks_are_paused;
-
 use palisade_proto::raft::v1::IdentifyRequest;
 use palisade_proto::raft::v1::peer_client::PeerClient;
 
@@ -28,38 +26,27 @@ async fn committed_commands_survive_the_loss_of_the_leader() {
     assert_eq!(nodes[old].replica().credentials().identity().cluster_id, Some(ClusterId([7; 16])));
 }
 
-/// openraft checks its timers periodically, in *ticks*. To save CPU time, replicas pause the ticks while the leader is
-/// up. The paused cluster must keep its leader, and the ticks must resume when the leader dies, so that there is an
-/// election.
 #[tokio::test]
-async fn ticks_are_paused_while_the_leader_is_up() {
-    let mut nodes = start_three_nodes(config).await;
-    let paused = |nodes: &[Node]| {
-        nodes.iter().filter_map(|node| node.running.as_ref()).all(|node| ticks_are_paused(&node.replica))
-    };
-    until("all ticks are paused", || paused(&nodes)).await;
+async fn heartbeats_keep_the_leader_and_share_a_call() {
+    let nodes = start_three_nodes(config).await;
+    propose(&nodes, open_session(1)).await;
+    until("all nodes follow", || {
+        nodes.iter().all(|node| node.replica().leadership().borrow().leader.is_some())
+    })
+    .await;
     let before = *nodes[0].replica().leadership().borrow();
     let calls = |nodes: &[Node]| nodes.iter().map(|node| node.calls.load(Ordering::Relaxed)).sum::<usize>();
     let calls_before = calls(&nodes);
     // Without heartbeats, an election would begin within 1,200 ms (twice `election_max`). Wait three times as long.
     tokio::time::sleep(Duration::from_millis(3 * 1_200)).await;
     // The leader has sent about 140 heartbeats: one every 50 ms to each of 2 followers. They share one gRPC stream per
-    // follower. The leader opens a new stream only after a response that took more than 50 ms. On a busy machine that
-    // happens sometimes, so the test allows it for a quarter of the heartbeats.
+    // follower. The limit leaves room for the first calls of the term.
     let new_calls = calls(&nodes) - calls_before;
     assert!(new_calls < 35, "heartbeats must share a call, but there were {new_calls} new calls");
     for node in &nodes {
         let now = *node.replica().leadership().borrow();
         assert_eq!((now.term, now.leader), (before.term, before.leader));
     }
-    // On a busy machine, heartbeats can be late, and the ticks resume for a moment.
-    until("all ticks are paused again", || paused(&nodes)).await;
-
-    let old = leader(&nodes).await;
-    nodes[old].kill();
-    until("the followers notice the silence", || !paused(&nodes)).await;
-    leader(&nodes).await;
-    until("the ticks of the two other nodes are paused", || paused(&nodes)).await;
 }
 
 #[tokio::test]
@@ -145,11 +132,10 @@ async fn a_leader_without_a_successor_leads_again() {
     let successor = nodes[dead].member().0;
     nodes[dead].kill();
     // The other follower stands for no election, as if its log were too short.
-    nodes[behind].replica().pause_voting();
+    palisade_raft::testing::never_stand_for_election(nodes[behind].replica());
     let term = nodes[old].replica().status().term;
     assert!(!nodes[old].replica().transfer_leadership_to(vec![successor], Duration::from_millis(50)).await);
     until("the old leader stands for election", || nodes[old].replica().status().term > term).await;
-    nodes[behind].replica().resume_voting();
     propose(&nodes, open_session(2)).await;
 }
 

@@ -1,8 +1,6 @@
 //! Tests a follower that gets snapshots and log entries in quick succession, which can happen if it is far behind.
 //!
-//! openraft panics if a second snapshot arrives while it still installs the first one and has entries to apply
-//! (openraft issue 2116). Palisade's append gate (`src/network/append_gate.rs`) prevents that: it holds back entries
-//! and further snapshots until a snapshot is installed.
+//! openraft must not apply an entry that a snapshot has replaced while it still installs another one (openraft issue 2116).
 //!
 //! A `FakeLeader` sends the messages. Saving a snapshot is made slow, so that later messages arrive in the meantime.
 
@@ -85,45 +83,9 @@ async fn send_snapshot_and_entries(leader: &FakeLeader) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_installed_before_later_messages() {
     let replica = start(&MemoryEngine::new(Duration::ZERO), &MemorySnapshots::default()).await;
-    let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
+    let leader = FakeLeader { replica: replica.clone() };
     send_snapshot_and_entries(&leader).await;
     assert!(leader.snapshot(2, SECOND_SNAPSHOT).await, "the second snapshot was not installed");
     assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
     assert_eq!(*replica.failed().borrow(), None);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn entries_wait_for_a_snapshot_whose_sender_disconnected() {
-    let replica = start(&MemoryEngine::new(Duration::ZERO), &MemorySnapshots::default()).await;
-    let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
-    let call = tokio::spawn(leader.snapshot(1, FIRST_SNAPSHOT));
-    tokio::time::sleep(DELIVERY_TIME).await;
-    call.abort();
-    leader.wait_for_open_gate(FIRST_SNAPSHOT, LAST_ENTRY).await;
-    assert_eq!(
-        replica.status().applied,
-        LogIndex(FIRST_SNAPSHOT),
-        "entries passed the gate before the snapshot"
-    );
-}
-
-/// If this test fails, openraft has fixed its issue 2116, and the append gate can be removed.
-#[tokio::test(flavor = "multi_thread")]
-async fn openraft_panics_without_the_gate_and_recovers_on_restart() {
-    let (memory, snapshots) = (MemoryEngine::new(Duration::ZERO), MemorySnapshots::default());
-    let replica = start(&memory, &snapshots).await;
-    let leader = FakeLeader { replica: replica.clone(), bypass_gate: true };
-    send_snapshot_and_entries(&leader).await;
-    send(leader.snapshot(2, SECOND_SNAPSHOT)).await;
-
-    let mut failed = replica.failed();
-    let why = tokio::time::timeout(TIMEOUT, failed.wait_for(Option::is_some)).await.expect("openraft panics");
-    assert_eq!(*why.expect("the replica exists"), Some(ReplicaFailure::Panicked));
-    replica.shutdown().await;
-
-    let replica = start(&memory.crash(), &snapshots).await;
-    assert!(replica.status().applied >= LogIndex(FIRST_SNAPSHOT), "durable data was lost");
-    let leader = FakeLeader { replica: replica.clone(), bypass_gate: false };
-    assert!(leader.snapshot(2, SECOND_SNAPSHOT).await, "the second snapshot was not installed");
-    assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
 }

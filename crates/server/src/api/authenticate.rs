@@ -157,7 +157,8 @@ impl Api {
             let read = self.call(&root, read).await.ok()?;
             self.coordinator.watches.caught_up(read.lock?.index).await.then(|| *last = Some(asked))
         };
-        if timeout(CATCH_UP_WAIT, catching_up).await.ok().flatten().is_none() {
+        let wait = self.coordinator.replica.stretch(CATCH_UP_WAIT);
+        if timeout(wait, catching_up).await.ok().flatten().is_none() {
             return Err(if self.router.reaches_leader(&self.coordinator) {
                 error::behind()
             } else {

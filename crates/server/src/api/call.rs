@@ -16,7 +16,7 @@ use super::table::{LeaderRequest, Operation};
 use crate::error;
 
 /// How much longer than `wait_ms` a call waits for the leader's decision. This is enough for an election.
-pub(super) const WAIT_GRACE: Duration = Duration::from_secs(5);
+const WAIT_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) struct CallResponse<T> {
     pub(super) result: T,
@@ -90,7 +90,7 @@ impl Api {
         op: Op,
         return_queued_at: Option<Instant>,
     ) -> Result<CallResponse<response::Result>, v1::Error> {
-        let mut call = UnaryCall::new(&op, return_queued_at);
+        let mut call = UnaryCall::new(&op, return_queued_at, self.wait_grace());
         let Operation { limit, access, .. } = Operation::of(&op);
         let is_read = access.only_observes();
         let request = v1::Request { tag: 0, session, op: Some(op) };
@@ -103,6 +103,10 @@ impl Api {
             response::Result::Error(error) => Err(error),
             result => Ok(CallResponse { result, renewed: call.renewed }),
         }
+    }
+
+    pub(super) fn wait_grace(&self) -> Duration {
+        self.coordinator.replica.stretch(WAIT_GRACE)
     }
 
     /// Opens the session of a key, or renews it if it is open.
@@ -171,8 +175,8 @@ impl Api {
 struct UnaryCall {
     /// When the call gives up if the leader hasn't responded.
     response_ends: Instant,
-    /// When an acquire request with `wait_ms` gives up. Each new leader starts the timer of a wait again, so this node needs its
-    /// own.
+    /// When an acquire request with `wait_ms` gives up. The leader ends the wait, but may be gone, so this node needs its own
+    /// timer.
     wait_ends: Option<Instant>,
     /// When a queued acquire request returns its queue position. `None`: it waits for the grant as long as the caller does.
     return_queued_at: Option<Instant>,
@@ -182,11 +186,11 @@ struct UnaryCall {
 }
 
 impl UnaryCall {
-    fn new(op: &Op, return_queued_at: Option<Instant>) -> Self {
+    fn new(op: &Op, return_queued_at: Option<Instant>, wait_grace: Duration) -> Self {
         let began = Instant::now();
         let wait_ends = match op {
             Op::Acquire(acquire) if acquire.wait_ms > 0 => {
-                began.checked_add(Duration::from_millis(acquire.wait_ms) + WAIT_GRACE)
+                began.checked_add(Duration::from_millis(acquire.wait_ms) + wait_grace)
             }
             _ => None,
         };

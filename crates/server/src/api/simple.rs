@@ -22,7 +22,7 @@ use palisade_proto::v1;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Api;
-use super::call::{Acquired, CallResponse, OpenedLease, WAIT_GRACE};
+use super::call::{Acquired, CallResponse, OpenedLease};
 use crate::error;
 
 const TTL_DEFAULT_MS: u64 = 30_000;
@@ -175,8 +175,8 @@ impl<'a> LockAttempt<'a> {
         };
         tokio::pin!(acquiring);
         // The leader ends the wait after `wait_ms`. If it doesn't respond, this node can't know whether the lock was granted.
-        let give_up_at =
-            (!acquire.wait).then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + WAIT_GRACE);
+        let give_up_at = (!acquire.wait)
+            .then(|| Instant::now() + Duration::from_millis(acquire.wait_ms) + api.wait_grace());
         loop {
             let next_renewal = Instant::now() + renew_interval;
             let limit = give_up_at.map_or(next_renewal, |give_up_at| give_up_at.min(next_renewal));

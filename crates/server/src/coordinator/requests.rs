@@ -146,15 +146,6 @@ impl Call<'_> {
             Ok(opening) => opening,
             Err(error) => return self.fail(error),
         };
-        // With a shorter TTL, leases could end during an election.
-        let min = self.coordinator.config.timing.election_timeout() * 3;
-        if u128::from(ttl.0) < min.as_millis() {
-            let text = format!(
-                "the TTL must be at least three election timeouts, {} ms, but is {ttl} ms",
-                min.as_millis()
-            );
-            return self.fail(error::bad_argument(text));
-        }
         let command = OpenSession { key, principal: self.principal(), client, ttl };
         self.command(Ok(kind(command)), convert::session::reply)
     }

@@ -1,6 +1,7 @@
 //! Decides whether an unfit leader hands over, and to which nodes. Each reason has its own limit and its own successors:
 //!
 //! - A leader that can't store or send its entries hands over once in a term, to voters that can be elected without it.
+//! - A leader that is too far from a majority hands over once in a term, to voters that are near one.
 //! - A leader that is often paused hands over to voters that respond *evenly*, that is, with nearly constant latency. Nodes that are
 //!   equally slow respond unevenly, so they don't pass the leadership back and forth. Also, each node does this at most once within
 //!   [`PAUSED_INTERVAL_MIN`].
@@ -25,6 +26,8 @@ const TRANSFER_WAIT: Duration = Duration::from_secs(2);
 pub(super) enum Unfit {
     /// Its entries aren't committed, or its own disk doesn't store them.
     Stuck { term: Term, waits_for_disk: bool },
+    /// Its round trip to a majority is too long for the election timeouts.
+    Distant { term: Term },
     /// It has lost this share of its time, because it was suspended or got no CPU time.
     OftenPaused { lost_percent: u128 },
 }
@@ -39,14 +42,14 @@ struct Record {
 impl Record {
     fn allows(&self, reason: Unfit, now: Moment) -> bool {
         match reason {
-            Unfit::Stuck { term, .. } => self.stuck_in != Some(term),
+            Unfit::Stuck { term, .. } | Unfit::Distant { term } => self.stuck_in != Some(term),
             Unfit::OftenPaused { .. } => self.paused_at.is_none_or(|at| now.since(at) >= PAUSED_INTERVAL_MIN),
         }
     }
 
     fn add(&mut self, reason: Unfit, now: Moment) {
         match reason {
-            Unfit::Stuck { term, .. } => self.stuck_in = Some(term),
+            Unfit::Stuck { term, .. } | Unfit::Distant { term } => self.stuck_in = Some(term),
             Unfit::OftenPaused { .. } => self.paused_at = Some(now),
         }
     }
@@ -64,6 +67,7 @@ impl Handovers {
         }
         let successors = match reason {
             Unfit::Stuck { .. } => successors::electable(coordinator).await,
+            Unfit::Distant { .. } => successors::near_a_majority(coordinator).await,
             Unfit::OftenPaused { .. } => successors::responsive(coordinator).await,
         };
         if successors.is_empty() {
@@ -79,7 +83,10 @@ impl Handovers {
         log_transfer(reason);
         self.0.lock().add(reason, clock.now());
         // If the successor lacks entries, it refuses. But this leader sends no more heartbeats, so an election follows.
-        coordinator.replica.transfer_leadership_to(successors, TRANSFER_WAIT).await;
+        coordinator
+            .replica
+            .transfer_leadership_to(successors, coordinator.replica.stretch(TRANSFER_WAIT))
+            .await;
     }
 }
 
@@ -89,6 +96,7 @@ fn log_transfer(reason: Unfit) {
             waits_for_disk,
             "this leader can't store or send its entries; transferring the leadership"
         ),
+        Unfit::Distant { .. } => tracing::warn!("this leader has slow links; transferring the leadership"),
         Unfit::OftenPaused { lost_percent } => {
             tracing::warn!(lost_percent, "this leader is often paused; transferring the leadership")
         }

@@ -1,7 +1,8 @@
 //! Notices that this node is unfit to lead, and gives the leadership to another node (docs/internals/spec.md, section 3).
 //!
-//! `stall` and `pauses` only measure. They name a reason, and `hand_over` decides whether the leadership moves, and to which node.
+//! `stall`, `pauses` and `distance` only measure. They name a reason, and `hand_over` decides whether the leadership moves, and to which node.
 
+mod distance;
 mod hand_over;
 mod pauses;
 mod stall;
@@ -15,5 +16,9 @@ use crate::coordinator::Coordinator;
 /// Runs forever.
 pub(crate) async fn run(coordinator: Arc<Coordinator>) {
     let handovers = Handovers::default();
-    tokio::join!(stall::run(&coordinator, &handovers), pauses::run(&coordinator, &handovers));
+    tokio::join!(
+        stall::run(&coordinator, &handovers),
+        pauses::run(&coordinator, &handovers),
+        distance::run(&coordinator, &handovers)
+    );
 }

@@ -25,14 +25,14 @@ struct Wait {
 }
 
 impl Wait {
-    /// Returns whether the wait is too long. Once `reached` includes the entry, the wait for `next` begins.
-    fn tick(&mut self, reached: LogIndex, next: LogIndex) -> bool {
+    /// Returns how long the wait has lasted. Once `reached` includes the entry, the wait for `next` begins.
+    fn tick(&mut self, reached: LogIndex, next: LogIndex) -> Duration {
         if reached >= self.entry || reached >= next {
             *self = Self { entry: next, time: Duration::ZERO };
         } else {
             self.time += TICK;
         }
-        self.time >= WAIT_MAX
+        self.time
     }
 }
 
@@ -53,15 +53,10 @@ impl Slowness {
     }
 }
 
-/// A candidate waits `election_min` for a vote, and a node flushes its vote before it responds. A third of that time is left for
-/// the two messages.
-fn is_too_slow_for_a_vote(flush: Duration, election_min: Duration) -> bool {
-    flush > election_min * 2 / 3
-}
-
 /// Runs forever.
 pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
     let Coordinator { replica, vitals, .. } = coordinator;
+    let wait_max = replica.stretch(WAIT_MAX);
     let mut commit = Wait::default();
     let mut copy = Wait::default();
     let mut term = replica.status().term;
@@ -69,9 +64,11 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
     loop {
         tokio::time::sleep(TICK).await;
         let latest_flush = replica.latest_flush_within(FLUSH_AGE_MAX);
-        let is_slow =
-            latest_flush.map(|took| is_too_slow_for_a_vote(took, coordinator.config.timing.election_min));
-        vitals.is_disk_too_slow.set(slowness.tick(is_slow));
+        // If the link alone is too slow, the disk isn't to blame.
+        let election_min = coordinator.config.timing.election_min;
+        let flush_max = election_min - vitals.links.lock().longest_round_trip().min(election_min / 2);
+        let is_too_slow = slowness.tick(latest_flush.map(|took| took >= flush_max));
+        *vitals.slow_flush.lock() = latest_flush.filter(|_| is_too_slow);
 
         let status = replica.status();
         if std::mem::replace(&mut term, status.term) != status.term {
@@ -79,22 +76,23 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
         }
         let leads = status.role == Role::Leader;
         let stored = replica.log_end();
-        let is_behind = copy.tick(stored, if leads { stored } else { status.leader_committed });
+        let is_behind = copy.tick(stored, if leads { stored } else { status.leader_committed }) >= wait_max;
         vitals.is_behind.set(is_behind);
 
         // Any commit is progress, so a busy leader isn't stalled. A leader without a majority has another problem.
         let has_majority =
             replica.quorum_age().is_some_and(|age| age <= coordinator.config.timing.election_timeout());
         let is_pending = has_majority && status.last_log > status.committed;
-        let is_stalled = commit.tick(status.committed, LogIndex(status.committed.0 + u64::from(is_pending)));
+        let next = LogIndex(status.committed.0 + u64::from(is_pending));
+        let is_stalled = commit.tick(status.committed, next) >= wait_max;
         if !vitals.is_stalled.set(is_stalled) && is_stalled {
             tracing::warn!(
-                "this leader has committed no entry for {WAIT_MAX:?}, although a majority responds; it refuses requests"
+                "this leader has committed no entry for {wait_max:?}, although a majority responds; it refuses requests"
             );
             coordinator.fail_open_requests();
         }
 
-        let waits_for_disk = leads && replica.flush_pending_for() >= WAIT_MAX;
+        let waits_for_disk = leads && replica.flush_pending_for() >= wait_max;
         if is_stalled || waits_for_disk {
             handovers.hand_over(coordinator, Unfit::Stuck { term, waits_for_disk }).await;
         }
@@ -108,7 +106,7 @@ mod tests {
     /// Returns whether any of 100 ticks reports a long wait. `at` returns the reached and the next entry of a tick.
     fn is_ever_too_long(at: fn(u64) -> (u64, u64)) -> bool {
         let mut wait = Wait::default();
-        (0..100).map(at).any(|(reached, next)| wait.tick(LogIndex(reached), LogIndex(next)))
+        (0..100).map(at).any(|(reached, next)| wait.tick(LogIndex(reached), LogIndex(next)) >= WAIT_MAX)
     }
 
     #[test]
@@ -129,13 +127,5 @@ mod tests {
         assert_eq!(last_of(1, Some(true)), Some(true));
         assert_eq!(last_of(1, Some(false)), Some(false));
         assert_eq!(last_of(1, Some(true)), Some(false));
-    }
-
-    /// Covers seed 3019 of the simulation.
-    #[test]
-    fn a_flush_must_leave_time_for_the_messages_of_a_vote() {
-        let ms = Duration::from_millis;
-        assert!(is_too_slow_for_a_vote(ms(101), ms(105)));
-        assert!(!is_too_slow_for_a_vote(ms(100), ms(150)));
     }
 }

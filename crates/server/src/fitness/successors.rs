@@ -34,7 +34,7 @@ pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
     }
     // A voter may only have lost its link to this node. Its votes count for those that still reach it.
     for follower in responding {
-        let reached = status::reached_by(coordinator, follower).await;
+        let reached = status::report_of(coordinator, follower).await.reached;
         if is_majority(1 + reached.iter().filter(|id| **id != coordinator.node.0).count()) {
             return vec![follower];
         }
@@ -42,16 +42,29 @@ pub(super) async fn electable(coordinator: &Coordinator) -> Vec<NodeId> {
     Vec::new()
 }
 
+/// Returns the other voters whose links to a majority are fast enough. If all links are slow, it is better to stay the leader,
+/// which may still confirm keepalives.
+pub(super) async fn near_a_majority(coordinator: &Coordinator) -> Vec<NodeId> {
+    let voters = coordinator.replica.membership().voters;
+    let others = voters.iter().filter(|id| **id != coordinator.node);
+    let checks = others.map(async |id| {
+        let near = status::report_of(coordinator, *id).await.near;
+        ((1 + near.len()) * 2 > voters.len()).then_some(*id)
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
 /// Sends status requests to the other voters, and returns the voters that respond evenly.
 pub(super) async fn responsive(coordinator: &Coordinator) -> Vec<NodeId> {
     let members = coordinator.replica.members().into_iter();
     let others = members.filter(|(id, _, votes)| *votes && *id != coordinator.node);
+    let wait = coordinator.replica.stretch(PROBE_WAIT);
     let probes = others.map(async |(id, peer, _)| {
         let mut times = Vec::new();
         for _ in 0..PROBES {
             let sent = coordinator.host.clock.now();
             let response = status::of_peer(coordinator, id, &peer.peer_address);
-            let responded = matches!(tokio::time::timeout(PROBE_WAIT, response).await, Ok(Ok(_)));
+            let responded = matches!(tokio::time::timeout(wait, response).await, Ok(Ok(_)));
             times.push(responded.then(|| coordinator.host.clock.now().since(sent)));
             tokio::time::sleep(PROBE_INTERVAL).await;
         }

@@ -17,7 +17,8 @@ impl Survey {
         }
         let checks =
             |voter| [self.broken_links(voter), self.disk_too_slow(voter), self.runs_out_of_room(voter)];
-        self.voting().filter(|voter| voter.node.ready).flat_map(checks).flatten().collect()
+        let problems = self.voting().filter(|voter| voter.node.ready).flat_map(checks);
+        problems.chain([self.slow_link()]).flatten().collect()
     }
 
     /// A voter that isn't ready has its own problem, so the links to it aren't reported.
@@ -31,7 +32,11 @@ impl Survey {
                 "{} can't send large messages to {names}. If a voter fails, the cluster may stop.",
                 from.node.name
             );
-            Code::LinkBroken.of_member(from, text, "Check the firewall and the MTU between their peer ports.")
+            Code::LinkBroken.of_member(
+                from,
+                text,
+                "Check the firewall, the MTU and the bandwidth between their peer ports.",
+            )
         })
     }
 
@@ -39,10 +44,10 @@ impl Survey {
     fn disk_too_slow(&self, voter: &Member) -> Option<Problem> {
         (voter.report.is_disk_too_slow && self.voters > 1).then(|| {
             let text = format!(
-                "{}: its disk is too slow for elections. If a voter fails, the cluster may stop.",
+                "{}: its disk is too slow for the election timeouts. If a voter fails, the cluster may stop.",
                 voter.node.name
             );
-            Code::SlowDisk.of_member(voter, text, "Move its data to a faster disk.")
+            Code::SlowDisk.of_member(voter, text, self.slow_disk_advice())
         })
     }
 

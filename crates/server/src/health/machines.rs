@@ -4,11 +4,6 @@ use palisade_proto::v1::Problem;
 
 use super::{Code, Member, Survey, join_names};
 
-/// A disk with slower flushes is reported. A node must flush its vote before it responds, so elections would often time out.
-const FLUSH_MAX_US: u64 = 100_000;
-/// Minimum number of flushes for judging a disk by the 99th percentile. With fewer, one or two slow flushes would decide the
-/// result, so the median is used.
-const FLUSHES_MIN: u64 = 200;
 /// Less free disk space is reported. This leaves room for the log to grow, and for the next snapshot of a large table.
 const DISK_FREE_MIN_BYTES: u64 = 1 << 30;
 /// A lower limit of open files is reported, such as the common defaults of 1,024 and 4,096. A limit of 8,192 is enough for
@@ -23,7 +18,7 @@ impl Survey {
     pub(super) fn machine_problems(&self) -> Vec<Problem> {
         let checks = |member| {
             [
-                slow_disk(member),
+                self.slow_disk(member),
                 disk_full(member).or_else(|| disk_space(member)),
                 snapshot_failed(member),
                 log_restarted(member),
@@ -64,20 +59,6 @@ impl Survey {
         let text = "Everyone who can reach a node controls the cluster.";
         self.is_insecure.then(|| Code::Insecure.of_cluster(text, "Start all nodes without --insecure."))
     }
-}
-
-fn slow_disk(member: &Member) -> Option<Problem> {
-    let Member { node, report, .. } = member;
-    let (micros, kind) =
-        if report.flushes < FLUSHES_MIN { (node.flush_p50_us, "median") } else { (node.flush_p99_us, "p99") };
-    (micros > FLUSH_MAX_US).then(|| {
-        let text = format!(
-            "{}: a disk flush takes {} ms ({kind}), and grants wait for it.",
-            node.name,
-            micros / 1_000
-        );
-        Code::SlowDisk.of_member(member, text, "Move its data to a faster disk.")
-    })
 }
 
 pub(super) fn disk_space(member: &Member) -> Option<Problem> {

@@ -46,6 +46,9 @@ impl Survey {
             let fix = "Start the voters that are down. Check the disks, and that large packets pass between the peer ports (MTU).";
             return Code::NoLeader.of_member(leader, text, fix);
         }
+        if let Some(slow_link) = self.slow_link().filter(|_| !self.lacks_majority()) {
+            return slow_link;
+        }
         if !self.lacks_majority() {
             let fix = "An election takes about a second. If this lasts, check that the nodes run and reach each other's peer ports.";
             return Code::NoLeader

@@ -8,6 +8,7 @@ mod elections;
 pub(crate) mod limits;
 mod machines;
 mod members;
+pub(crate) mod timing;
 mod versions;
 
 use std::time::Duration;
@@ -17,6 +18,11 @@ use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
+
+use crate::timing::Timing;
+
+/// Why a node isn't ready if it has no leader, or is a leader without a majority. Nodes of all releases send this text.
+pub(crate) const WITHOUT_QUORUM: &str = "reaches no leader with a quorum";
 
 /// Declares each kind of problem: its stable name, its topic and its severity.
 macro_rules! codes {
@@ -41,6 +47,7 @@ codes! {
     VoterUnreachable: "voter_unreachable", Members, Failure;
     VoterBehind: "voter_behind", Members, Failure;
     LinkBroken: "link_broken", Members, Failure;
+    SlowLink: "slow_link", Members, Failure;
     ChangingVoters: "changing_voters", Members, Warning;
     LearnerUnreachable: "learner_unreachable", Members, Warning;
     LearnerBehind: "learner_behind", Members, Warning;
@@ -59,6 +66,7 @@ codes! {
     Insecure: "insecure", Security, Warning;
     LimitNear: "limit_near", Limits, Warning;
     LimitReached: "limit_reached", Limits, Failure;
+    ShortTtl: "short_ttl", Limits, Warning;
 }
 
 impl Code {
@@ -97,6 +105,8 @@ pub(crate) struct Survey {
     /// The version that the cluster uses, which can be older than what its nodes support.
     pub(crate) version: u32,
     pub(crate) is_insecure: bool,
+    /// The timeouts of this node.
+    pub(crate) timing: Timing,
 }
 
 /// The response of one member. If it is unreachable, only its name, ID and addresses are known, and whether it is a voter.
@@ -119,7 +129,16 @@ impl Member {
 impl Survey {
     /// Returns whether the cluster can serve clients, as far as this node knows.
     pub(crate) fn is_serving(&self) -> bool {
-        self.reaches_leader && !self.lacks_majority() && self.stalled_leader().is_none()
+        self.reaches_leader
+            && !self.lacks_majority()
+            && self.stalled_leader().is_none()
+            && !self.leaders_lack_quorum()
+    }
+
+    /// A follower can reach a leader that has lost its majority. A former leader that is cut off doesn't hide the new one.
+    fn leaders_lack_quorum(&self) -> bool {
+        let mut leaders = self.members.iter().filter(|member| member.node.role() == Role::Leader).peekable();
+        leaders.peek().is_some() && leaders.all(|leader| leader.report.not_ready == WITHOUT_QUORUM)
     }
 
     /// Returns the leader if it commits no entries.

@@ -59,6 +59,51 @@ fn leader_that_commits_nothing_is_an_outage() {
 }
 
 #[test]
+fn follower_of_a_leader_without_quorum_reports_an_outage() {
+    let mut survey = cluster(3, 0);
+    survey.members[0].node.ready = false;
+    survey.members[0].report.not_ready = WITHOUT_QUORUM.to_owned();
+    expect(&survey, State::NoQuorum, &["no_leader"]);
+    survey.members[1].node.role = Role::Leader.into();
+    expect(&survey, State::Degraded, &["voter_behind n1"]);
+}
+
+#[test]
+fn slow_link_gets_timeouts_under_which_it_is_healthy() {
+    let mut survey = cluster(3, 0);
+    survey.members[1].node.flush_p50_us = 10_000;
+    survey.members[2].node.round_trip_us = 139_000;
+    expect(&survey, State::Healthy, &[]);
+    survey.members[2].node.round_trip_us = 140_000;
+    expect(&survey, State::Degraded, &["slow_link n3"]);
+    survey.members[2].node.round_trip_us = 300_000;
+    survey.reaches_leader = false;
+    expect(&survey, State::NoQuorum, &["slow_link n3"]);
+    assert_eq!(survey.problems()[0].fix, "Start all nodes with --election-min 400ms --election-max 600ms.");
+
+    survey.reaches_leader = true;
+    survey.timing.election_min = Duration::from_millis(400);
+    survey.timing.election_max = Duration::from_millis(600);
+    expect(&survey, State::Healthy, &[]);
+    assert_eq!(survey.ttl_min().as_secs(), 7);
+    survey.members[2].report.election_min_us = 150_000;
+    expect(&survey, State::Degraded, &["slow_link n3"]);
+}
+
+#[test]
+fn slow_disk_gets_timeouts_under_which_it_is_healthy() {
+    let mut survey = cluster(3, 0);
+    survey.members[1].report.slow_flush_us = 400_000;
+    let early_advice = survey.slow_disk_advice();
+    survey.members[1].node.flush_p50_us = 400_000;
+    assert_eq!(survey.slow_disk_advice(), early_advice);
+    expect(&survey, State::Healthy, &["slow_disk n2"]);
+    assert!(survey.problems()[0].fix.ends_with("--election-min 700ms --election-max 1050ms."));
+    survey.timing.election_min = Duration::from_millis(700);
+    expect(&survey, State::Healthy, &[]);
+}
+
+#[test]
 fn lagging_voter_or_joint_configuration_degrades_the_cluster() {
     let mut survey = cluster(3, 0);
     survey.members[1].report.changing_voters = true;

@@ -138,7 +138,10 @@ async fn check_not_a_copy(
 ) -> Result<(), Denial> {
     let PeerNode { name, peer_address, .. } = member;
     if peer_address != moves_to
-        && let Ok(found) = coordinator.replica.identify(Some(name), peer_address, IDENTIFY_WAIT).await
+        && let Ok(found) = coordinator
+            .replica
+            .identify(Some(name), peer_address, coordinator.replica.stretch(IDENTIFY_WAIT))
+            .await
         && found.node_id == node.0
         && found.peer_address != moves_to
     {
@@ -157,7 +160,7 @@ async fn free_name(coordinator: &Coordinator, members: &mut Members, name: &str)
     for (id, PeerNode { peer_address, .. }) in members.nodes.iter().filter(|(_, member)| member.name == name)
     {
         let silence = coordinator.leader.member_progress.lock().silence(*id, replica.followers().get(id));
-        let found = replica.identify(None, peer_address, IDENTIFY_WAIT).await;
+        let found = replica.identify(None, peer_address, coordinator.replica.stretch(IDENTIFY_WAIT)).await;
         if *id == coordinator.node || found.as_ref().is_ok_and(|found| found.node_id == id.0) {
             return Err(Denial::Never(format!("{name} already runs at {peer_address}; choose another name")));
         }
@@ -178,7 +181,11 @@ async fn check_reachable(
     request: &JoinRequest,
 ) -> Result<(), Denial> {
     let address = &request.peer_address;
-    let why = match coordinator.replica.identify(Some(&request.name), address, IDENTIFY_WAIT).await {
+    let why = match coordinator
+        .replica
+        .identify(Some(&request.name), address, coordinator.replica.stretch(IDENTIFY_WAIT))
+        .await
+    {
         Ok(found) if found.node_id == node.0 => return Ok(()),
         Ok(_) => format!("another node responds at {address}"),
         Err(why) => why.to_string(),

@@ -54,7 +54,7 @@ pub(crate) fn prepare(config: &ServerConfig, replica: &Replica, client_address: 
 /// Joins the cluster, and joins again after each loss of contact. Returns only if this node can't be a member.
 pub(crate) async fn stay_member(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
     let end_pause = async {
-        sleep(VOTING_PAUSE_MAX).await;
+        sleep(coordinator.replica.stretch(VOTING_PAUSE_MAX)).await;
         coordinator.replica.resume_voting();
         std::future::pending().await
     };
@@ -122,7 +122,9 @@ fn is_in_contact(coordinator: &Coordinator) -> bool {
 /// Makes one attempt to join or to bootstrap the cluster. Returns what this node waits for, if anything.
 async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Option<String>, JoinError> {
     if let Some((address, leader)) = survey.leader() {
-        return match timeout(JOIN_WAIT, call_join(coordinator, address, leader)).await {
+        return match timeout(coordinator.replica.stretch(JOIN_WAIT), call_join(coordinator, address, leader))
+            .await
+        {
             Ok(Ok(JoinResponse { refusal })) if refusal.is_empty() => {
                 coordinator.replica.credentials().record_join();
                 Ok(None)
@@ -233,7 +235,11 @@ impl Survey {
     async fn ask(&mut self, coordinator: &Coordinator, contacts: Contacts) -> Result<(), JoinError> {
         let calls = contacts.into_iter().map(|(address, name)| async move {
             Ok::<_, JoinError>(
-                match coordinator.replica.identify(name.as_deref(), &address, IDENTIFY_WAIT).await {
+                match coordinator
+                    .replica
+                    .identify(name.as_deref(), &address, coordinator.replica.stretch(IDENTIFY_WAIT))
+                    .await
+                {
                     Ok(node) if is_same_cluster(coordinator, &address, &node)? => Ok((address, node)),
                     Ok(_) => Err(format!("the node at {address} belongs to another cluster or incarnation")),
                     Err(why) => Err(why.to_string()),

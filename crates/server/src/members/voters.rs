@@ -79,7 +79,8 @@ async fn work_until(
     is_done: impl Fn(&View) -> bool,
     plan: impl Fn(&View) -> Result<Step, String>,
 ) -> Result<View, v1::Error> {
-    let deadline = Instant::now() + REFUSE_AFTER;
+    let refuse_after = coordinator.replica.stretch(REFUSE_AFTER);
+    let deadline = Instant::now() + refuse_after;
     loop {
         let confirmed =
             coordinator.replica.confirm_leadership(coordinator.config.timing.election_timeout()).await;
@@ -96,7 +97,7 @@ async fn work_until(
             Err(why) if Instant::now() >= deadline => return Err(ErrorName::NodeChangeRefused.error(why)),
             Ok(None) | Err(_) => false,
         };
-        if !has_advanced && Instant::now() >= deadline + REFUSE_AFTER {
+        if !has_advanced && Instant::now() >= deadline + refuse_after {
             return Err(error::outcome_unknown());
         }
         sleep(RETRY).await;
@@ -128,7 +129,10 @@ async fn take_step(coordinator: &Coordinator, mut members: Members, step: Step) 
         Step::MoveLeader(successors) => {
             return coordinator
                 .replica
-                .transfer_leadership_to(successors.into_iter().collect(), TRANSFER_WAIT)
+                .transfer_leadership_to(
+                    successors.into_iter().collect(),
+                    coordinator.replica.stretch(TRANSFER_WAIT),
+                )
                 .await;
         }
         Step::Change { voters, remove } => (voters, remove),

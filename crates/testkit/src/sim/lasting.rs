@@ -12,7 +12,7 @@ use super::nodes::{FSYNC, MachineAction, Nodes};
 use super::world::World;
 
 /// The number of kinds of faults in `LastingSchedule::choose_fault`.
-const KINDS: u64 = 14;
+const KINDS: u64 = 15;
 
 pub(crate) struct LastingSchedule {
     world: World,
@@ -56,9 +56,14 @@ impl LastingSchedule {
         let (now, scenario) = (sim.elapsed(), self.world.scenario);
         let victim = self.world.victim.lock().take();
         if let Some(node) = victim {
-            self.begin(sim, nodes, Fault::Down { node, how: Stop::PowerFailure }, Duration::MAX);
+            let is_killed = scenario.only_fails_over && self.dice.one_in(2);
+            let how = if is_killed { Stop::Kill } else { Stop::PowerFailure };
+            self.begin(sim, nodes, Fault::Down { node, how }, Duration::MAX);
         }
-        if self.has_healed {
+        if now.is_zero() {
+            self.apply(sim, nodes);
+        }
+        if self.has_healed || scenario.only_fails_over {
             return;
         }
         if now >= scenario.fault_time {
@@ -167,14 +172,27 @@ impl LastingSchedule {
             nodes.set_wall_clock(node, seconds_ahead);
             nodes.set_frozen(sim, node, faults.contains(&Fault::Freeze { node }));
             let disk = nodes.disk(node);
+            let usual = FSYNC + self.world.scenario.slowness.flush;
             disk.set_flush_time(
-                faults.iter().filter_map(|fault| fault.flush_time(node)).max().unwrap_or(FSYNC),
+                faults.iter().filter_map(|fault| fault.flush_time(node)).max().unwrap_or(usual),
             );
             disk.set_full(faults.contains(&Fault::FullDisk { node }));
         }
         for (client, machine) in self.clients.iter().enumerate() {
             sim.set_frozen(machine, faults.contains(&Fault::FreezeClient { client }));
         }
+        self.apply_to_network(faults);
+    }
+
+    fn apply_to_network(&self, faults: Vec<Fault>) {
+        let (slowness, delays) = (self.world.scenario.slowness, faults.clone());
+        self.world.network.slow_down(move |route| {
+            let Some((from, to)) = number(&route.from).zip(number(&route.to)) else {
+                return (Duration::ZERO, None);
+            };
+            let added: Duration = delays.iter().map(|fault| fault.round_trip(from, to)).sum();
+            ((slowness.round_trip + added) / 2, slowness.bytes_per_second)
+        });
         self.world.network.lose_if(move |route, bytes| {
             let Some((from, to)) = number(&route.from).zip(number(&route.to)) else { return false };
             faults.iter().any(|fault| fault.holds(Connection { from, to, opened: route.opened }, bytes))
@@ -215,6 +233,7 @@ impl LastingSchedule {
             10 => Fault::Freeze { node },
             11 => Fault::FreezeClient { client: self.dice.below(self.clients.len() as u64) as usize },
             12 => Fault::WallJump { node, seconds: self.dice.pick(&WALL_JUMPS) },
+            13 => Fault::Distant { node, round_trip: self.dice.millis(50, 700) },
             _ => Fault::Down { node, how: self.dice.pick(&[Stop::Kill, Stop::PowerFailure]) },
         }
     }

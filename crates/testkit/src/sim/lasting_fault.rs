@@ -34,6 +34,11 @@ pub(crate) enum Fault {
         node: usize,
         at: Duration,
     },
+    /// Each round trip between this node and another one takes this much longer.
+    Distant {
+        node: usize,
+        round_trip: Duration,
+    },
     /// Each flush takes this long.
     SlowDisk {
         node: usize,
@@ -124,6 +129,14 @@ impl Fault {
         }
     }
 
+    /// Returns how much longer a round trip between two nodes takes.
+    pub(crate) fn round_trip(self, from: usize, to: usize) -> Duration {
+        match self {
+            Self::Distant { node, round_trip } if Links::Of(node).contains(from, to) => round_trip,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Returns how long a flush of this machine takes, if the fault changes that.
     pub(crate) fn flush_time(self, machine: usize) -> Option<Duration> {
         match self {
@@ -140,6 +153,7 @@ impl Fault {
                 !nodes.iter().any(|from| nodes.iter().any(|to| from != to && links.contains(*from, *to)))
             }
             Self::StallConnections { node, .. }
+            | Self::Distant { node, .. }
             | Self::SlowDisk { node, .. }
             | Self::HungDisk { node }
             | Self::FullDisk { node }

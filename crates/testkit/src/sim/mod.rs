@@ -6,7 +6,7 @@
 //! [`History`](crate::history::History) is checked. Start with [`run`].
 //!
 //! In a [`Scenario::lasting`], faults overlap, and some never end. The run then also checks that the cluster makes
-//! progress.
+//! progress. In a [`Scenario::slow`], it checks that slow links and disks cost no lock in a failover.
 
 mod admin;
 mod dice;
@@ -32,7 +32,7 @@ use self::nodes::Nodes;
 use self::world::World;
 
 pub use self::machine::now;
-pub use self::scenario::Scenario;
+pub use self::scenario::{SLOW_CASES, Scenario, Slowness};
 pub use self::storage::crash_storage;
 
 /// The result of a run.

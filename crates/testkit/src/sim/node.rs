@@ -76,10 +76,7 @@ fn config(node: usize, scenario: Scenario) -> Result<ServerConfig, Box<dyn Error
     config.peer_listen = format!("0.0.0.0:{PEER_PORT}");
     config.peer_advertise = Some(peer_address(node));
     config.insecure = true;
-    let timing = &mut config.timing;
-    for time in [&mut timing.heartbeat, &mut timing.election_min, &mut timing.election_max] {
-        *time = *time * scenario.timing_percent / 100;
-    }
+    config.timing = scenario.timing;
     // Small values, so that there are snapshots, comparisons of hashes and automatic replacements during a run.
     config.snapshot_every = 100;
     config.keep_log = 30;

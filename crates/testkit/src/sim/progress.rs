@@ -2,6 +2,7 @@
 //!
 //! - Once a majority is healed, it grants locks.
 //! - A unary call ends within its deadline, at each node and at any time.
+//! - A slow cluster grants locks, and a holder with the default TTL keeps its lock through a failover.
 //! - A cluster that calls itself *Healthy* survives the loss of any node.
 
 use std::time::Duration;
@@ -11,6 +12,7 @@ use palisade_core::ids::LockName;
 use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::{AcquireRequest, GetStatusRequest, LockPart, OpenSessionRequest};
+use palisade_server::Timing;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
@@ -42,10 +44,35 @@ pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes) {
     for node in 0..world.scenario.nodes {
         Actor::start(sim, world, &format!("caller{node}"), |actor| prober(actor).check_deadlines(node));
     }
-    Actor::start(sim, world, "prober", |actor| prober(actor).check_progress());
+    if world.scenario.only_fails_over {
+        Actor::start(sim, world, "prober", |actor| prober(actor).check_failover());
+    } else {
+        Actor::start(sim, world, "prober", |actor| prober(actor).check_progress());
+    }
 }
 
 impl Prober {
+    async fn check_failover(self) -> Outcome {
+        let scenario = self.world.scenario;
+        let all: Vec<usize> = (0..scenario.nodes).collect();
+        while !self.nodes.has_all_voters() {
+            sleep(POLL).await;
+        }
+        self.demand_grant(&all, "nothing has failed").await?;
+        let config = ClientConfig::new(all.iter().copied().map(client_address));
+        let ttl = config.ttl;
+        let session = Client::with_host(config, self.actor.host.clone())?.open_session().await?;
+        let guard = session.lock(LockName::new("kept")?).acquire().await?;
+        // The failure falls anywhere between two keepalives.
+        sleep(scenario.fault_time.saturating_sub(now()) + self.actor.dice.millis(0, 4_000)).await;
+        *self.world.victim.lock() =
+            Some(self.nodes.leader().ok_or("there is no leader, although nothing has failed")?);
+        if timeout(ttl, guard.suspended()).await.is_ok() {
+            return Err("a holder has lost its lock in the failover".into());
+        }
+        self.demand_grant(&all, "only the leader has failed").await
+    }
+
     async fn check_progress(self) -> Outcome {
         let scenario = self.world.scenario;
         while self.world.majority.lock().is_empty() {
@@ -101,6 +128,8 @@ impl Prober {
     /// Calls a node again and again. The callers of all nodes compete for one lock, so most of them wait.
     async fn check_deadlines(self, node: usize) -> Outcome {
         let scenario = self.world.scenario;
+        let stretch = scenario.timing.election_max.div_duration_f64(Timing::default().election_max);
+        let acquire_deadline = ACQUIRE_DEADLINE.mul_f64(stretch.max(1.0));
         while now() < scenario.end() {
             sleep(ACQUIRE_WAIT).await;
             let (mut service, key) = (self.connect(node)?, format!("{node:016x}{:016x}", now().as_millis()));
@@ -110,7 +139,7 @@ impl Prober {
                     LockPart { lock: "unary".to_owned(), lock_delay_ms: Some(0), ..LockPart::default() };
                 let wait_ms = ACQUIRE_WAIT.as_millis() as u64;
                 let acquire = AcquireRequest { key, locks: vec![part], wait_ms, ..AcquireRequest::default() };
-                self.within(ACQUIRE_DEADLINE, node, service.acquire(acquire)).await?;
+                self.within(acquire_deadline, node, service.acquire(acquire)).await?;
             }
         }
         Ok(())

@@ -2,11 +2,50 @@
 
 use std::time::Duration;
 
+use palisade_server::Timing;
+
 use super::dice::Dice;
 
 /// The speeds of the slowest and the fastest clock. They differ by just under 1 %, which the specification allows.
 pub(crate) const SLOWEST_CLOCK: f64 = 0.9951;
 const FASTEST_CLOCK: f64 = 1.0049;
+
+/// The number of cases of [`Scenario::slow`].
+pub const SLOW_CASES: u64 = 6;
+
+/// What a run adds to the usual times. A round trip usually takes 10 to 20 ms, and a flush 2 ms.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Slowness {
+    pub round_trip: Duration,
+    pub flush: Duration,
+    /// For each direction of a connection. `None` is no limit.
+    pub bytes_per_second: Option<u32>,
+}
+
+impl Slowness {
+    fn new(round_trip: Duration, flush: Duration) -> Self {
+        Self { round_trip, flush, bytes_per_second: None }
+    }
+
+    /// Stays within the guarantees, also for the shortest timeouts of a run.
+    fn random(dice: &Dice) -> Self {
+        let total = Duration::from_millis(80);
+        let round_trip = dice.millis(0, 80);
+        Self {
+            bytes_per_second: dice.pick(&[None, Some(100_000)]),
+            ..Self::new(round_trip, total - round_trip)
+        }
+    }
+}
+
+fn timing_in_percent(percent: u32) -> Timing {
+    let Timing { heartbeat, election_min, election_max } = Timing::default();
+    Timing {
+        heartbeat: heartbeat * percent / 100,
+        election_min: election_min * percent / 100,
+        election_max: election_max * percent / 100,
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
@@ -23,8 +62,11 @@ pub struct Scenario {
     pub is_long: bool,
     /// Whether the clocks of the nodes are far faster than those of the clients. The run must then fail.
     pub breaks_clocks: bool,
-    /// The heartbeat interval and the election timeouts, in percent of their defaults.
-    pub timing_percent: u32,
+    pub timing: Timing,
+    /// How slow all nodes and the links between them are, for the whole run.
+    pub slowness: Slowness,
+    /// Whether the only fault is one failure of the leader, which must cost no lock.
+    pub only_fails_over: bool,
     /// The number of clients that compete for locks with the client library.
     pub clients: usize,
     /// Faults are injected for this time.
@@ -46,7 +88,9 @@ impl Scenario {
             grows: false,
             is_long,
             breaks_clocks: false,
-            timing_percent: 100,
+            timing: Timing::default(),
+            slowness: Slowness::default(),
+            only_fails_over: false,
             clients: if is_long { 1 } else { 4 },
             fault_time: Duration::from_secs(if is_long { 220 } else { 25 }),
             recovery_time: Duration::from_secs(10),
@@ -62,10 +106,38 @@ impl Scenario {
             faults_last: true,
             grows: dice.one_in(5),
             is_long: false,
-            timing_percent: dice.pick(&[100, 100, 70, 110]),
+            timing: timing_in_percent(dice.pick(&[100, 100, 70, 110])),
+            slowness: if dice.one_in(4) { Slowness::random(&dice) } else { Slowness::default() },
             clients: 3,
             fault_time: Duration::from_secs(20),
             recovery_time: Duration::from_secs(11),
+            ..Self::new(seed)
+        }
+    }
+
+    /// Returns a slow cluster whose leader fails once. The first cases are just inside what the guarantees promise for the
+    /// default timeouts. The last two have the timeouts that `palisade doctor` recommends.
+    pub fn slow(seed: u64) -> Self {
+        let ms = Duration::from_millis;
+        let with = |min, max| Timing { election_min: ms(min), election_max: ms(max), ..Timing::default() };
+        let (slowness, timing) = match seed % SLOW_CASES {
+            0 => (Slowness::new(ms(125), ms(0)), Timing::default()),
+            1 => (Slowness::new(ms(0), ms(125)), Timing::default()),
+            2 => (Slowness::new(ms(65), ms(60)), Timing::default()),
+            3 => (Slowness { bytes_per_second: Some(100_000), ..Slowness::default() }, Timing::default()),
+            4 => (Slowness::new(ms(285), ms(0)), with(400, 600)),
+            _ => (Slowness::new(ms(0), ms(400)), with(700, 1_050)),
+        };
+        Self {
+            changes_members: false,
+            faults_last: true,
+            only_fails_over: true,
+            is_long: false,
+            timing,
+            slowness,
+            clients: 1,
+            fault_time: Duration::from_secs(15),
+            recovery_time: Duration::from_secs(10),
             ..Self::new(seed)
         }
     }

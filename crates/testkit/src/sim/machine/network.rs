@@ -26,6 +26,9 @@ pub(crate) struct Route {
 /// Returns whether a packet with this number of bytes is lost.
 type Loss = Box<dyn Fn(&Route, usize) -> bool + Send>;
 
+/// Returns how much longer each packet takes, and the bytes per second that a connection carries.
+type Slowness = Box<dyn Fn(&Route) -> (Duration, Option<u32>) + Send>;
+
 /// Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Network(pub(super) Arc<Mutex<State>>);
@@ -35,6 +38,7 @@ pub(super) struct State {
     /// The machines that have power.
     powered: BTreeSet<String>,
     loss: Loss,
+    slowness: Slowness,
     /// Each connection has the end that has opened it, and then the other one.
     pub(super) connections: BTreeMap<u64, [End; 2]>,
     next_connection: u64,
@@ -62,6 +66,8 @@ pub(super) struct End {
     pub(super) route: Route,
     /// Each packet with its time of arrival.
     arriving: VecDeque<(Duration, Packet)>,
+    /// When the last of these packets has left the sender.
+    sent_by: Duration,
     pub(super) received: BytesMut,
     /// The bytes in `arriving` and `received`.
     pub(super) unread: usize,
@@ -85,6 +91,7 @@ impl Network {
             dice: Dice::new(seed, "network"),
             powered: BTreeSet::new(),
             loss: Box::new(|_, _| false),
+            slowness: Box::new(|_| (Duration::ZERO, None)),
             connections: BTreeMap::new(),
             next_connection: 0,
             listeners: BTreeMap::new(),
@@ -94,6 +101,11 @@ impl Network {
     /// Replaces the rule that says which packets are lost.
     pub(crate) fn lose_if(&self, loss: impl Fn(&Route, usize) -> bool + Send + 'static) {
         self.0.lock().loss = Box::new(loss);
+    }
+
+    /// Replaces the rule that says how slow each route is.
+    pub(crate) fn slow_down(&self, slowness: impl Fn(&Route) -> (Duration, Option<u32>) + Send + 'static) {
+        self.0.lock().slowness = Box::new(slowness);
     }
 
     pub(super) fn power_on(&self, machine: &str) {
@@ -131,6 +143,7 @@ impl State {
         let end = |from: &str, to: &str, is_owned| End {
             route: Route { from: from.to_owned(), to: to.to_owned(), opened: now() },
             arriving: VecDeque::new(),
+            sent_by: Duration::ZERO,
             received: BytesMut::new(),
             unread: 0,
             is_open: false,
@@ -149,10 +162,13 @@ impl State {
     /// Sends a packet from the end `side` to the other one.
     pub(super) fn send(&mut self, id: u64, side: usize, packet: Packet) {
         let Some(ends) = self.connections.get_mut(&id) else { return };
-        if let Packet::Data(data) = &packet {
-            ends[1 - side].unread += data.len();
-        }
-        ends[1 - side].arriving.push_back((now() + self.dice.millis(1, 9), packet));
+        let to = &mut ends[1 - side];
+        let bytes = if let Packet::Data(data) = &packet { data.len() } else { 0 };
+        let (delay, bytes_per_second) = (self.slowness)(&to.route);
+        let sending = bytes_per_second.map(|rate| Duration::from_secs(bytes as u64) / rate);
+        to.unread += bytes;
+        to.sent_by = sending.map_or(now(), |time| to.sent_by.max(now()) + time);
+        to.arriving.push_back((to.sent_by + delay + self.dice.millis(1, 9), packet));
     }
 
     /// Gives up one end of a connection. Without power, its machine can't tell the other end.

@@ -43,6 +43,9 @@ pub(super) struct Opened<S, R> {
 struct Threaded<R> {
     /// A write never blocks its caller. `log_store.rs` limits the entries that wait here, and with them the other operations.
     ops: Sender<Op>,
+    /// The latest `Write::Committed`. It waits here for the next operation, because waking the flusher for it would cost CPU time,
+    /// and make nothing durable.
+    committed: Mutex<Option<Write>>,
     room: Room,
     free_bytes_min: u64,
     /// The flusher thread. `None` after `close`.
@@ -86,6 +89,7 @@ pub(super) fn start<S: Store, R: Reader>(
     };
     Ok(Arc::new(Threaded {
         ops,
+        committed: Mutex::default(),
         room,
         free_bytes_min: S::FREE_BYTES_MIN,
         thread: Mutex::new(thread),
@@ -101,11 +105,19 @@ pub(super) fn start<S: Store, R: Reader>(
 
 impl<R> Threaded<R> {
     fn send(&self, write: Write, done: Option<Done>) {
+        self.send_committed();
         // Sending fails only after `close`.
         if let Err(unsent) = self.ops.send(Op::Write(write, done)) {
             unsent.0.fail("the log was closed");
         }
         self.wake_task();
+    }
+
+    fn send_committed(&self) {
+        if let Some(write) = self.committed.lock().take() {
+            // This fails only after `close`.
+            let _ = self.ops.send(Op::Write(write, None));
+        }
     }
 
     fn wake_task(&self) {
@@ -117,6 +129,7 @@ impl<R> Threaded<R> {
     fn stop(&self) {
         self.reader.lock().take();
         self.room.close();
+        self.send_committed();
         // This fails if the flusher has stopped already.
         let _ = self.ops.send(Op::Close);
         self.wake_task();
@@ -158,7 +171,7 @@ impl<R: Reader> Engine for Threaded<R> {
     }
 
     fn save_committed(&self, committed: Option<LogPoint>) {
-        self.send(Write::Committed(committed), None);
+        *self.committed.lock() = Some(Write::Committed(committed));
     }
 
     fn save_identity(&self, identity: Identity, done: Done) {

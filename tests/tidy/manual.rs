@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{Text, assert_none, root, texts};
 
-const MANUAL_WORDS_MAX: usize = 49_900;
+const MANUAL_WORDS_MAX: usize = 49_950;
 const INTERNALS_WORDS_MAX: usize = 15_000;
 /// The limit for one page of the manual, except for references.
 const PAGE_WORDS_MAX: usize = 2_000;

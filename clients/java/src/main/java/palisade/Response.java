@@ -37,7 +37,7 @@ record Response(Moment sent, int status, Json body) {
             List.of("title", "detail", "advice").forEach(body::text);
             boolean isResult = switch (operation) {
                 case "get_status" -> !body.text("cluster_id").isEmpty();
-                case "check_sequencer" -> !CheckResult.of(body.object("result")).message().isEmpty();
+                case "check_sequencer" -> body.has("result") && !CheckResult.of(body.object("result")).message().isEmpty();
                 case Report.OPERATION -> true;
                 default -> body.has("granted") || body.has("lock") || body.has("revision");
             };

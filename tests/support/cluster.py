@@ -94,7 +94,7 @@ class Cluster:
 
     `options` are more arguments of `palisade serve`. Add arguments for a single node to `self.options[node]` before it starts.
     `self.programs[node]` is the program that a node starts with, and commands use that of the first node.
-    `self.launcher` is a command that runs each node. `self.advertised` has the addresses at which the nodes reach each other.
+    `self.launcher` is a command that runs each node. `self.advertised` can list relays in front of the peer ports.
     `authority` is the file with the authority of your own certificates, if the nodes have `--tls`.
     """
 
@@ -115,7 +115,7 @@ class Cluster:
         self.key = self.folder / "cluster.key"
         self.context = self.folder / "root.json"
         self.endpoints, self.peers, self.metrics = ([f"127.0.0.1:{free_port()}" for _ in self._nodes] for _ in range(3))
-        self.advertised = self.peers
+        self.advertised = None
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PALISADE_")}
         self.environment |= {"PALISADE_BIN": str(PROGRAM), "XDG_CONFIG_HOME": str(self.folder / "config")}
 
@@ -147,7 +147,7 @@ class Cluster:
     def start(self, node):
         """Starts a node. It doesn't wait until the node is ready."""
         name = f"n{node + 1}"
-        members = ",".join(f"n{other + 1}={self.advertised[other]}" for other in self._nodes)
+        members = ",".join(f"n{other + 1}={(self.advertised or self.peers)[other]}" for other in self._nodes)
         command = [*self.launcher, self.programs[node], "serve", "--name", name, "--members", members, "--key", self.key]
         command += ["--listen", self.endpoints[node], "--peer-listen", self.peers[node]]
         command += ["--metrics-listen", self.metrics[node], "--data-dir", self.data / name, *self.options[node]]

@@ -7,7 +7,7 @@ use palisade_core::table::LockTable;
 
 use crate::codec::log::decode_command;
 use crate::codec::snapshot::decode_snapshot;
-use crate::engine::{Engine, LogPoint};
+use crate::engine::{Engine, LogPoint, Recovered};
 use crate::error::OpenError;
 use crate::snapshot_store::SnapshotStore;
 
@@ -24,11 +24,15 @@ pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<Lock
     let snapshot = snapshots.newest()?.map(|bytes| decode_snapshot(&bytes)).transpose();
     let (meta, mut table) =
         snapshot.map_err(|source| OpenError::decode(snapshots.path(), source))?.unwrap_or_default();
-    let covered = meta.last_log_id.map(|id| LogPoint::from(id).index);
+    let snapshot = meta.last_log_id.map(LogPoint::from);
+    let covered = snapshot.map(|point| point.index);
     if recovered.purged.map(|purged| purged.index) > covered {
         return Err(OpenError::damaged(snapshots.path(), "the snapshot that precedes the log is missing"));
     }
     let Some((first, last)) = recovered.log else { return Ok(table) };
+    if contradicts_snapshot(engine, &recovered, snapshot)? {
+        return Ok(table);
+    }
     let unreadable = |source| OpenError::decode(engine.path(), source);
     let mut next = first.max(covered.unwrap_or_default() + 1);
     while next <= last {
@@ -41,4 +45,20 @@ pub fn replay(engine: &dyn Engine, snapshots: &dyn SnapshotStore) -> Result<Lock
         }
     }
     Ok(table)
+}
+
+/// Returns whether the log has another entry than the snapshot at the snapshot's last index. Then no later entry was committed.
+///
+/// A follower removes such entries when it gets the snapshot from a leader, but it can crash before the removal is on its disk.
+pub(crate) fn contradicts_snapshot(
+    engine: &dyn Engine,
+    recovered: &Recovered,
+    snapshot: Option<LogPoint>,
+) -> Result<bool, OpenError> {
+    let is_in_log =
+        |point: &LogPoint| recovered.log.is_some_and(|(first, last)| (first..=last).contains(&point.index));
+    let Some(point) = snapshot.filter(is_in_log) else { return Ok(false) };
+    let records = engine.read(point.index..point.index + 1, READ_BYTES);
+    let records = records.map_err(|source| OpenError::io(engine.path(), source))?;
+    Ok(records.iter().any(|record| record.term != point.term))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use openraft::errors::{Fatal, RaftError};
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use palisade_core::table::LockTable;
 use palisade_host::Host;
@@ -21,6 +22,7 @@ use crate::log_store::LogStore;
 use crate::network::client::Peers;
 use crate::network::credentials::Credentials;
 use crate::network::directory::Directory;
+use crate::replay::contradicts_snapshot;
 use crate::replica::{Introduction, Observer, ReplicaConfig};
 use crate::snapshot_store::SnapshotStore;
 use crate::state_machine::{Raft, StateMachine};
@@ -48,6 +50,7 @@ pub(super) async fn start(
     check_cluster(&identity, &shared.table.lock(), &paths.1)?;
     let snapshot = machine.applied().map(LogPoint::from);
     check_log_is_complete(&recovered, snapshot, paths)?;
+    let is_stale = contradicts_snapshot(&*engine, &recovered, snapshot)?;
     let pristine = recovered.vote.is_none()
         && recovered.log.is_none()
         && recovered.purged.is_none()
@@ -63,7 +66,14 @@ pub(super) async fn start(
         timeouts,
         node: config.node.0,
     };
-    let log = LogStore::new(engine.clone(), recovered, elections.clone());
+    let purged = recovered.purged;
+    let mut log = LogStore::new(engine.clone(), recovered, elections.clone());
+    if is_stale {
+        tracing::info!("removing the log's entries, because a snapshot from a leader has replaced them");
+        log.truncate_after(purged.map(Into::into))
+            .await
+            .map_err(|source| OpenError::io(engine.path(), source))?;
+    }
     let raft = Raft::new(config.node.0, Arc::new(raft_config), peers, log, machine).await;
     let not_started = |fatal: Fatal<Types>| match *shared.too_old.borrow() {
         Some(too_old) => OpenError::TooOld(too_old).into(),

@@ -89,3 +89,19 @@ async fn a_snapshot_is_installed_before_later_messages() {
     assert_eq!(replica.status().applied, LogIndex(SECOND_SNAPSHOT));
     assert_eq!(*replica.failed().borrow(), None);
 }
+
+/// The node has crashed after it saved a snapshot, but before it removed the entries that this replaces (seed 64 of the simulation).
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_with_a_snapshot_that_contradicts_its_log() {
+    let (log, snapshots) = (MemoryEngine::new(Duration::ZERO), MemorySnapshots::default());
+    let old = FakeLeader { replica: start(&log, &MemorySnapshots::default()).await };
+    assert!(old.snapshot(1, FIRST_SNAPSHOT).await);
+    old.entries(FIRST_SNAPSHOT, LAST_ENTRY).await;
+    let new = FakeLeader { replica: start(&MemoryEngine::new(Duration::ZERO), &snapshots).await };
+    assert!(new.snapshot(2, LAST_ENTRY - 5).await);
+
+    let log = log.crash();
+    assert_eq!(log.load().expect("the log is readable").log, Some((FIRST_SNAPSHOT + 1, LAST_ENTRY)));
+    let status = start(&log, &snapshots).await.status();
+    assert_eq!((status.applied, status.last_log), (LogIndex(LAST_ENTRY - 5), LogIndex(LAST_ENTRY - 5)));
+}

@@ -97,7 +97,7 @@ pub(crate) async fn current(coordinator: &Coordinator) -> Links {
         (
             id,
             matches!(
-                timeout(FIRST_RESPONSE_WAIT, echo(coordinator, id, &Link::new(peer))).await,
+                timeout(FIRST_RESPONSE_WAIT, echo(coordinator, id, &Link::new(peer), PADDING_BYTES)).await,
                 Ok(Some(_))
             ),
         )
@@ -120,9 +120,8 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>) {
             links.entry(id).or_insert(Link::new(peer));
         }
         join_all(links.iter_mut().map(async |(id, link)| {
-            let sent = Instant::now();
-            let channel = echo(&coordinator, *id, link).await;
-            link.record(channel, sent.elapsed());
+            let (channel, took) = test(&coordinator, *id, link).await;
+            link.record(channel, took);
         }))
         .await;
         *coordinator.vitals.links.lock() = summarize(&links, limit);
@@ -145,14 +144,26 @@ fn summarize(links: &BTreeMap<NodeId, Link>, limit: Duration) -> Links {
     }
 }
 
-/// Returns the connection if the test has passed.
-async fn echo(coordinator: &Coordinator, id: NodeId, link: &Link) -> Option<Channel> {
+/// Returns the connection if the test has passed, and the round trip if the link had a connection already.
+///
+/// The round trip is that of an empty message. With little bandwidth, the padding would make near nodes seem distant.
+async fn test(coordinator: &Coordinator, id: NodeId, link: &Link) -> (Option<Channel>, Duration) {
+    let sent = Instant::now();
+    if link.channel.is_some() && echo(coordinator, id, link, 0).await.is_none() {
+        return (None, Duration::ZERO);
+    }
+    let round_trip = sent.elapsed();
+    (echo(coordinator, id, link, PADDING_BYTES).await, round_trip)
+}
+
+/// Returns the connection if the peer has responded.
+async fn echo(coordinator: &Coordinator, id: NodeId, link: &Link, bytes: usize) -> Option<Channel> {
     let connect = || {
         let net = coordinator.replica.net_to(Some(&link.peer.name));
         palisade_host::channel(net, &link.peer.peer_address, KEEPALIVE).ok()
     };
     let channel = link.channel.clone().or_else(connect)?;
-    let mut request = Request::new(Padding { bytes: vec![0; PADDING_BYTES].into() });
+    let mut request = Request::new(Padding { bytes: vec![0; bytes].into() });
     coordinator.replica.credentials().stamp(request.metadata_mut(), id);
     let wait = coordinator.replica.stretch(if link.channel.is_some() { RESPONSE_WAIT } else { CONNECT_WAIT });
     match timeout(wait, RelayClient::new(channel.clone()).echo(request)).await.ok()? {

@@ -132,3 +132,13 @@ def test_follower_catches_up_over_a_thin_link(options):
         assert cluster.call("get_status")["slots_held"] == 300
         assert len({node["applied"] for node in cluster.call("get_status")["nodes"]}) == 1
         assert 1_200_000 < sum(cluster.received[follower]) < 1_800_000, "the data must be sent only once"
+
+
+def test_a_thin_link_has_a_short_round_trip():
+    """The test messages of the links need a third of a second here (seed 57 of the simulation)."""
+    with SlowCluster() as cluster:
+        cluster.bytes_per_second = 60_000
+        # A round trip is the shortest of three tests, which are 2 s apart.
+        time.sleep(10)
+        round_trips = [node["round_trip_us"] for node in cluster.call("get_status")["nodes"]]
+        assert all(0 < round_trip < 300_000 for round_trip in round_trips), round_trips

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use palisade_host::input;
 use palisade_server::{ClusterKey, KeyError};
+use tempfile::{Builder, TempDir};
 
 pub(crate) fn is_standard_stream(path: &Path) -> bool {
     path == Path::new("-")
@@ -21,6 +22,14 @@ pub(crate) fn read_key(path: &Path) -> Result<ClusterKey, KeyError> {
     }
     let text = read_text(path).map_err(|source| KeyError::Read { path: path.to_owned(), source })?;
     ClusterKey::parse(&text, Path::new("the standard input"))
+}
+
+/// Creates a temporary folder. An empty or read-only image has no usable `/tmp`, but a container still has `/dev/shm`.
+pub(crate) fn temporary_folder(builder: &Builder<'_, '_>) -> io::Result<TempDir> {
+    builder.tempdir().or_else(|error| {
+        let text = format!("could not create a temporary folder: {error}; set TMPDIR to a writable one");
+        builder.tempdir_in("/dev/shm").map_err(|_| io::Error::new(error.kind(), text))
+    })
 }
 
 /// Parses the path of a file that the command reads again or changes later.

@@ -83,7 +83,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Debug, Parser)]
 #[command(
     name = "palisade",
-    version,
+    version = env!("BUILD_VERSION"),
     max_term_width = help::WIDTH,
     arg_required_else_help = true,
     after_help = "Topics: palisade help fencing | exit-codes | environment | lost-quorum"

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 
 use anyhow::anyhow;
 use palisade_client::Client;
-use tokio::net::TcpStream;
+use palisade_host::{Net, TcpNet};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -33,7 +33,7 @@ pub(super) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     for (number, endpoint) in endpoints.iter().cloned().enumerate() {
         let limit = globals.timeout;
         attempts.spawn(async move {
-            match timeout(limit, TcpStream::connect(endpoint)).await {
+            match timeout(limit, TcpNet.connect(&endpoint)).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(error)) => Err((number, Some(error))),
                 Err(_) => Err((number, None)),

@@ -122,7 +122,7 @@ pub(crate) struct ServeArgs {
     /// Number of log entries to keep although a snapshot covers them, so that slow followers can catch up
     #[arg(long, default_value_t = 200_000, value_parser = count::<u64>, hide_short_help = true, help_heading = "Storage")]
     pub(crate) snapshot_catchup_entries: u64,
-    /// Maximum number of watches; further ones fail with LIMIT_REACHED
+    /// Maximum number of watches and floor watches; further ones fail with LIMIT_REACHED
     #[arg(long, default_value_t = WatchLimits::default().streams_max, value_parser = count::<usize>, hide_short_help = true, help_heading = "Watching")]
     pub(crate) watches_max: usize,
     /// Number of events (about 300 bytes each) to keep for watchers that reconnect; older positions get a snapshot
@@ -210,6 +210,7 @@ impl ServeArgs {
         let items =
             |list: &[String]| list.iter().flat_map(|text| list_items(text)).map(str::to_owned).collect();
         let mut config = ServerConfig::new(self.name.clone(), self.cluster.clone(), self.members.concat());
+        config.commit = env!("BUILD_COMMIT");
         config.join = items(&self.join);
         config.peer_advertise = self.peer_advertise.clone();
         config.replace_after = self.replace_after;
@@ -279,6 +280,7 @@ pub(crate) async fn run(arguments: &ServeArgs) -> Result<Exit, Failure> {
         peers = %node.peer_address(),
         data = %arguments.data_dir.display(),
         version = env!("CARGO_PKG_VERSION"),
+        commit = env!("BUILD_COMMIT"),
         "started the node"
     );
     run_until_signal(node).await

@@ -219,10 +219,18 @@ fn lines(output: Output, status: &v1::GetStatusResponse) -> String {
             or_dash(committed.saturating_sub(node.applied).to_string()),
             or_dash(format!("{:.1} ms", node.flush_p99_us as f64 / 1_000.0)),
             or_dash(span(Duration::from_secs(node.uptime_s))),
-            or_dash(node.version.clone()),
+            or_dash(release(node)),
         ]
     });
     format!("{}\n{}", summary(output, status), COLUMNS.table(rows))
+}
+
+/// Returns the node's release as its `--version` prints it.
+fn release(node: &v1::Node) -> String {
+    match node.commit.as_str() {
+        "" => node.version.clone(),
+        commit => format!("{} ({commit})", node.version),
+    }
 }
 
 fn role(role: Role) -> &'static str {

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
+use palisade_host::names;
 use tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
 use tokio_postgres::error::Severity;
 use tokio_postgres::{AsyncMessage, Client, Config};
@@ -37,6 +38,12 @@ async fn connect_to(settings: &Settings, server: &Server<'_>) -> Result<Client, 
     let mut config = config(settings, server)?;
     let (modes, tls) = tls::prepare(settings, server)?;
     let limit = timeout(settings)?;
+    if server.address.is_none()
+        && !server.host.starts_with('/')
+        && let Ok(Some(address)) = tokio::time::timeout(limit, names::host_from_modules(server.host)).await
+    {
+        config.hostaddr(address);
+    }
     let mut refused = None;
     for mode in modes {
         let connecting = tokio::time::timeout(limit, start(config.ssl_mode(*mode), tls.clone())).await;

@@ -3,12 +3,13 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use palisade_host::input;
+use palisade_host::{input, names};
 
 use super::connection_string::Parameters;
 
 pub(super) fn in_home(name: &str) -> PathBuf {
-    std::env::home_dir().unwrap_or_default().join(name)
+    let home = std::env::home_dir().or_else(|| Some(names::user_from_modules()?.home));
+    home.unwrap_or_default().join(name)
 }
 
 /// Returns the password for a host, port, database and user. As in psql, a file that others can read is ignored.

@@ -15,7 +15,9 @@ pub(super) const VARIABLE: &str = "JAVA_TOOL_OPTIONS";
 pub(super) fn write_defaults(options: &str, application: &str) -> io::Result<(OsString, TempDir)> {
     // The command may change its user.
     let readable = Permissions::from_mode(0o755);
-    let folder = tempfile::Builder::new().prefix("palisade-jdbc-").permissions(readable).tempdir()?;
+    let folder = crate::files::temporary_folder(
+        tempfile::Builder::new().prefix("palisade-jdbc-").permissions(readable),
+    )?;
     let unfit = || io::Error::other("TMPDIR has a character that a class path cannot have");
     let path = folder.path().to_str().filter(|path| !path.contains(['"', ':'])).ok_or_else(unfit)?;
     let package = folder.path().join("org/postgresql");

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use palisade_host::names;
+
 use super::DatabaseError;
 use super::connection_string::{self, Parameters};
 use super::files;
@@ -117,8 +119,9 @@ impl Settings {
     }
 
     pub(super) fn user(&self) -> Result<String, DatabaseError> {
-        let unknown = |_| DatabaseError::usage("this process has no user name; set PGUSER");
-        self.get("user").map_or_else(|| whoami::username().map_err(unknown), |user| Ok(user.to_owned()))
+        let own = || whoami::username().ok().or_else(|| Some(names::user_from_modules()?.name));
+        let user = self.get("user").map(str::to_owned).or_else(own);
+        user.ok_or_else(|| DatabaseError::usage("this process has no user name; set PGUSER"))
     }
 
     pub(super) fn database(&self) -> Result<String, DatabaseError> {

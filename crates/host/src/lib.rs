@@ -13,6 +13,7 @@ mod entropy;
 mod file_lock;
 pub mod input;
 mod locked_file;
+pub mod names;
 mod net;
 mod pause;
 mod process;

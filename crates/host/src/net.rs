@@ -9,6 +9,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
+use crate::names::reachable;
+
 /// Maximum number of connections that wait in the kernel until they are accepted. If this queue is full, the kernel
 /// drops a connection attempt, and the client's TCP repeats it only after 1 s.
 const BACKLOG: u32 = 4_096;
@@ -51,7 +53,7 @@ impl Net for TcpNet {
         Box::pin(async move {
             // A host name can have several addresses. Use the first one that can be bound.
             let mut listener: io::Result<TcpListener> = Err(io::ErrorKind::AddrNotAvailable.into());
-            for address in lookup_host(address).await? {
+            for address in lookup_host(reachable(address).await).await? {
                 listener = listener.or_else(|_| bind(address));
             }
             Ok(Box::new(listener?) as Box<dyn Listener>)
@@ -60,7 +62,7 @@ impl Net for TcpNet {
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedIo>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = TcpStream::connect(reachable(address).await).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as BoxedIo)
         })

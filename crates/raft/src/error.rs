@@ -98,7 +98,7 @@ pub enum OpenError {
     TooOld(TooOld),
     /// The release 6f68d71 wrote the data. `cluster_id` is `None` if its node never became part of a cluster.
     #[error(
-        "{path} was written by the earlier release 6f68d71{of}. Keep the data directory, and stop all nodes. Then migrate \
+        "{path} was written by the first release 0.1.0 (6f68d71){of}. Keep the data directory, and stop all nodes. Then migrate \
          their directories with this command, in a Git clone of Palisade (see docs/operate/upgrade.md):\n\n  \
          cargo run --release --package palisade-migrate -- --out NEW_FOLDER DATA_DIR_1 DATA_DIR_2 DATA_DIR_3",
         path = path.display(),

@@ -24,7 +24,7 @@ pub fn newest_version() -> ClusterVersion {
     ClusterVersion(ClusterVersion::CURRENT.0 + u8::from(is_next_release()))
 }
 
-/// Returns the release of this program, for example `0.1.0`.
+/// Returns the release of this program, for example `1.2.3`.
 pub fn program_version() -> &'static str {
     if is_next_release() { concat!(env!("CARGO_PKG_VERSION"), "+next") } else { env!("CARGO_PKG_VERSION") }
 }

@@ -160,6 +160,10 @@ pub struct ServerConfig {
     pub peer_tls: Option<PathBuf>,
     /// DNS names and IP addresses for the derived certificate of the client port, besides the addresses of this node.
     pub tls_names: Vec<String>,
+    /// Refuses host names that a web site could have, although the node listens beyond loopback. For `palisade dev`.
+    pub refuses_public_names: bool,
+    /// The Git commit of the program, for the status. Empty if it is unknown.
+    pub commit: &'static str,
 }
 
 /// A mistake in the configuration.
@@ -222,6 +226,8 @@ impl ServerConfig {
             tls: None,
             peer_tls: None,
             tls_names: Vec::new(),
+            refuses_public_names: false,
+            commit: "",
         }
     }
 

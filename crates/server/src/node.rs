@@ -214,7 +214,7 @@ impl Node {
         let grpc = api.grpc().map_err(|why| NodeError::Descriptors(why.to_string()))?;
         let grpc = grpc.add_service(health_service).into_axum_router();
         let routes = http::routes(grpc, &api, compat::add_calls);
-        let routes = port::protect(routes, &self.coordinator, self.client_address);
+        let routes = port::protect(routes, &self.coordinator, self.client_address, http::error_format);
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
             .add_routes(compat::adapt(routes).into())
             .serve_with_incoming_shutdown(
@@ -236,7 +236,9 @@ impl Node {
     ) {
         let routes = http::metrics_routes(Api::new(self.coordinator.clone(), self.router.clone()));
         let server = palisade_host::server_for_clients(CLIENT_KEEPALIVE)
-            .add_routes(compat::adapt(port::protect(routes, &self.coordinator, address)).into())
+            .add_routes(
+                compat::adapt(port::protect(routes, &self.coordinator, address, http::error_format)).into(),
+            )
             .serve_with_incoming_shutdown(
                 Incoming::at_most(port::METRICS_CONNECTIONS_MAX, listener),
                 self.listeners.clone().cancelled_owned(),

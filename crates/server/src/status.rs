@@ -196,6 +196,7 @@ fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
         applied: status.applied.0,
         uptime_s: coordinator.uptime().as_secs(),
         version: palisade_raft::program_version().to_owned(),
+        commit: coordinator.config.commit.to_owned(),
         flush_p50_us: flush.p50_micros,
         flush_p99_us: flush.p99_micros,
         snapshot: status.snapshot.0,

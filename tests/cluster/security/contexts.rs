@@ -144,6 +144,67 @@ async fn insecure_dev_works_without_a_writable_home() {
     dev.stop().await;
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_private_cluster_needs_no_folder_tmp() {
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
+    let printed = exits_with(
+        0,
+        user.command("dev -- printenv PALISADE_TEST_CLUSTER").env("TMPDIR", user.file("missing")),
+    );
+    assert!(printed.contains("/dev/shm/palisade-dev-"), "{printed}");
+}
+
+#[tokio::test]
+async fn dev_listens_only_where_it_is_asked_to() {
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
+    let dev = user.dev("--host 127.0.0.2").await;
+    assert!(user.run(STATUS).starts_with("Healthy"));
+    let status: serde_json::Value = serde_json::from_str(&user.run("status -o json")).unwrap();
+    for node in status["nodes"].as_array().unwrap() {
+        assert!(node["client_address"].as_str().unwrap().starts_with("127.0.0.2:"), "{node}");
+        assert!(node["peer_address"].as_str().unwrap().starts_with("127.0.0.1:"), "{node}");
+    }
+    dev.stop().await;
+}
+
+#[tokio::test]
+async fn a_refused_host_name_is_named() {
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
+    let dev = user.dev("--insecure").await;
+    // The system resolves `127.1` without DNS, and a node takes it for a name.
+    let endpoint = Context::read(user.file("dev.json")).unwrap().endpoints[0].replace("127.0.0.1", "127.1");
+    for (code, command) in [(4, "status"), (4, "who a"), (125, "lock a -- true")] {
+        let printed = exits_with(code, &mut user.command(&format!("--endpoints {endpoint} {command}")));
+        assert!(printed.contains("refuses the host name \"127.1\""), "{printed}");
+    }
+    dev.stop().await;
+}
+
+#[tokio::test]
+async fn status_shows_the_release_as_version_prints_it() {
+    let (_turn, user) = (Turn::for_nodes(3), User::new());
+    let dev = user.dev("").await;
+    let version = user.run("--version");
+    let release = version.trim().strip_prefix("palisade ").unwrap();
+    assert_eq!(release.split(' ').next(), Some(env!("CARGO_PKG_VERSION")));
+    assert!(release.contains(env!("BUILD_COMMIT")), "{release}");
+    assert_eq!(user.run(STATUS).matches(release).count(), 3);
+    dev.stop().await;
+}
+
+#[test]
+fn a_context_is_readable_for_others_only_if_asked() {
+    let user = User::new();
+    user.run("key new cluster.key");
+    let new = "context new --key cluster.key --endpoints 127.0.0.1:1";
+    for (flag, mode) in [("", 0o600), ("--readable", 0o644), ("", 0o600)] {
+        user.run(&format!("{new} app.json {flag}"));
+        assert_eq!(user.0.path().join("app.json").metadata().unwrap().permissions().mode() & 0o777, mode);
+    }
+    assert!(exits_with(2, &mut user.command(&format!("{new} app --readable"))).contains("needs a file"));
+}
+
 #[tokio::test]
 async fn dev_keeps_its_key_with_its_data() {
     let (_turn, user) = (Turn::for_nodes(3), User::new());

@@ -43,7 +43,7 @@ def foreign_web_page():
         for headers in (foreign, {"Origin": "null"}, rebound):
             answers.append(api.request(port, "locks", headers=headers))
             answers.append(api.request(port, "set", headers=headers, sessions_max=1))
-        assert_safe(all(answer.code == 403 and answer.text.startswith("this node") for answer in answers), f"{answers}")
+        assert_safe(all(answer.code == 403 and "this node refuses" in answer.text for answer in answers), f"{answers}")
         return f"{len(answers)} times 403"
 
     for options in ({}, {"insecure": True}):

@@ -82,6 +82,9 @@ struct NewArgs {
     /// Replace an existing context even if it has other endpoints, and forget the node addresses learned with it
     #[arg(long)]
     force: bool,
+    /// Let all users read the file, for a volume that only your containers mount
+    #[arg(long, env = "PALISADE_READABLE", value_parser = crate::values::boolean)]
+    readable: bool,
 }
 
 pub(crate) fn run(globals: &Globals, arguments: &ContextArgs) -> Result<Exit, Failure> {
@@ -144,16 +147,25 @@ fn create(globals: &Globals, arguments: &NewArgs) -> anyhow::Result<()> {
         "{} exists, and is not a context of these endpoints; use another name, or pass --force",
         path.display()
     );
-    store::write(&path, &context)?;
+    // `resolve` returns a file path unchanged, but turns a name into a path in the user's folder.
+    let is_file = path == arguments.name;
+    if arguments.readable {
+        ensure!(
+            is_file,
+            "--readable needs a file, because only you can open the folder of your named contexts"
+        );
+        store::write_readable(&path, &context)?;
+    } else {
+        store::write(&path, &context)?;
+    }
     if arguments.force {
         // Clients save the addresses of the members and the incarnation in a file next to the context. After `--force`, that
         // file may describe another cluster.
         let _ = std::fs::remove_file(Context::nodes_file(&path));
     }
-    // `resolve` returns a file path unchanged, but turns a name into a path in the user's folder.
-    let is_file = path == arguments.name;
     if is_file {
-        report(globals, &format!("wrote the context {} (only you can read it)", path.display()));
+        let readers = if arguments.readable { "all users" } else { "only you" };
+        report(globals, &format!("wrote the context {} ({readers} can read it)", path.display()));
     } else {
         store::select(&ContextFolder::of_user()?, &path)?;
         report_selection(globals, &format!("wrote the context {:?} and selected it", store::name_of(&path)));

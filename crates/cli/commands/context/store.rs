@@ -3,9 +3,9 @@
 //! Each context is a JSON file. A symbolic link in the folder points to the selected one. The client library reads the contexts
 //! and the link, but leaves changing them to this module.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::fs::{self, DirBuilder, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -15,6 +15,20 @@ use palisade_client::{Context, ContextFolder};
 pub(crate) fn write(path: &Path, context: &Context) -> anyhow::Result<()> {
     let written = path.parent().map_or(Ok(()), create_folder).and_then(|()| context.write(path));
     written.with_context(|| format!("could not write {}", path.display()))
+}
+
+/// Writes a context that all users can read. Running clients see either the old file or the complete new one.
+pub(super) fn write_readable(path: &Path, context: &Context) -> anyhow::Result<()> {
+    let write = || {
+        let path = std::path::absolute(path)?;
+        let folder = path.parent().unwrap_or(&path);
+        fs::create_dir_all(folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(context.to_json().as_bytes())?;
+        file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        file.persist(&path)?.sync_all()
+    };
+    write().with_context(|| format!("could not write {}", path.display()))
 }
 
 pub(crate) fn create_folder(path: &Path) -> io::Result<()> {

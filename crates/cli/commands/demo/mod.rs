@@ -120,7 +120,7 @@ struct Cluster {
 pub(crate) async fn run(globals: &Globals, arguments: &DemoArgs) -> Result<Exit, Failure> {
     let pause = checked_pause(arguments).map_err(|error| Failure::new(Exit::USAGE, error))?;
     let failed = |error: anyhow::Error| Failure::new(Exit::NO, error);
-    let folder = tempfile::Builder::new().prefix("palisade-demo-").tempdir()?;
+    let folder = crate::files::temporary_folder(tempfile::Builder::new().prefix("palisade-demo-"))?;
     let demo = Demo {
         rounds: arguments.round.list(),
         ttl: arguments.ttl,

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::commands::context::{overriding_variable, store};
+use crate::files;
 
 const NAME: &str = "dev";
 
@@ -32,7 +33,7 @@ impl DevContext {
         let (path, obstacle, temporary) = match write_named(&context) {
             Ok(folder) => (folder.file(NAME), select(&folder).err(), None),
             Err(obstacle) => {
-                let folder = TempDir::with_prefix("palisade-dev-");
+                let folder = files::temporary_folder(tempfile::Builder::new().prefix("palisade-dev-"));
                 let folder = folder
                     .with_context(|| format!("{obstacle:#}; set XDG_CONFIG_HOME to a writable folder"))?;
                 let path = folder.path().join("dev.json");

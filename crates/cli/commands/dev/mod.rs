@@ -8,6 +8,7 @@ mod private;
 
 use std::ffi::OsString;
 use std::io::{self, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -26,17 +27,20 @@ pub(crate) struct DevArgs {
     /// Port of the first node for clients; the other nodes use the ports 10 and 20 above it, and each peer port is one higher
     #[arg(long, default_value_t = 7_170, value_parser = crate::values::count::<u16>)]
     pub(crate) port_base: u16,
+    /// IP address on which the nodes listen for clients; use 0.0.0.0 in a container
+    #[arg(long, value_name = "ADDRESS", default_value_t = Ipv4Addr::LOCALHOST.into())]
+    pub(crate) host: IpAddr,
     /// Folder for the data and the cluster key [default: keep them in memory only]
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Turn off TLS and access tokens, so that every user of this machine controls the cluster
+    /// Turn off TLS and access tokens, so that everyone who reaches a node controls the cluster
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Write a line of JSON to stderr for each change and each refusal
     #[arg(long)]
     pub(crate) audit: bool,
     /// Command to run with a private cluster, such as your tests; its exit code is passed on
-    #[arg(last = true, conflicts_with_all = ["port_base", "data_dir"])]
+    #[arg(last = true, conflicts_with_all = ["port_base", "host", "data_dir"])]
     pub(crate) command: Vec<OsString>,
 }
 
@@ -47,23 +51,35 @@ pub(crate) async fn run(arguments: &DevArgs) -> Result<Exit, Failure> {
         return private::run(&arguments.command, options).await;
     }
     super::serve::prepare_process();
-    let address = |offset: u16| {
+    let address = |host: IpAddr, offset: u16| {
         let port = arguments
             .port_base
             .checked_add(offset)
             .context("--port-base must be at most 65514, so that all ports are valid")?;
-        Ok::<_, anyhow::Error>(format!("127.0.0.1:{port}"))
+        Ok::<_, anyhow::Error>(SocketAddr::new(host, port).to_string())
     };
-    let addresses = [0, 10, 20].map(|node| Ok::<_, anyhow::Error>((address(node)?, address(node + 1)?)));
+    let addresses = [0, 10, 20].map(|node| {
+        Ok::<_, anyhow::Error>((
+            address(arguments.host, node)?,
+            address(Ipv4Addr::LOCALHOST.into(), node + 1)?,
+        ))
+    });
     let addresses = addresses.into_iter().collect::<Result<Vec<_>, _>>()?;
     let kept = arguments.data_dir.is_none().then(KeptId::take).flatten();
     let options = LocalOptions { id: kept.as_ref().map(|kept| kept.id), ..options };
     let (mut nodes, context) = start_nodes("dev", &addresses, options).await?;
+    let endpoint = context.endpoints[0].clone();
     // Catch the signals before writing the context. Otherwise Ctrl-C could kill this process before it removes the file.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let context = DevContext::write(context).map_err(|error| Failure::new(Exit::USAGE, error))?;
-    print_examples(arguments, &context, &addresses[0].0);
+    print_examples(arguments, &context, &endpoint);
+    if arguments.insecure && !arguments.host.is_loopback() {
+        say!(
+            "palisade: warning: with --insecure, everyone who reaches {} controls this cluster",
+            addresses[0].0
+        );
+    }
     // The nodes are dropped together. Everything that they have confirmed is on disk already. If they stopped one after the
     // other, each leader would try to transfer its leadership, and the last node would warn that it has lost its quorum.
     tokio::select! {

@@ -1,5 +1,6 @@
 //! Runs the three nodes of a cluster in this process.
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ pub(crate) async fn start_nodes(
         members.push(InitialMember { name, peer_address: peer_address.clone() });
     }
     let key = cluster_key(data_dir, id)?;
-    let endpoints = addresses.iter().map(|(client, _)| client.clone()).collect();
+    let endpoints = addresses.iter().map(|(client, _)| local_endpoint(client)).collect();
     let context =
         if is_insecure { Context { endpoints, ..Context::default() } } else { root_context(&key, endpoints) };
     let key = KeySource::Fixed(key.into());
@@ -48,6 +49,9 @@ pub(crate) async fn start_nodes(
         let mut config = ServerConfig::new(member.name.clone(), cluster.clone(), members.clone());
         (config.listen, config.peer_listen) = (listen.clone(), peer_listen.clone());
         (config.key, config.insecure) = (Some(key.clone()), is_insecure);
+        // Without TLS and access tokens, only the host name tells the developer's programs from a web page.
+        config.refuses_public_names = is_insecure;
+        config.commit = env!("BUILD_COMMIT");
         if let Some(directory) = data_dir {
             config.storage = Storage::Disk { directory: directory.join(member.name.as_str()), engine: None };
         }
@@ -57,6 +61,19 @@ pub(crate) async fn start_nodes(
         sleep(Duration::from_millis(20)).await;
     }
     Ok((nodes, context))
+}
+
+/// Returns the address at which programs on this machine reach a node that listens on `listen`.
+fn local_endpoint(listen: &str) -> String {
+    match listen.parse() {
+        Ok(SocketAddr::V4(all)) if all.ip().is_unspecified() => {
+            format!("{}:{}", Ipv4Addr::LOCALHOST, all.port())
+        }
+        Ok(SocketAddr::V6(all)) if all.ip().is_unspecified() => {
+            format!("[{}]:{}", Ipv6Addr::LOCALHOST, all.port())
+        }
+        Ok(_) | Err(_) => listen.to_owned(),
+    }
 }
 
 /// Returns a new key, or the one that belongs to the stored data.

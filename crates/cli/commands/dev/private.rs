@@ -9,7 +9,6 @@ use anyhow::Context as _;
 use palisade_client::Context;
 use palisade_server::Node;
 use rustix::process::{Pid, Signal};
-use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use super::nodes::{LocalOptions, first_failure, start_nodes};
@@ -17,7 +16,7 @@ use super::ports;
 use crate::child::{Signals, own_path, stop_self};
 use crate::commands::Failure;
 use crate::exit::Exit;
-use crate::{test_cluster, variables};
+use crate::{files, test_cluster, variables};
 
 /// Another process can take a free port before its node does.
 const ATTEMPTS: usize = 5;
@@ -25,7 +24,7 @@ const ATTEMPTS: usize = 5;
 pub(super) async fn run(command: &[OsString], options: LocalOptions<'_>) -> Result<Exit, Failure> {
     let (mut nodes, context) = start(options).await?;
     let mut signals = Signals::catch()?;
-    let folder = TempDir::with_prefix("palisade-dev-").context("could not create a temporary folder")?;
+    let folder = files::temporary_folder(tempfile::Builder::new().prefix("palisade-dev-"))?;
     let file = folder.path().join("context.json");
     context.write(&file).context("could not write the context")?;
     let mut child = spawn(command, &file)?;

@@ -36,7 +36,7 @@ pub(crate) struct RunLockedArgs {
     pub(crate) database: FenceArg,
     /// After a crash, keep the lock unavailable for this time (0s to 60s) [default: the cluster's setting]
     ///
-    /// Choose at least --kill-after. Otherwise the next holder can start while the old command is still ending.
+    /// Without a fence, choose at least --kill-after. Otherwise the next holder can start while the old command is still ending.
     #[arg(long, value_name = "DURATION", value_parser = duration, hide_short_help = true)]
     pub(crate) lock_delay: Option<Duration>,
     /// Resources that check tokens; the lock-delay ends early once all have confirmed that they reject this holder's token

@@ -204,7 +204,7 @@ pub(super) fn problem(error: &v1::Error) -> Response {
 }
 
 /// Returns a function that reports an error in the form that the sender of this request understands.
-pub(super) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
+pub(crate) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     if kubernetes::has_path(request.uri().path()) {
         |error| kubernetes::Status::from(error).into_response()

@@ -23,6 +23,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use palisade_host::{ConnectionControl, Remote};
+use palisade_proto::convert::ErrorName;
 use palisade_proto::v1;
 use tokio_util::sync::CancellationToken;
 
@@ -66,17 +67,26 @@ pub(crate) fn trust_peer<B>(request: http::Request<B>) -> http::Request<B> {
 #[derive(Clone, Copy)]
 pub(crate) struct CountAs(pub(crate) &'static str);
 
+/// Returns the function that writes an error in the protocol of a request.
+pub(crate) type ErrorFormat = fn(&Request) -> fn(v1::Error) -> Response;
+
 struct Protection {
+    error_format: ErrorFormat,
     config: Arc<ServerConfig>,
     origins: Origins,
     strangers: Arc<Share>,
 }
 
 /// Adds the protection to all routes of the port at `address`.
-pub(crate) fn protect(routes: Routes, coordinator: &Coordinator, address: SocketAddr) -> Routes {
+pub(crate) fn protect(
+    routes: Routes,
+    coordinator: &Coordinator,
+    address: SocketAddr,
+    error_format: ErrorFormat,
+) -> Routes {
     let config = coordinator.config.clone();
     let origins = Origins::new(&config, address);
-    let protection = Protection { config, origins, strangers: coordinator.shares.of(None) };
+    let protection = Protection { error_format, config, origins, strangers: coordinator.shares.of(None) };
     routes.layer(from_fn_with_state(Arc::new(protection), serve)).layer(from_fn(unread_body::announce_close))
 }
 
@@ -88,7 +98,7 @@ async fn serve(State(protection): State<Arc<Protection>>, mut request: Request, 
     let counted = classify(request.extensions().get().map_or(request.uri().path(), |CountAs(path)| path));
     let exchange = Exchange::new(remote.connection.clone(), counted, protection.strangers.clone());
     let response = match protection.origins.check(&request) {
-        Err(text) => (StatusCode::FORBIDDEN, text).into_response(),
+        Err(reason) => (protection.error_format)(&request)(ErrorName::PermissionDenied.error(&reason)),
         Ok(()) => {
             request.extensions_mut().insert(exchange.clone());
             next.run(request_body::limit(request, &exchange, &protection.config.api_limits)).await

@@ -5,6 +5,7 @@ use std::error::Error;
 use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use http::{Extensions, HeaderMap};
+use palisade_host::names;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;
@@ -19,7 +20,8 @@ pub(super) async fn exchange(
     headers: HeaderMap,
     message: Vec<u8>,
 ) -> anyhow::Result<Response> {
-    let channel = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
+    let endpoint = Endpoint::from_shared(format!("http://{}", names::reachable(address).await))?;
+    let channel = endpoint.origin(format!("http://{address}").parse()?).connect().await?;
     let mut client = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     client.ready().await?;
     let metadata = MetadataMap::from_headers(headers);

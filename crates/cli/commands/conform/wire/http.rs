@@ -7,7 +7,7 @@ use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use palisade_host::{Net, TcpNet};
 
 use super::{RESPONSE_BYTES_MAX, Response, Status, Url};
 
@@ -28,7 +28,7 @@ pub(super) fn request(
 
 /// Sends a request on a new connection.
 pub(super) async fn exchange(address: &str, request: Request<Full<Bytes>>) -> anyhow::Result<Response> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = TcpNet.connect(address).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut response = pin!(async {
         let (head, body) = sender.send_request(request).await?.into_parts();

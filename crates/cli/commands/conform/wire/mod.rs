@@ -12,7 +12,7 @@ use std::time::Duration;
 use ::http::uri::PathAndQuery;
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use palisade_fence::service::SEQUENCER_HEADER;
-use tokio::net::TcpStream;
+use palisade_host::{Net, TcpNet};
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -193,7 +193,7 @@ pub(super) struct Service {
 impl Service {
     /// Fails if the service accepts no connection.
     pub(super) async fn check_listening(&self) -> Result<(), String> {
-        match timeout(self.timeout, TcpStream::connect(&self.url.address)).await {
+        match timeout(self.timeout, TcpNet.connect(&self.url.address)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(format!("nothing listens at {}: {error}", self.url.address)),
             Err(_) => Err(format!("{} accepted no connection within {:?}", self.url.address, self.timeout)),

@@ -196,8 +196,8 @@ impl ErrorName {
                 code: Code::PermissionDenied,
                 http: 403,
                 exit: 4,
-                meaning: "The caller has no right that allows the request.",
-                advice: "Ask an admin for the right that the message names.",
+                meaning: "The caller lacks a right, or the node refuses its host name.",
+                advice: "If the message names a right, ask an admin for it.",
             },
             Self::PrincipalUnknown => Row {
                 name: "PRINCIPAL_UNKNOWN",

@@ -1,28 +1,31 @@
-# An image with the program `palisade`, for nodes and for commands.
+# An image with the program `palisade`, for nodes and for commands. The program is static, so `COPY --from` puts it into any image.
 #
 #   docker build -t palisade .      compiles the program; needs access to an image registry
 #   scripts/image.sh                uses a program that is already compiled; needs no registry
 
-# This image has Rust and Python. Its libc must not be newer than the one of the base image.
+# This image has Rust, a C compiler and Python.
 ARG BUILD_IMAGE=rust:1.95-bookworm
-# This image has libc, which the program needs to resolve host names.
+# This image has /tmp, the system's certificate authorities, and a libc for `true` and for your own programs.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12
 
 FROM ${BUILD_IMAGE} AS build
 # With `no`, the build takes a third of the time, and the program is slower (docs/performance.md).
 ARG PGO=yes
+# The commit that `palisade --version` shows. The Git history isn't copied.
+ARG PALISADE_BUILD_COMMIT=
 WORKDIR /src
 COPY . .
 # scripts/image.sh puts a compiled program and its licenses into prebuilt/. Otherwise they are made here.
 RUN mkdir -p data prebuilt \
     && if [ ! -x prebuilt/palisade ]; then \
         if [ "$PGO" = no ]; then \
-            cargo build --release --locked -p palisade && program=target/release/palisade; \
+            program=$(scripts/build-static.sh); \
         else \
             rustup component add llvm-tools && program=$(scripts/optimize.sh); \
         fi \
-        && python3 scripts/notices.py > prebuilt/THIRD-PARTY-NOTICES \
-        && cp "$program" LICENSE-APACHE LICENSE-MIT prebuilt/; \
+        && python3 scripts/notices.py "$program" > prebuilt/THIRD-PARTY-NOTICES \
+        && cp "$program" LICENSE-APACHE LICENSE-MIT prebuilt/ \
+        && chmod -R a+rX prebuilt; \
     fi
 
 FROM ${BASE_IMAGE}

@@ -9,7 +9,7 @@
 
 x-container: &container
   image: ${PALISADE_IMAGE:-palisade}
-  # A container only writes to its volumes. `palisade lock` also needs a temporary directory.
+  # A container only writes to its volumes, and to temporary files.
   read_only: true
   tmpfs: /tmp
   cap_drop: [ALL]
@@ -17,8 +17,6 @@ x-container: &container
 
 x-node: &node
   <<: *container
-  # A trial doesn't wait for profile-guided optimization.
-  build: &build {context: ., args: {PGO: "no"}}
   command: serve
   depends_on: {context: {condition: service_completed_successfully}}
   restart: unless-stopped
@@ -62,15 +60,18 @@ services:
   # a client) with all rights.
   key:
     <<: *container
-    build: *build
+    # Only this service builds the image, because Compose would run several builds of one name side by side. A trial doesn't wait for
+    # profile-guided optimization.
+    build: {context: ., args: {PGO: "no"}}
     command: key new --if-missing /etc/palisade/key/cluster.key
     network_mode: none
     volumes: ["key:/etc/palisade/key"]
   context:
     <<: *container
-    build: *build
     entrypoint: palisade context new --key /etc/palisade/key/cluster.key
     command: /etc/palisade/context/root.json --force --endpoints n1:7170,n2:7170,n3:7170
+    # Your containers may run as any user. Only those that mount the volume can read the file.
+    environment: {PALISADE_READABLE: "true"}
     depends_on: {key: {condition: service_completed_successfully}}
     network_mode: none
     volumes: ["key:/etc/palisade/key:ro", "context:/etc/palisade/context"]

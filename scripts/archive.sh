@@ -6,7 +6,7 @@
 #
 # PALISADE_IMAGE replaces the name of the image in the Kubernetes manifest.
 #
-# Needs: cargo, python3 and strip.
+# Needs: cargo, python3 and binutils.
 set -euo pipefail
 umask 022
 out=$(realpath -m "${1:?usage: scripts/archive.sh OUT_DIR [PROGRAM]}")
@@ -23,7 +23,7 @@ trap 'rm -rf "$work"' EXIT
 folder=$work/$name
 
 mkdir -p "$folder/completions" "$out"
-python3 scripts/notices.py > "$folder/THIRD-PARTY-NOTICES"
+python3 scripts/notices.py "$program" > "$folder/THIRD-PARTY-NOTICES"
 strip -o "$folder/palisade" "$program"
 python3 scripts/pages.py manual "$folder"
 sed -i "s|image: palisade:.*|image: ${PALISADE_IMAGE:-palisade:$version}|" "$folder/deploy/kubernetes/palisade.yaml"

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Builds the container image without a registry, with the Dockerfile of this repository. The script assembles the Dockerfile's
-# two base images from files of the host. The program must already be built, at best by scripts/optimize.sh.
+# two base images from files of the host. The program must already be built. Only a static one, from
+# scripts/build-static.sh or scripts/optimize.sh, can be copied into other images.
 #
 #   scripts/image.sh [PROGRAM [IMAGE]]      [default: target/release/palisade palisade]
 #
-# Needs: cargo, python3, docker, strip, ldd.
+# Needs: cargo, python3, docker, binutils, ldd.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -36,9 +37,9 @@ copy() {
     cp -L --parents "$@" "$root"
 }
 
-# libraries_of PROGRAM: prints the paths of its shared libraries and of the loader.
+# libraries_of PROGRAM: prints the paths of its shared libraries and of the loader. A static program has none.
 libraries_of() {
-    ldd "$1" | grep -o '/[^ ]*'
+    ldd "$1" 2>/dev/null | grep -o '/[^ ]*' || true
 }
 
 # import ROOT NAME: creates an image that contains the files below ROOT.
@@ -51,13 +52,13 @@ mkdir -p "$work"/{base/etc,base/tmp,build,context/prebuilt}
 cp -L "$program" "$work/context/prebuilt/palisade"
 strip "$work/context/prebuilt/palisade"
 cp LICENSE-APACHE LICENSE-MIT "$work/context/prebuilt"
-python3 scripts/notices.py >"$work/context/prebuilt/THIRD-PARTY-NOTICES"
+python3 scripts/notices.py "$program" >"$work/context/prebuilt/THIRD-PARTY-NOTICES"
 chmod a+r "$work"/context/prebuilt/*
 cp Dockerfile "$work/context"
 
 # The base image has the libraries, the user 65532, and the configuration for name resolution. libc before 2.34 loads the
 # modules for name resolution at run time, so ldd doesn't list them.
-mapfile -t libraries < <(libraries_of "$program")
+mapfile -t libraries < <({ libraries_of "$program" && libraries_of /bin/true; } | sort -u)
 copy "$work/base" "${libraries[@]}"
 for library in "${libraries[@]}"; do
     [[ $library == */libc.so.6 ]] || continue

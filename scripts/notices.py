@@ -1,6 +1,8 @@
 """Prints the license notices of all foreign code in the program. Each package has them. Run it in the root of the checkout.
 
-    python3 scripts/notices.py > THIRD-PARTY-NOTICES
+    python3 scripts/notices.py [PROGRAM] > THIRD-PARTY-NOTICES
+
+If PROGRAM is static, the notices include the C libraries of this machine, so run it where the program was built.
 
 The texts come from the sources of the crates, which Cargo downloads if necessary, and from the Rust toolchain. This script also
 runs in the Dockerfile's build image, so it needs only Python 3.9 and its standard library.
@@ -22,6 +24,10 @@ INTRODUCTION = """\
 Third-party notices
 
 The program palisade contains the following code of other authors. The numbers in brackets refer to the texts below this list.
+"""
+GLIBC_SOURCE = """\
+The program is linked statically with glibc {version}. That distribution publishes its source.
+To link it with another version of this library, run scripts/build-static.sh in the source of Palisade.
 """
 LICENSE_NAME = re.compile(r"(un)?licen[cs]es?(?![a-z])|copying|copyright|notices?(?![a-z])", re.IGNORECASE)
 # A crate may have a module with a name such as license.rs.
@@ -135,6 +141,19 @@ def standard_library(documents: Path) -> list[Component]:
     return components
 
 
+def c_libraries(program: str) -> list[Component]:
+    """Returns the libraries of the system that a static program contains."""
+    if "(NEEDED)" in run("readelf", "--dynamic", program):
+        return []
+    # The first two are those of Debian and Ubuntu.
+    patterns = ["doc/libc6/copyright", "common-licenses/LGPL-2.1", "licenses/glibc/*"]
+    texts = {path.name: read(path) for pattern in patterns for path in sorted(Path("/usr/share").glob(pattern))}
+    if not texts:
+        raise NoticeError("found no license text for glibc in /usr/share; build on Debian, Ubuntu or Fedora")
+    source = GLIBC_SOURCE.format(version=run("ldd", "--version").splitlines()[0].removeprefix("ldd "))
+    return [Component("The GNU C Library (LGPL-2.1-or-later)", {"source": source} | texts)]
+
+
 def render(components: list[Component]) -> str:
     """Lists the components, and then each distinct text once."""
     numbers: dict[str, int] = {}
@@ -161,6 +180,6 @@ def collect() -> list[Component]:
 
 if __name__ == "__main__":
     try:
-        sys.stdout.buffer.write(render(collect()).encode())
+        sys.stdout.buffer.write(render(collect() + (c_libraries(sys.argv[1]) if sys.argv[1:] else [])).encode())
     except (NoticeError, OSError, subprocess.CalledProcessError) as error:
         sys.exit(f"could not collect the license notices: {error}")

@@ -18,8 +18,16 @@ echo "$archive"
 cd "$work"
 tar --extract --gzip --strip-components=1 --file "$archive"
 version=$(./palisade --version | cut -d ' ' -f 2)
-# The program runs with each glibc that has all its symbols.
-glibc=$(readelf --version-info palisade | grep -oP 'GLIBC_\K\d+\.\d+' | sort --version-sort | tail -n 1)
+if [[ $(readelf --dynamic palisade) == *'(NEEDED)'* ]]; then
+    echo "warning: the program isn't static, so it needs a glibc as new as this machine's; use scripts/build-static.sh" >&2
+    glibc=$(readelf --version-info palisade | grep -oP 'GLIBC_\K\d+\.\d+' | sort --version-sort | tail -n 1)
+    depends="libc6 (>= $glibc), libgcc-s1, passwd"
+    platforms=manylinux_${glibc/./_}_$(uname -m)
+else
+    depends=passwd
+    # pip before 20.3 knows only the first name.
+    platforms=manylinux2014_$(uname -m).manylinux_2_17_$(uname -m).musllinux_1_1_$(uname -m)
+fi
 
 install -D palisade deb/usr/bin/palisade
 install -D -m 644 -t deb/usr/share/man/man1 man/*.1
@@ -55,7 +63,7 @@ Version: $debian_version
 Architecture: $(dpkg --print-architecture)
 Maintainer: $maintainer
 Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f 1)
-Depends: libc6 (>= $glibc), libgcc-s1, passwd
+Depends: $depends
 Section: net
 Priority: optional
 Description: lock service with fencing tokens
@@ -69,4 +77,4 @@ package=$out/palisade-locks_${version}_$(dpkg --print-architecture).deb
 dpkg-deb --root-owner-group -Zgzip -z6 --build deb "$package" >&2
 echo "$package"
 
-python3 "$scripts/program_wheel.py" "$out" "$version" "manylinux_${glibc/./_}_$(uname -m)"
+python3 "$scripts/program_wheel.py" "$out" "$version" "$platforms"

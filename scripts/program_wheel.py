@@ -1,6 +1,6 @@
 """Builds a wheel with the program in the current folder, and prints its path. package.sh calls this.
 
-    program_wheel.py OUT_DIR VERSION PLATFORM
+    program_wheel.py OUT_DIR VERSION PLATFORM[.PLATFORM...]
 
 pip copies the files below `scripts` to the folder `bin` of its environment, so no Python starts before the program.
 """
@@ -23,7 +23,7 @@ License-File: LICENSE-MIT
 License-File: THIRD-PARTY-NOTICES
 """
 LICENSE_FILES = ["LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES"]
-WHEEL = "Wheel-Version: 1.0\nGenerator: palisade\nRoot-Is-Purelib: false\nTag: {tag}\n"
+WHEEL = "Wheel-Version: 1.0\nGenerator: palisade\nRoot-Is-Purelib: false\n"
 
 
 def record_of(name: str, content: bytes) -> str:
@@ -37,7 +37,7 @@ def build(out: Path, version: str, platform: str) -> Path:
     files = {program: Path("palisade").read_bytes()}
     files |= {f"{info}/licenses/{name}": Path(name).read_bytes() for name in LICENSE_FILES}
     files[f"{info}/METADATA"] = METADATA.format(version=version).encode()
-    files[f"{info}/WHEEL"] = WHEEL.format(tag=tag).encode()
+    files[f"{info}/WHEEL"] = (WHEEL + "".join(f"Tag: py3-none-{name}\n" for name in platform.split("."))).encode()
     files[f"{info}/RECORD"] = ("".join(record_of(*file) for file in files.items()) + f"{info}/RECORD,,\n").encode()
     path = out / f"{stem}-{tag}.whl"
     with zipfile.ZipFile(path, "w") as wheel:

@@ -28,7 +28,19 @@ jobs:
             target/debug/deps/lib*
       - run: .ci/run
 
-  # docs/install.md calls macOS untested until this job has passed. Then remove `continue-on-error`.
+  aarch64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - name: Build the static program, and run its demo
+        run: |
+          program=$(scripts/build-static.sh dev)
+          "$program" demo
+
+  # The runner has an Arm processor. docs/install.md says that the program has never run on macOS. Once this job has passed, change
+  # that, and remove `continue-on-error`.
   macos:
     runs-on: macos-15
     timeout-minutes: 60

@@ -17,9 +17,10 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - --without=chaos --without=client-go --without=fuzz --without=mutants --without=simulation
+          - --without=chaos --without=client-go --without=fuzz --without=mutants --without=simulation --without=static
           - chaos simulation
           - fuzz mutants
+          - static
     steps:
       - uses: actions/checkout@v4
         # The compatibility checks read earlier releases from the history.

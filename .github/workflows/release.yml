@@ -1,4 +1,4 @@
-# A tag such as v0.1.0 builds the archive, the Debian package, the wheel and an image for x86_64 and aarch64, and the packages of
+# A tag such as v1.2.3 builds the archive, the Debian package, the wheel and an image for x86_64 and aarch64, and the packages of
 # the clients. If all tests and builds succeed, the workflow pushes the image and drafts a release with the files. It uploads
 # nothing to PyPI, npm and the like.
 name: Release
@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v4
         with: { fetch-depth: 0, persist-credentials: false }
       - uses: ./.github/actions/prepare
-      - run: .ci/run advisories deny deploy monitoring migrating random clients inputs earlier attacks leases examples verify power clock
+      - run: .ci/run advisories deny deploy static monitoring migrating random clients inputs earlier attacks leases examples verify power clock
 
   program:
     strategy:
@@ -45,14 +45,10 @@ jobs:
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: ./.github/actions/prepare
       - run: .ci/run --tools optimized
-      # The program only runs with a libc that is at least as new as the one that it was built with. So it is built in a
-      # container of an old system, with the Rust toolchain of the runner.
-      - name: Build the program
+      - name: Build the static program, and run its demo
         run: |
-          docker run --rm --volume "$PWD:/src" --workdir /src --volume "$(rustc --print sysroot):/rust:ro" ubuntu:22.04 sh -ec '
-              PATH=/rust/bin:$PATH
-              .ci/run --tools optimized
-              scripts/optimize.sh'
+          program=$(scripts/optimize.sh)
+          "$program" demo
       - name: Build the archive, the Debian package and the wheel
         run: PALISADE_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" scripts/package.sh dist target/*/dist/palisade
       - name: Build the image with the program of the archive

@@ -26,8 +26,8 @@ BASE_PACKAGES = "base-files base-passwd bash coreutils dash gzip libc6 libc-bin 
 def run(*command, check=True, **options):
     """Returns the output of a command. With `check`, the command must succeed."""
     words = [str(word) for word in command]
-    options = {"input": "", "stderr": subprocess.PIPE} | options
-    result = subprocess.run(words, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT, **options)
+    options = {"input": "", "stderr": subprocess.PIPE, "timeout": TIMEOUT} | options
+    result = subprocess.run(words, stdout=subprocess.PIPE, text=True, **options)
     if check and result.returncode:
         raise AssertionError(f"{' '.join(words)} exited with {result.returncode}:\n{result.stdout}{result.stderr or ''}")
     return result.stdout.strip()
@@ -90,6 +90,20 @@ def import_image(files):
             tar.add("/usr/share/base-passwd/group.master", "etc/group")
             tar.add("/usr/share/libc-bin/nsswitch.conf", "etc/nsswitch.conf")
         docker("import", file.name, name)
+    atexit.register(docker, "rmi", name, check=False)
+    return name
+
+
+def build_image(dockerfile, **files):
+    """Returns a new image. Each file of its context is a text or the path of a file, and is executable."""
+    name = unique_name()
+    with tempfile.TemporaryDirectory() as folder:
+        for file, content in {"Dockerfile": dockerfile, **files}.items():
+            Path(folder, file).write_bytes(content.read_bytes() if isinstance(content, Path) else content.encode())
+            Path(folder, file).chmod(0o755)
+        # Without the buildx plugin, docker fails unless it uses its old builder.
+        builder = {} if docker("buildx", "version", check=False) else {"DOCKER_BUILDKIT": "0"}
+        docker("build", "--quiet", "--network=none", f"--tag={name}", folder, env=os.environ | builder)
     atexit.register(docker, "rmi", name, check=False)
     return name
 

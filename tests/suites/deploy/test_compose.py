@@ -6,15 +6,30 @@ import re
 import shutil
 import sys
 import tempfile
+import time
 import unittest
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
 import yaml
-from support import PROGRAM, REPOSITORY, code_blocks, docker, import_image, palisade_image, retry, run, unique_name
+from support import (
+    PROGRAM,
+    REPOSITORY,
+    base_image,
+    build_image,
+    code_blocks,
+    docker,
+    import_image,
+    logs,
+    palisade_image,
+    retry,
+    run,
+    unique_name,
+)
 
 COMPOSE_FILE = REPOSITORY / "docker-compose.yml"
+PAGE = REPOSITORY / "docs/operate/docker.md"
 NODES = ["n1", "n2", "n3"]
 # The variables for the published ports, with their defaults.
 PORTS = dict(re.findall(r"\$\{(PALISADE_\w+_PORT):-(\d+)\}", COMPOSE_FILE.read_text()))
@@ -25,14 +40,13 @@ WITHOUT_PLUGIN = 'docker() { if [ "$1" = compose ]; then docker-compose "${@:2}"
 class Project:
     """A Compose project with its own name, image, ports and home folder. It prints its logs after a failure."""
 
-    def __init__(self, home, overrides):
-        """`overrides` has settings that replace those of docker-compose.yml, by service."""
+    def __init__(self, home, overrides, *, file=COMPOSE_FILE, image=None):
+        """`overrides` has settings that replace those of the file, by service."""
         project = unique_name()
         self.project_filter = f"--filter=label=com.docker.compose.project={project}"
-        # Docker resolves the names of running containers. Queries for stopped ones must fail soon, and stay on this machine.
-        dns = {"dns": ["127.0.0.1"], "dns_search": ["."], "dns_opt": ["timeout:1", "attempts:1"]}
-        services = {name: dns | overrides.get(name, {}) for name in [*NODES, "client", *overrides]}
-        Path(home, "override.yml").write_text(yaml.safe_dump({"services": services}))
+        self.home, self.services = home, {}
+        own = [*NODES, "client"] if file.name == COMPOSE_FILE.name else []
+        self.override({name: {} for name in own} | overrides)
         Path(home, "palisade").symlink_to(PROGRAM)
         self.functions = "" if docker("compose", "version", check=False) else WITHOUT_PLUGIN
         self.environment = {
@@ -40,13 +54,19 @@ class Project:
             **{name: value for name, value in os.environ.items() if name.startswith("DOCKER_")},
             "HOME": home,
             "PATH": f"{home}:{os.environ['PATH']}",
-            "COMPOSE_FILE": f"{COMPOSE_FILE}:{home}/override.yml",
+            "COMPOSE_FILE": f"{file}:{home}/override.yml",
             "COMPOSE_PROJECT_NAME": project,
             "COMPOSE_HTTP_TIMEOUT": "180",
-            "PALISADE_IMAGE": palisade_image(),
+            "PALISADE_IMAGE": image or palisade_image(),
             # For port 0, Docker chooses a free one.
             **dict.fromkeys(PORTS, "0"),
         }
+
+    def override(self, overrides):
+        # Docker resolves the names of running containers. Queries for stopped ones must fail soon, and stay on this machine.
+        dns = {"dns": ["127.0.0.1"], "dns_search": ["."], "dns_opt": ["timeout:1", "attempts:1"]}
+        self.services |= {name: dns | settings for name, settings in overrides.items()}
+        Path(self.home, "override.yml").write_text(yaml.safe_dump({"services": self.services}))
 
     def shell(self, script, **options):
         return run("bash", "-ec", self.functions + script, cwd=REPOSITORY, env=self.environment, **options)
@@ -56,11 +76,14 @@ class Project:
         service_name = '--format={{.Label "com.docker.compose.service"}}'
         return sorted(docker("ps", "--all", self.project_filter, *filters, service_name).split())
 
-    def address(self, service, port):
-        """Returns the address on the host at which a service has published a port."""
+    def container(self, service):
         container = docker("ps", "--quiet", self.project_filter, f"--filter=label=com.docker.compose.service={service}")
         assert container, f"{service} doesn't run"
-        return docker("port", container, port)
+        return container
+
+    def address(self, service, port):
+        """Returns the address on the host at which a service has published a port."""
+        return docker("port", self.container(service), port)
 
     def __enter__(self):
         return self
@@ -73,7 +96,7 @@ class Project:
 
 class Operations(unittest.TestCase):
     def test_page_runs_a_cluster_and_connects_from_the_host(self):
-        commands = code_blocks(REPOSITORY / "docs/operate/docker.md", "sh")["Start three nodes"]
+        commands = code_blocks(PAGE, "sh")["Start three nodes"]
         up, lock, kill, status, down, from_host = commands.split("\n", 5)
         with tempfile.TemporaryDirectory() as home, Project(home, {}) as project:
             project.shell(up)
@@ -93,6 +116,71 @@ class Operations(unittest.TestCase):
             endpoints = ",".join(project.address(node, 7170) for node in NODES)
             selected = "~/.config/palisade/current.json"
             retry(lambda: project.shell(f"palisade --context {selected} --endpoints {endpoints} lock host -- true"))
+
+
+def job_service(base, palisade, heading):
+    """Returns the page's service `job`, for a user that its image doesn't know. The job runs until /tmp/end exists."""
+    copy = code_blocks(PAGE, "dockerfile")["Run your job"].replace("=palisade ", f"={palisade} ")
+    job = "#!/bin/sh\necho started $PALISADE_TOKEN\nuntil [ -e /tmp/end ]; do sleep 0.2; done\npalisade check\n"
+    image = build_image(f"FROM {base}\n{copy}COPY job /job\n", job=job)
+    service = yaml.safe_load(code_blocks(PAGE, "yaml")[heading])["services"]["job"]
+    return service | {"image": image, "user": "12345:12345"}
+
+
+def start_job(project):
+    project.shell("docker compose up -d job")
+    job = project.container("job")
+    retry(lambda: unittest.TestCase().assertIn("started", docker("logs", job)))
+    return job
+
+
+def finish_job(job):
+    docker("exec", job, "touch", "/tmp/end")
+    assert docker("wait", job) == "0", logs(job)
+
+
+def check_job_survives_the_leader(project):
+    retry(lambda: unittest.TestCase().assertEqual(project.containers("--filter=health=healthy"), NODES))
+    job = start_job(project)
+    leader = json.loads(project.shell("docker compose run --rm -T client status -o json"))["leader"]
+    project.shell(f"docker compose kill {leader}")
+    # Without renewals, the lease would end after 10 s.
+    time.sleep(12)
+    finish_job(job)
+
+
+class OwnContainers(unittest.TestCase):
+    def test_only_one_service_builds_the_image(self):
+        services = yaml.safe_load(COMPOSE_FILE.read_text())["services"]
+        self.assertEqual([name for name, service in services.items() if "build" in service], ["key"])
+
+    def test_job_of_any_user_keeps_its_lock_when_the_leader_is_killed(self):
+        job = job_service(base_image(), palisade_image(), "Run your job")
+        with tempfile.TemporaryDirectory() as home, Project(home, {"job": job}) as project:
+            project.shell("docker compose up -d n1 n2 n3")
+            check_job_survives_the_leader(project)
+
+    def test_dev_is_one_service_of_another_file(self):
+        heading = "A test cluster in your own Compose file"
+        content = yaml.safe_load(code_blocks(PAGE, "yaml")[heading].replace("127.0.0.1:7170:", "127.0.0.1:0:"))
+        content["services"]["palisade"]["image"] = palisade_image()
+        content["services"]["job"] = job_service(base_image(), palisade_image(), heading)
+        home = self.enterContext(tempfile.TemporaryDirectory())
+        Path(home, "own.yml").write_text(yaml.safe_dump(content))
+        with Project(home, {"palisade": {}, "job": {}}, file=Path(home, "own.yml")) as project:
+            job = start_job(project)
+            address = project.address("palisade", 7170)
+            self.assertIn("held by", project.shell(f"palisade --endpoints {address} who nightly"))
+            finish_job(job)
+            project.shell(f"palisade --endpoints {address} lock host -- true")
+            with self.assertRaisesRegex(AssertionError, "403"):
+                get(urllib.request.Request(f"http://{address}/health", headers={"Host": "rebound.example"}))
+
+            identity = "palisade --endpoints {} status -o json"
+            before = json.loads(project.shell(identity.format(address)))["cluster_id"]
+            project.shell("docker compose up -d --force-recreate palisade")
+            after = retry(lambda: project.shell(identity.format(project.address("palisade", 7170))))
+            self.assertEqual(json.loads(after)["cluster_id"], before)
 
 
 class Monitoring(unittest.TestCase):

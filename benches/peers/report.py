@@ -20,15 +20,15 @@ from collections import defaultdict
 
 PALISADE_BACKENDS = ["palisade", "palisade-stay", "palisade-unary"]
 # The rows of the table of clients: label, backend, the backend that it is compared with, its label, and the numbers of tasks.
+# The Rust client is in the table of the services.
 CLIENTS = [
-    ("Rust", "palisade", "etcd-lock", "etcd's Rust client", [1, 64, 256]),
     ("Go", "go", "go-etcd", "etcd's Go client", [1, 64, 256]),
     ("Python", "python", "python-etcd", "python-etcd3", [64]),
     ("Python", "python", "python-redis", "redis-py, one Redis", [64]),
     ("Java", "java", "java-zk", "Curator, ZooKeeper", [64]),
     ("Node.js", "node", "node-redis", "node-redis, one Redis", [64]),
 ]
-DRIVERS = {backend for _, *backends, _, _ in CLIENTS[1:] for backend in backends} | {"command", "command-etcd"}
+DRIVERS = {backend for _, *backends, _, _ in CLIENTS for backend in backends} | {"command", "command-etcd"}
 # A measurement is void if more than this fraction of its requests failed.
 ERRORS_MAX = 0.01
 # With fewer rounds, the table of targets says that it is preliminary.

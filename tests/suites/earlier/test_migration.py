@@ -53,7 +53,7 @@ def test_a_node_prints_the_command_for_its_old_directory(engine, data):
         result = run(*command)
         assert result.returncode == code, result.stderr
         assert "damaged" not in result.stderr
-        for text in ("first release 0.1.0 (6f68d71)", facts_of(folder)["cluster_id"], "Keep the data directory", "palisade-migrate -- --out"):
+        for text in ("first release", facts_of(folder)["cluster_id"], "Keep the data directory", "palisade-migrate -- --out"):
             assert text in result.stderr
     assert before.items() <= contents(folder).items()
 

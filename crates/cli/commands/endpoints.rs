@@ -1,12 +1,14 @@
 //! Checks whether any node can be reached, so that a command fails immediately and with the exact reason.
 
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use palisade_client::Client;
-use palisade_host::{Net, TcpNet};
+use palisade_host::names::reachable;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Failure, client};
 use crate::args::Globals;
@@ -32,13 +34,7 @@ pub(super) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     let mut attempts = JoinSet::new();
     for (number, endpoint) in endpoints.iter().cloned().enumerate() {
         let limit = globals.timeout;
-        attempts.spawn(async move {
-            match timeout(limit, TcpNet.connect(&endpoint)).await {
-                Ok(Ok(_)) => Ok(()),
-                Ok(Err(error)) => Err((number, Some(error))),
-                Err(_) => Err((number, None)),
-            }
-        });
+        attempts.spawn(async move { probe(&endpoint, limit).await.map_err(|error| (number, error)) });
     }
     let mut problems = Vec::new();
     while let Some(attempt) = attempts.join_next().await {
@@ -50,6 +46,19 @@ pub(super) async fn check_reachable(globals: &Globals) -> Result<(), Failure> {
     problems.sort_by_key(|(number, _)| *number);
     let problems = endpoints.iter().zip(problems.into_iter().map(|(_, error)| error)).collect();
     Err(Failure::new(Exit::UNAVAILABLE, anyhow!(describe(problems, &span(globals.timeout)))))
+}
+
+/// Opens one connection. An error of `None` means that the node didn't answer within `limit`.
+async fn probe(endpoint: &str, limit: Duration) -> Result<(), Option<io::Error>> {
+    let began = Instant::now();
+    let lookup = async { lookup_host(reachable(endpoint).await).await.map(Vec::from_iter) };
+    let Ok(addresses) = timeout(limit, lookup).await else {
+        return Err(Some(io::Error::other(format!("DNS didn't answer within {}", span(limit)))));
+    };
+    let addresses = addresses?;
+    let rest = limit.saturating_sub(began.elapsed());
+    timeout(rest, TcpStream::connect(addresses.as_slice())).await.map_err(|_| None)??;
+    Ok(())
 }
 
 /// Describes why no endpoint could be reached. An error of `None` means that the endpoint didn't answer within `limit`.

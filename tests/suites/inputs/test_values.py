@@ -2,9 +2,20 @@
 
 import json
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from cluster import PROGRAM, free_port, wait_until
+
+# Runs its arguments in a network where the only DNS server never answers.
+WITH_SILENT_DNS = """
+import socket, subprocess, sys
+subprocess.run("ip link set lo up && mount --bind resolv.conf /etc/resolv.conf", shell=True, check=True)
+with socket.socket(type=socket.SOCK_DGRAM) as server:
+    server.bind(("127.0.0.1", 53))
+    sys.exit(subprocess.call(sys.argv[1:]))
+"""
 
 
 def test_node_refuses_a_url_as_member(palisade):
@@ -61,6 +72,14 @@ def test_misspelled_variable_gets_a_warning(palisade):
 def test_lock_without_a_cluster_does_not_wait_for_the_timeout(palisade):
     nowhere = ["--endpoints", f"127.0.0.1:{free_port()}", "--timeout", "1h"]
     assert palisade(*nowhere, "lock", "x", "true", code=125).stderr == palisade(*nowhere, "status", code=3).stderr
+
+
+def test_silent_dns_server_is_named_and_not_waited_for(palisade):
+    # glibc would ask for 150 s, and the fixture waits for 120 s.
+    Path("resolv.conf").write_text("nameserver 127.0.0.1\noptions timeout:30 attempts:5\n")
+    prefix = ["unshare", "-rmn", sys.executable, "-c", WITH_SILENT_DNS]
+    result = palisade("--endpoints", "node.test:7170", "--timeout", "1s", "status", code=3, prefix=prefix)
+    assert "node.test:7170: DNS didn't answer within 1" in result.stderr
 
 
 def test_end_of_a_wait_names_the_holder(palisade, cluster):

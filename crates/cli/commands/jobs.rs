@@ -58,7 +58,7 @@ async fn read(client: &Client, arguments: &JobsArgs) -> Result<v1::ListJobsRespo
 
 fn lines(list: &v1::ListJobsResponse, search: &str) -> String {
     match (list.jobs.len(), search) {
-        (0, "") => "No job has run with --once.".to_owned(),
+        (0, "") => "No job has run with --once in this cluster.".to_owned(),
         (0, _) => format!("No job has {search:?} in its name."),
         _ if list.next.is_empty() => COLUMNS.table(list.jobs.iter().map(row)),
         (count, _) => format!(

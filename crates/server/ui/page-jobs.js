@@ -68,7 +68,7 @@ function count({ jobs, total, failed }) {
 
 export function jobTable({ jobs, search }) {
   if (!jobs.length && search) return note('No job matches.');
-  if (!jobs.length) return note('No job has run. Try ', h('code', 'palisade lock nightly --once today -- true'));
+  if (!jobs.length) return note('No job has run in this cluster. Try ', h('code', 'palisade lock nightly --once today -- true'));
   const wide = ['Key', 'Where'].map((name) => column(name, { class: 'wide' }));
   return table('jobs', [column('Job'), column('Last run'), wide, column('Last success')], jobs.map(row));
 }

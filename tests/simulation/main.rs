@@ -36,7 +36,7 @@ const COMMIT_SEEDS: u64 = 2;
 /// The seeds that have found a bug, with short and with lasting faults. A change of the product can give them another course, so
 /// each of these bugs also has a test of its own, which names its seed.
 const SHORT_FINDS: [u64; 1] = [6_102];
-const LASTING_FINDS: [u64; 6] = [57, 64, 1_708, 2_679, 3_019, 4_017];
+const LASTING_FINDS: [u64; 7] = [57, 64, 779, 1_708, 2_679, 3_019, 4_017];
 /// Seeds that are a multiple of this number run twice, and both runs must give the same history.
 const REPLAY_EVERY: u64 = 16;
 /// Only these systems can load the library of [`build_frozen_clock`]. On others, a replay can differ.

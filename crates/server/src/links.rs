@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::Padding;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_raft::PeerNode;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -88,24 +88,49 @@ pub(crate) fn majority_round_trip(coordinator: &Coordinator) -> Duration {
     others_needed.checked_sub(1).and_then(|last| links.round_trips.get(last).copied()).unwrap_or_default()
 }
 
-/// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked. So this
-/// function tests such links itself.
+/// Returns a result for each link. `run` needs seconds to give up on the link to a new voter, which may never have worked, and to
+/// measure a slow one. So this function tests such links itself.
 pub(crate) async fn current(coordinator: &Coordinator) -> Links {
-    let (mut links, mut untested) = (coordinator.vitals.links.lock().clone(), other_voters(coordinator));
-    untested.retain(|id, _| !links.proven.contains(&id.0) && !links.unreached.contains(&id.0));
-    let tests = untested.into_iter().map(async |(id, peer)| {
-        (
-            id,
-            matches!(
-                timeout(FIRST_RESPONSE_WAIT, echo(coordinator, id, &Link::new(peer), PADDING_BYTES)).await,
-                Ok(Some(_))
-            ),
-        )
+    let mut links = coordinator.vitals.links.lock().clone();
+    let voters = other_voters(coordinator);
+    let is_untested = |id: &NodeId| !links.proven.contains(&id.0) && !links.unreached.contains(&id.0);
+    let tests = voters.iter().filter(|(id, _)| is_untested(id)).map(async |(id, peer)| {
+        let link = Link::new(peer.clone());
+        let test = timeout(FIRST_RESPONSE_WAIT, echo(coordinator, *id, &link, PADDING_BYTES));
+        (id.0, matches!(test.await, Ok(Some(_))))
     });
-    for (id, has_passed) in join_all(tests).await {
-        if has_passed { &mut links.reached } else { &mut links.unreached }.push(id.0);
+    let estimates = links.unmeasured.iter().map(async |id| {
+        let (peer, channel) = (voters.get(&NodeId(*id))?, links.channels.get(id)?);
+        estimate(
+            coordinator,
+            NodeId(*id),
+            &Link { channel: Some(channel.clone()), ..Link::new(peer.clone()) },
+        )
+        .await
+    });
+    let (results, estimates) = join(join_all(tests), join_all(estimates)).await;
+    for (id, has_passed) in results {
+        if has_passed { &mut links.reached } else { &mut links.unreached }.push(id);
     }
+    links.round_trips.extend(estimates.into_iter().flatten());
+    links.round_trips.sort_unstable();
     links
+}
+
+/// Returns the round trip of a connection within `FIRST_RESPONSE_WAIT`. A slow test is repeated, because a node may have paused.
+async fn estimate(coordinator: &Coordinator, id: NodeId, link: &Link) -> Option<Duration> {
+    let deadline = Instant::now() + FIRST_RESPONSE_WAIT;
+    let mut shortest = FIRST_RESPONSE_WAIT;
+    for _ in 0..TIMES_KEPT {
+        let sent = Instant::now();
+        let Ok(response) = timeout_at(deadline, echo(coordinator, id, link, 0)).await else { break };
+        response?;
+        shortest = shortest.min(sent.elapsed());
+        if shortest < coordinator.config.timing.election_min / 2 {
+            break;
+        }
+    }
+    Some(shortest)
 }
 
 /// Runs forever, and keeps `Vitals::links` up to date.
@@ -140,6 +165,7 @@ fn summarize(links: &BTreeMap<NodeId, Link>, limit: Duration) -> Links {
         proven: ids(&|link| link.has_passed),
         near: ids(&|link| link.round_trip().is_some_and(|time| time < limit)),
         round_trips,
+        unmeasured: ids(&|link| link.round_trip().is_none()),
         channels: links.iter().filter_map(|(id, link)| Some((id.0, link.channel.clone()?))).collect(),
     }
 }

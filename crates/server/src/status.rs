@@ -99,8 +99,13 @@ fn micros(time: Duration) -> u64 {
 
 /// Returns what this node reports to its peers.
 pub(crate) async fn own(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
-    let Links { reached, unreached, near, .. } = links::current(coordinator).await;
-    NodeStatusResponse { reached, unreached, near, ..own_without_links(coordinator, router) }
+    let links = links::current(coordinator).await;
+    let mut report = own_without_links(coordinator, router);
+    if let Some(node) = &mut report.node {
+        node.round_trip_us = micros(links.longest_round_trip());
+    }
+    let Links { reached, unreached, near, .. } = links;
+    NodeStatusResponse { reached, unreached, near, ..report }
 }
 
 fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
@@ -258,11 +263,11 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
     let members = coordinator.replica.members();
     let others = members.iter().filter(|(id, _, _)| *id != coordinator.node);
     let others = futures_util::future::join_all(others.map(|member| ask(coordinator, member)));
-    let (others, Links { reached, unreached, near, .. }) =
-        futures_util::future::join(others, links::current(coordinator)).await;
+    let (others, links) = futures_util::future::join(others, links::current(coordinator)).await;
     let mut survey = Survey { is_local: false, ..local_survey(coordinator, router, &members) };
+    survey.members[0].node.round_trip_us = micros(links.longest_round_trip());
     let own = &mut survey.members[0].report;
-    (own.reached, own.unreached, own.near) = (reached, unreached, near);
+    (own.reached, own.unreached, own.near) = (links.reached, links.unreached, links.near);
     survey.members.extend(others);
     survey.members.sort_by(|a, b| a.node.name.cmp(&b.node.name));
     survey

@@ -46,6 +46,8 @@ pub(crate) struct Links {
     pub(crate) near: Vec<u64>,
     /// The round trips to the voters that have passed their latest test, the shortest first.
     pub(crate) round_trips: Vec<Duration>,
+    /// The IDs of the voters that have passed too few tests for a round trip.
+    pub(crate) unmeasured: Vec<u64>,
     /// The connections of these tests, by the ID of the voter.
     pub(crate) channels: BTreeMap<u64, Channel>,
 }

@@ -142,3 +142,20 @@ def test_a_thin_link_has_a_short_round_trip():
         time.sleep(10)
         round_trips = [node["round_trip_us"] for node in cluster.call("get_status")["nodes"]]
         assert all(0 < round_trip < 300_000 for round_trip in round_trips), round_trips
+
+
+def test_a_new_link_has_a_round_trip_at_once():
+    """The regular tests need seconds to measure a slow link. The cluster must not seem healthy meanwhile (seed 779)."""
+    with SlowCluster() as cluster:
+        cluster.distant = (cluster.leader() + 1) % 3
+        cluster.slow_down(round_trip=0.2)
+        cluster.kill(cluster.distant)
+        cluster.start(cluster.distant)
+
+        def status_without_other_problems():
+            status = cluster.request((cluster.distant + 1) % 3, "/v1/get_status", {})[1]
+            return {problem["code"] for problem in status["problems"]} <= {"slow_link"} and status
+
+        status = wait_until(status_without_other_problems, "the node is back")
+        assert status["nodes"][cluster.distant]["round_trip_us"] >= 200_000
+        assert status["state"] == "degraded"

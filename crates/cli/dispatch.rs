@@ -32,6 +32,7 @@ async fn dispatch(cli: &Cli) -> Result<Exit, Failure> {
         Command::Elect(arguments) => commands::elect::run(&cli.globals, arguments).await,
         Command::Shards(arguments) => commands::shards::run(&cli.globals, arguments).await,
         Command::Fence(arguments) => commands::fence::run(&cli.globals, arguments).await,
+        Command::Bucket(arguments) => commands::bucket::run(&cli.globals, arguments).await,
         Command::Access(arguments) => commands::access::run(&cli.globals, arguments).await,
         Command::Admin(command) => commands::admin::run(&cli.globals, command).await,
         Command::Check(arguments) => commands::check::run(&cli.globals, arguments).await,

@@ -11,6 +11,7 @@
 mod output;
 
 mod args;
+mod bucket;
 mod child;
 mod commands;
 mod compat;
@@ -45,6 +46,7 @@ use commands::access::AccessArgs;
 use commands::admin::AdminCommand;
 use commands::backup::BackupArgs;
 use commands::bench::BenchArgs;
+use commands::bucket::BucketArgs;
 use commands::check::CheckArgs;
 use commands::completions::CompletionsArgs;
 use commands::config::ConfigCommand;
@@ -114,6 +116,8 @@ enum Command {
     Shards(ShardsArgs),
     /// Protect tables in PostgreSQL, or print the SQL or Lua of a store
     Fence(FenceArgs),
+    /// Show the current run of --publish, or remove earlier ones
+    Bucket(BucketArgs),
     /// Check whether a sequencer is still current
     Check(CheckArgs),
     /// Show the health of the cluster and its nodes

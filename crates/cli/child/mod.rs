@@ -7,6 +7,7 @@
 //! |---|---|
 //! | a job exits with 0 by itself | Those in its session get `--kill-after` to finish, and are then named and stopped. Detached ones stay. |
 //! | a job fails by itself | The same, but detached ones count too, because the next machine repeats the job. |
+//! | a job with `--publish` ends by itself | The same as after a failure. |
 //! | a service ends, or the lock is lost | Each gets one SIGTERM, and SIGKILL after `--kill-after`. |
 //! | this process gets a signal | Each gets that signal. `--kill-after` counts from the end of the first process. |
 //! | this process is killed | The guard sends SIGKILL. |
@@ -68,6 +69,8 @@ pub(crate) struct Program<'a> {
 pub(crate) enum Kind {
     /// They get time to finish.
     Job,
+    /// Like `Job`, but detached processes count too, because they may still write the output that gets published.
+    Publisher,
     /// They are stopped at once, because a successor is waiting.
     Service,
 }

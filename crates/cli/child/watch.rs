@@ -112,7 +112,8 @@ impl Watch<'_> {
         }
         // Ctrl-C must reach this process while it waits.
         self.take_terminal_back(status);
-        let detached = if status.success() { Detached::Stay } else { Detached::End };
+        let may_stay = status.success() && self.program.kind == Kind::Job;
+        let detached = if may_stay { Detached::Stay } else { Detached::End };
         self.enter(Stage::Finishing, Request::Finish(kill_after, detached));
     }
 
@@ -185,7 +186,7 @@ impl Watch<'_> {
         let lock = self.program.lock;
         let has_succeeded = self.group.state.status.is_some_and(|status| status.success());
         // The sender of a signal expects this, unless a job reports a success.
-        if self.ended.interrupted && !(has_succeeded && self.program.kind == Kind::Job) {
+        if self.ended.interrupted && !(has_succeeded && self.program.kind != Kind::Service) {
             return;
         }
         self.ended.has_stopped_unfinished = true;
@@ -193,8 +194,11 @@ impl Watch<'_> {
             return say!("palisade: stopping {names}, because the command for {lock} has ended");
         }
         let time = span(self.program.kill_after);
-        let advice =
-            if has_succeeded { "; add `wait` to the script, or start a daemon with setsid" } else { "" };
+        let advice = match self.program.kind {
+            _ if !has_succeeded => "",
+            Kind::Publisher => "; wait for them in the script, and start daemons outside of it",
+            Kind::Job | Kind::Service => "; add `wait` to the script, or start a daemon with setsid",
+        };
         say!(
             "palisade: stopping {names}, still running {time} (--kill-after) after the command for {lock} has ended{advice}"
         );

@@ -78,6 +78,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
         metadata: &arguments.value,
         checkpoint: false,
         once: None,
+        publish: None,
         command: &arguments.command,
         kind: Kind::Service,
         grant_verb: "leads",

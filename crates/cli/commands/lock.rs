@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
-use anyhow::anyhow;
+use anyhow::ensure;
 use clap::builder::FalseyValueParser;
 use clap::{ArgAction, Args};
 use palisade_client::Part;
@@ -12,6 +12,7 @@ use palisade_core::ids::LockName;
 use super::Failure;
 use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
 use crate::args::Globals;
+use crate::bucket::{Address, Destination};
 use crate::child::Kind;
 use crate::exit::Exit;
 
@@ -61,6 +62,15 @@ pub(crate) struct LockArgs {
         requires = "job"
     )]
     once: Option<String>,
+    /// Let the command write to $PALISADE_OUTPUT, which becomes current if it succeeds; see palisade bucket --help
+    #[arg(
+        long,
+        value_name = "s3://BUCKET/PREFIX",
+        value_parser = Address::parse,
+        conflicts_with = "foreground",
+        requires = "job"
+    )]
+    publish: Option<Address>,
     /// Text that others can read about this holder, for example its address (up to 4 KiB)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, hide_short_help = true)]
     pub(crate) metadata: String,
@@ -111,6 +121,8 @@ Environment of the command:
   PALISADE_IDEMPOTENCY_KEY  --once: NAME:KEY, the same in a repeated job
   PALISADE_FENCE_CLIENT     see --fence-command; empty if unknown
   PALISADE_POSTGRES_HOLD    --fence postgres: palisade.hold, also in PGOPTIONS
+  PALISADE_OUTPUT           --publish: s3:// path that this run writes to
+  PALISADE_INPUT            --publish: path of the current run; empty if none
   PALISADE_LOST_FD          pipe that closes when the lock is lost:
                             cat /dev/fd/$PALISADE_LOST_FD
   PALISADE_SAFE_UNTIL_BOOTTIME_NS
@@ -136,15 +148,8 @@ pub(crate) fn without_separator(lock: clap::Command) -> clap::Command {
 /// [`crate::child::spawn`]).
 pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
-    let count = arguments.names.len();
-    if arguments.checkpoint && count > 1 {
-        return Err(usage(anyhow!("--checkpoint works with one lock, but {count} are named")));
-    }
-    let is_single = count == 1 && !arguments.shared && arguments.capacity.is_none_or(|slots| slots == 1);
-    if !is_single && (arguments.once.is_some() || arguments.run.fence_command.is_some()) {
-        let option = if arguments.once.is_some() { "--once" } else { "--fence-command" };
-        return Err(usage(anyhow!("{option} works only with one exclusive lock that has one slot")));
-    }
+    check_locks(arguments).map_err(usage)?;
+    let destination = arguments.publish.as_ref().map(Destination::new).transpose()?;
     let parts = arguments.names.iter().map(|text| {
         let name = LockName::new(text).map_err(|error| usage(error.into()))?;
         let mut part = Part::new(name.clone());
@@ -172,10 +177,26 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         checkpoint: arguments.checkpoint,
         once: arguments.once.as_deref(),
         command: &command,
-        kind: Kind::Job,
+        publish: destination.as_ref(),
+        kind: if destination.is_some() { Kind::Publisher } else { Kind::Job },
         grant_verb: "acquired",
         restart: false,
         is_silent: !is_watched && !command.is_empty(),
     };
     run_locked::run(globals, &plan, &arguments.run).await
+}
+
+/// Fails if an option doesn't work with these locks.
+fn check_locks(arguments: &LockArgs) -> anyhow::Result<()> {
+    let count = arguments.names.len();
+    ensure!(!arguments.checkpoint || count == 1, "--checkpoint works with one lock, but {count} are named");
+    let is_single = count == 1 && !arguments.shared && arguments.capacity.is_none_or(|slots| slots == 1);
+    for (option, is_given) in [
+        ("--once", arguments.once.is_some()),
+        ("--fence-command", arguments.run.fence_command.is_some()),
+        ("--publish", arguments.publish.is_some()),
+    ] {
+        ensure!(is_single || !is_given, "{option} works only with one exclusive lock that has one slot");
+    }
+    Ok(())
 }

@@ -10,6 +10,7 @@ mod backup_file;
 mod backup_parser;
 mod backup_queries;
 pub(crate) mod bench;
+pub(crate) mod bucket;
 pub(crate) mod check;
 mod client_errors;
 mod columns;
@@ -65,6 +66,7 @@ use palisade_proto::convert::ErrorName;
 use palisade_server::{Failure as NodeFailure, KeyError, NodeError};
 
 use crate::args::Globals;
+use crate::bucket::BucketError;
 use crate::exit::Exit;
 use crate::postgres::DatabaseError;
 
@@ -133,6 +135,12 @@ impl From<ContextError> for Failure {
 
 impl From<DatabaseError> for Failure {
     fn from(error: DatabaseError) -> Self {
+        Self::new(error.exit, error)
+    }
+}
+
+impl From<BucketError> for Failure {
+    fn from(error: BucketError) -> Self {
         Self::new(error.exit, error)
     }
 }

@@ -1,13 +1,15 @@
 //! Acquires locks, runs a command while holding them, and releases them. Used by `palisade lock` and `palisade elect`.
 //!
 //! [`run`] is the entry point. `work.rs` runs the command, `nested.rs` detects a lock that a parent process holds, and
-//! `waiting.rs` shows on the terminal what the process is waiting for. `once.rs` and `fencing.rs` decide whether the command starts.
+//! `waiting.rs` shows on the terminal what the process is waiting for. `once.rs` and `fencing.rs` decide whether the command starts,
+//! and `publishing.rs` whether its output becomes current.
 
 mod acquiring;
 mod fencing;
 mod nested;
 mod once;
 mod options;
+mod publishing;
 mod saving;
 mod waiting;
 mod work;
@@ -26,6 +28,7 @@ use self::acquiring::acquire;
 use self::work::Work;
 use super::{Failure, client_config};
 use crate::args::Globals;
+use crate::bucket::Destination;
 use crate::child::{Ended, Kind, Signals};
 use crate::exit::Exit;
 use crate::output::span;
@@ -59,6 +62,8 @@ pub(super) struct LockPlan<'a> {
     pub(super) checkpoint: bool,
     /// If set, the command is skipped if it has already succeeded with this key.
     pub(super) once: Option<&'a str>,
+    /// If set, the command writes a new run there, which becomes the current one if it succeeds.
+    pub(super) publish: Option<&'a Destination>,
     /// The command and its arguments. If empty, the locks are held until a signal.
     pub(super) command: &'a [OsString],
     pub(super) kind: Kind,
@@ -206,12 +211,14 @@ fn first_token(guards: &GuardSet) -> u64 {
 /// Warns if the cluster can grant the lock to the next holder before this command must have ended.
 ///
 /// When the lease ends, the command gets SIGTERM and can run on for `--kill-after`. During that time, only the lock-delay
-/// keeps the next holder waiting. With `--fenced-by` or `--fence`, there is no warning, because the old command's writes are rejected.
-/// With `--fence-command`, the next holder stops the old command.
+/// keeps the next holder waiting. With `--fenced-by`, `--fence` or `--publish`, there is no warning, because the old command's writes
+/// are rejected. With `--fence-command`, the next holder stops the old command.
 fn warn_about_overlap(plan: &LockPlan<'_>, options: &RunLockedArgs, guards: &GuardSet) {
     let shortest = guards.guards().map(|guard| guard.lock_delay()).min().unwrap_or_default();
-    let is_fenced =
-        !options.fenced_by.is_empty() || options.fence_command.is_some() || options.database.fence.is_some();
+    let is_fenced = !options.fenced_by.is_empty()
+        || options.fence_command.is_some()
+        || options.database.fence.is_some()
+        || plan.publish.is_some();
     if shortest < options.kill_after && !is_fenced && !plan.command.is_empty() {
         say!(
             "palisade: warning: if the lease is lost, the next holder can start while this command is still ending, because the lock-delay ({}) is shorter than --kill-after ({})",

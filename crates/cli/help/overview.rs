@@ -7,7 +7,7 @@ use super::{WIDTH, heading};
 
 /// All visible commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Use locks", &["lock", "elect", "shards", "fence", "context"]),
+    ("Use locks", &["lock", "elect", "shards", "fence", "bucket", "context"]),
     (
         "Inspect locks",
         &["status", "locks", "jobs", "who", "why", "watch", "history", "incidents", "sessions", "top"],

@@ -7,6 +7,7 @@ use clap::Args;
 use palisade_core::ids::LockName;
 
 use crate::args::duration;
+use crate::bucket::Address;
 use crate::postgres::FenceArg;
 
 /// `palisade drill`
@@ -25,6 +26,9 @@ pub(crate) struct DrillArgs {
     pub(super) ttl: Duration,
     #[command(flatten)]
     pub(super) database: FenceArg,
+    /// Publish each run as `palisade lock --publish` does; the late write is then the first run's publication
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse, conflicts_with = "own_lock")]
+    pub(super) publish: Option<Address>,
     /// Let the command take the lock itself [default: if it waits for the lock]
     #[arg(long, conflicts_with = "fence", hide_short_help = true)]
     pub(super) own_lock: bool,

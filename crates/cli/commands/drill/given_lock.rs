@@ -15,7 +15,8 @@ use super::holder::{FirstHolder, SecondHolder};
 use super::run::{Run, StopReason};
 use super::timeline::{FIRST_CLIENT, SECOND_CLIENT};
 use super::verdict::{Report, Verdict};
-use super::{Drill, own_lock};
+use super::{Drill, own_lock, publishing};
+use crate::bucket::{Destination, Publication};
 use crate::child::LockEnv;
 use crate::commands::{Failure, client_config, console};
 use crate::exit::Exit;
@@ -28,14 +29,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 struct GivenLock<'a> {
     drill: &'a Drill<'a>,
     database: Option<Fencing>,
+    destination: Option<Destination>,
     /// The sessions that waited for the lock before the drill started.
     earlier_waiters: BTreeSet<u64>,
 }
 
 pub(super) async fn start(drill: &Drill<'_>) -> Result<Report, Failure> {
     let database = drill.arguments.database.prepare()?;
+    let destination = drill.arguments.publish.as_ref().map(Destination::new).transpose();
+    let destination = destination.map_err(|error| Failure::new(Exit::USAGE, error))?;
     let earlier_waiters = waiters(drill).await;
-    GivenLock { drill, database, earlier_waiters }.first_run().await
+    GivenLock { drill, database, destination, earlier_waiters }.first_run().await
 }
 
 impl GivenLock<'_> {
@@ -44,10 +48,17 @@ impl GivenLock<'_> {
         let lock = &drill.arguments.name;
         let limit = drill.arguments.run_timeout;
         let config = self.config(FIRST_CLIENT, drill.arguments.ttl)?;
-        let (holder, env) = FirstHolder::acquire(config, lock.clone(), limit).await?;
+        let (holder, mut env) = FirstHolder::acquire(config, lock.clone(), limit).await?;
         let began = console::now();
         let mut report = Report::new(lock, env.token);
         drill.log(&format!("the first holder acquired {lock}, token {}", env.token)).await;
+        let publication = match self.claim_pointer(&mut env).await {
+            Ok(publication) => publication,
+            Err(failure) => {
+                holder.release().await;
+                return Err(failure);
+            }
+        };
         let mut first = self.start_run("first", env).await?;
         let condition = drill.stop_condition();
         report.stopped = tokio::select! {
@@ -60,30 +71,39 @@ impl GivenLock<'_> {
                 return own_lock::continue_with(drill, first, report.first).await;
             }
         };
-        let Some(stopped) = report.stopped else {
+        // A run that has ended still has its publication to do, but no write to a database.
+        if report.stopped.is_none() && (publication.is_none() || self.database.is_some()) {
             holder.release().await;
             let reason = drill.ended_early(first).await?;
             return Ok(report.inconclusive(format!("{reason}. If it takes its own lock, add --own-lock")));
-        };
+        }
         let _frozen = holder.freeze();
-        let what = match stopped {
-            StopReason::Itself => "the first run stopped itself; froze its holder as well",
-            StopReason::Time | StopReason::Output => "stopped the first run and froze its holder",
+        let what = match report.stopped {
+            None => "the first run ended; froze its holder before the publication",
+            Some(StopReason::Itself) => "the first run stopped itself; froze its holder as well",
+            Some(StopReason::Time | StopReason::Output) => "stopped the first run and froze its holder",
         };
         drill.log(what).await;
-        self.second_run(first, report, began).await
+        self.second_run(first, publication, report, began).await
     }
 
-    async fn second_run(&self, first: Run, mut report: Report, began: WallTime) -> Result<Report, Failure> {
+    async fn second_run(
+        &self,
+        first: Run,
+        late: Option<Publication<'_>>,
+        mut report: Report,
+        began: WallTime,
+    ) -> Result<Report, Failure> {
         let drill = self.drill;
         let lock = &drill.arguments.name;
         let limit = drill.arguments.run_timeout;
         let config = self.config(SECOND_CLIENT, SECOND_TTL)?;
-        let (holder, env) = SecondHolder::acquire(config, lock.clone(), limit).await?;
+        let (holder, mut env) = SecondHolder::acquire(config, lock.clone(), limit).await?;
         report.second = Some(env.token);
         drill
             .log(&format!("the lease expired; the second holder acquired {lock}, token {}", env.token))
             .await;
+        let publication = self.claim_pointer(&mut env).await?;
         let mut second = Box::pin(self.start_run("second", env).await?.end(limit));
         let ended = tokio::select! {
             ended = &mut second => ended?,
@@ -102,7 +122,10 @@ impl GivenLock<'_> {
             holder.release().await;
             return drill.publish(report.inconclusive(reason), began, None).await;
         }
-        let (verdict, ends) = drill.continue_first(first).await?;
+        if let Some(publication) = &publication {
+            publishing::publish_second(drill, publication).await?;
+        }
+        let (verdict, ends) = drill.continue_first(first, late.as_ref()).await?;
         if let Some(database) = &self.database {
             database.finish_drill().await;
         }
@@ -120,6 +143,11 @@ impl GivenLock<'_> {
         Ok(config)
     }
 
+    async fn claim_pointer(&self, env: &mut LockEnv) -> Result<Option<Publication<'_>>, Failure> {
+        let Some(destination) = &self.destination else { return Ok(None) };
+        publishing::claim(self.drill, destination, env).await.map(Some)
+    }
+
     async fn start_run(&self, name: &'static str, mut env: LockEnv) -> Result<Run, Failure> {
         if let Some(database) = &self.database {
             let held = [HeldSlot { lock: env.lock.clone(), slot: env.slot, token: env.token }];
@@ -135,14 +163,15 @@ impl GivenLock<'_> {
         Ok(Run::with_lock(name, &self.drill.arguments.command, env, self.drill.globals.quiet).await?)
     }
 
-    /// Returns when the command waits for the lock. With `--fence`, that is an error.
+    /// Returns when the command waits for the lock. With `--fence` or `--publish`, that is an error.
     async fn command_waits(&self) -> Result<(), Failure> {
         while waiters(self.drill).await.is_subset(&self.earlier_waiters) {
             sleep(POLL_INTERVAL).await;
         }
-        if self.database.is_some() {
+        if self.database.is_some() || self.destination.is_some() {
+            let option = if self.database.is_some() { "--fence" } else { "--publish" };
             let error = anyhow!(
-                "the command takes its own lock, so --fence cannot give it a token; remove one of them"
+                "the command takes its own lock, so {option} cannot give it a token; remove one of them"
             );
             return Err(Failure::new(Exit::USAGE, error));
         }

@@ -11,6 +11,7 @@ mod args;
 mod given_lock;
 mod holder;
 mod own_lock;
+mod publishing;
 mod run;
 mod timeline;
 mod transcript;
@@ -33,6 +34,7 @@ use self::verdict::{RejectionRule, Report, Verdict};
 use super::endpoints::check_reachable;
 use super::{Failure, client_config, console};
 use crate::args::Globals;
+use crate::bucket::Publication;
 use crate::child::{Launch, ProcessGroup};
 use crate::exit::Exit;
 use crate::output::Output;
@@ -116,14 +118,19 @@ impl Drill<'_> {
     }
 
     /// Lets the first run make its late write, and decides from its exit status and output whether that was rejected.
-    async fn continue_first(&self, mut first: Run) -> Result<(Verdict, RunEnds), Failure> {
+    async fn continue_first(
+        &self,
+        mut first: Run,
+        publication: Option<&Publication<'_>>,
+    ) -> Result<(Verdict, RunEnds), Failure> {
         let second = console::now();
         self.log("the second run ended; the first one continues").await;
         first.resume()?;
         let limit = self.arguments.run_timeout;
-        let verdict = match first.end(limit).await? {
-            Some(ended) => self.rule().judge(ended.status, &ended.output),
-            None => {
+        let verdict = match (first.end(limit).await?, publication) {
+            (Some(ended), Some(publication)) => publishing::judge_first(self, &ended, publication).await?,
+            (Some(ended), None) => self.rule().judge(ended.status, &ended.output),
+            (None, _) => {
                 Verdict::Inconclusive(format!("the first run didn't end within {limit:?} after it continued"))
             }
         };

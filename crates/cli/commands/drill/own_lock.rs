@@ -59,7 +59,7 @@ pub(super) async fn continue_with(
     if let Some(reason) = drill.second_run_problem(ended.as_ref()).or_else(idle) {
         return drill.publish(report.inconclusive(reason), began, None).await;
     }
-    let (verdict, ends) = drill.continue_first(first).await?;
+    let (verdict, ends) = drill.continue_first(first, None).await?;
     report.verdict = demand_evidence(drill, verdict, token).await;
     drill.verify(&mut report).await?;
     drill.publish(report, began, Some(ends)).await

@@ -1,4 +1,4 @@
-//! Brings the result of a command to the cluster, also through an outage.
+//! Brings the result of a command to the cluster or to a bucket, also through an outage.
 
 use std::time::Duration;
 
@@ -20,6 +20,16 @@ pub(super) async fn persist(
     ended: &mut Ended,
     signals: &mut Signals,
 ) -> anyhow::Result<()> {
+    persist_at("the cluster", saving, ended, signals).await
+}
+
+/// Like [`persist`], for a result that goes to another place.
+pub(super) async fn persist_at<T>(
+    place: &str,
+    saving: impl Future<Output = anyhow::Result<T>>,
+    ended: &mut Ended,
+    signals: &mut Signals,
+) -> anyhow::Result<T> {
     let limit = OnceRecord::PATIENCE;
     let signalled = async {
         if !ended.interrupted {
@@ -36,7 +46,7 @@ pub(super) async fn persist(
     tokio::select! {
         biased;
         result = saving => result,
-        () = signalled => Err(anyhow!("the cluster didn't confirm it within {} after a signal", span(AFTER_SIGNAL_MAX))),
-        () = too_late => Err(anyhow!("the cluster didn't confirm it within {}", span(limit))),
+        () = signalled => Err(anyhow!("{place} didn't confirm it within {} after a signal", span(AFTER_SIGNAL_MAX))),
+        () = too_late => Err(anyhow!("{place} didn't confirm it within {}", span(limit))),
     }
 }

@@ -10,8 +10,9 @@ use palisade_host::{Clock, SystemClock};
 use rustix::process::{Signal, getpgrp, getpid};
 
 use super::saving::persist;
-use super::{LockPlan, RunLockedArgs};
+use super::{LockPlan, RunLockedArgs, publishing};
 use crate::args::Globals;
+use crate::bucket::Publication;
 use crate::child::{
     self, CommandFiles, Ended, ExposedLock, Hold, Launch, LockEnv, ProcessGroup, Program, Signals, Terminal,
     stop_self,
@@ -25,6 +26,9 @@ use crate::postgres::{Fencing, HeldSlot, cluster_id};
 /// Timers stand still while the machine is suspended, but the lease keeps running out. So a single timer for the whole lease
 /// could fire long after the lease has ended.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The variables that the claims give the command, and the run that it may publish.
+type Claimed<'a> = (Vec<(&'static str, OsString)>, Option<Publication<'a>>);
 
 /// A command and the locks that it needs.
 pub(super) struct Work<'a> {
@@ -44,15 +48,15 @@ impl Work<'_> {
         if self.plan.command.is_empty() {
             return Ok(self.hold(signals).await);
         }
-        let database_variables = match self.claim(signals).await {
-            Ok(variables) => variables,
+        let (variables, publication) = match self.claim(signals).await {
+            Ok(claimed) => claimed,
             Err(ended) => return Ok(ended),
         };
         let (mut environment, files) = match self.environment().await {
             Ok(prepared) => prepared,
             Err(error) => return Ok(not_started(error)),
         };
-        environment.optional.extend(database_variables);
+        environment.optional.extend(variables);
         let program = Program {
             lock: &self.plan.display_names,
             command: self.plan.command,
@@ -68,7 +72,8 @@ impl Work<'_> {
             let mut exposed = ExposedLock::new(environment)?;
             let mut launch = Launch::new(program.command, program.process_group)?;
             // A job can handle Ctrl-C and exit with 0, but then it isn't done. And a calling script must learn of Ctrl-C.
-            if Terminal::open().is_some() && (self.plan.once.is_some() || getpgrp() != getpid()) {
+            let is_recorded = self.plan.once.is_some() || publication.is_some();
+            if Terminal::open().is_some() && (is_recorded || getpgrp() != getpid()) {
                 launch.notice_ctrl_c();
             }
             std::io::Result::Ok((child::spawn(launch, &mut exposed).await?, exposed))
@@ -86,21 +91,51 @@ impl Work<'_> {
             never = self.report_progress(&files) => match never {},
             never = sequencer_file.refresh(self.guard()) => match never {},
         };
+        self.save_results(publication.as_ref(), &files, &mut ended, signals).await;
+        Ok(ended)
+    }
+
+    async fn save_results(
+        &self,
+        publication: Option<&Publication<'_>>,
+        files: &CommandFiles,
+        ended: &mut Ended,
+        signals: &mut Signals,
+    ) {
+        // With the checkpoint of a run that isn't published, the next one would skip work that nobody can read.
+        if let Some(publication) = publication
+            && !publishing::finish(self, publication, ended, signals).await
+        {
+            return;
+        }
         if ended.is_within_hold()
-            && let Err(error) = persist(self.save_command_checkpoint(&files), &mut ended, signals).await
+            && let Err(error) = persist(self.save_command_checkpoint(files), ended, signals).await
         {
             ended.fail(format_args!(
                 "could not save the checkpoint, so the next holder may get the previous one: {error}"
             ));
         }
-        Ok(ended)
     }
 
-    /// Claims for `--fence`, and returns the variables that give the command its token. The error says why it doesn't start.
-    async fn claim(&self, signals: &mut Signals) -> Result<Vec<(&'static str, OsString)>, Ended> {
-        let Some(database) = self.database else { return Ok(Vec::new()) };
-        let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
-        let claim = async { anyhow::Ok(database.claim(&cluster_id(self.client).await?, &held).await?) };
+    /// Claims for `--fence` and `--publish`, and returns their variables for the command.
+    async fn claim_all(&self) -> anyhow::Result<Claimed<'_>> {
+        let mut variables = Vec::new();
+        if let Some(database) = self.database {
+            let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
+            variables = database.claim(&cluster_id(self.client).await?, &held).await?;
+        }
+        let Some(destination) = self.plan.publish else { return Ok((variables, None)) };
+        let publication =
+            Publication::claim(destination, self.client, self.guard().lock(), self.guard().token()).await?;
+        variables.extend(publication.variables());
+        Ok((variables, Some(publication)))
+    }
+
+    /// Claims, unless the lock is lost or a signal arrives first. The error says why the command doesn't start.
+    async fn claim(&self, signals: &mut Signals) -> Result<Claimed<'_>, Ended> {
+        if self.database.is_none() && self.plan.publish.is_none() {
+            return Ok(Claimed::default());
+        }
         tokio::select! {
             biased;
             reason = wait_until_lost(self.session, self.guards) => {
@@ -110,7 +145,7 @@ impl Work<'_> {
             ending = signals.next_ending() => {
                 Err(Ended { interrupted: true, ..Ended::with(Exit::signalled(ending.as_raw())) })
             }
-            claimed = claim => claimed.map_err(not_started),
+            claimed = Box::pin(self.claim_all()) => claimed.map_err(not_started),
         }
     }
 

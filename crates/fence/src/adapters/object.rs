@@ -13,6 +13,8 @@
 #![cfg_attr(not(doctest), doc = include_str!("object.md"))]
 
 mod body;
+#[cfg(feature = "s3")]
+mod content_md5;
 mod probe;
 
 use std::fmt;
@@ -25,6 +27,8 @@ use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, Upda
 use palisade_core::held_lock::HeldLock;
 
 use self::body::{Body, IDS_MAX, Outcome};
+#[cfg(feature = "s3")]
+pub use self::content_md5::{WithContentMd5, content_md5};
 use super::FenceStore;
 use crate::admit::{Change, HighWaterMark, Step};
 use crate::error::FenceError;
@@ -85,6 +89,11 @@ impl ObjectResource {
         let object = Self::at(store, path);
         object.get().await?;
         Ok(object)
+    }
+
+    /// Opens an object without any request, and never tests the store. Use it only if you know that the store has passed the test.
+    pub fn assume_checked(store: Arc<dyn ObjectStore>, path: Path) -> Self {
+        Self { is_probed: AtomicBool::new(true), ..Self::at(store, path) }
     }
 
     /// Reads without a claim. Use it only if you don't write afterwards.

@@ -1,0 +1,133 @@
+"""Starts SeaweedFS or MinIO, and a relay that can change, delay or drop its requests."""
+
+import contextlib
+import http.client
+import json
+import os
+import random
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import boto3
+import botocore.config
+import botocore.exceptions
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from cluster import wait_until
+
+NAME = os.environ.get("PALISADE_STORE", "weed")
+# The tests have a network of their own. But SeaweedFS names sockets in /tmp after its ports, so two servers need different ones.
+PORT = random.randrange(2_000, 7_000, 4)
+ADDRESS = f"127.0.0.1:{PORT}"
+KEY, SECRET, BUCKET = "test-key", "test-secret-text", "lake"
+VARIABLES = {
+    "AWS_ENDPOINT_URL": f"http://{ADDRESS}",
+    "AWS_ACCESS_KEY_ID": KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET,
+    "AWS_DEFAULT_REGION": "us-east-1",
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
+
+
+def server_command(folder):
+    if NAME == "minio":
+        keys = [f"MINIO_ROOT_USER={KEY}", f"MINIO_ROOT_PASSWORD={SECRET}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"]
+        return ["env", *keys, "minio", "server", "--address", ADDRESS, folder / "data"]
+    identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
+    (folder / "users.json").write_text(json.dumps({"identities": [identity]}))
+    sizes = ["-master.volumeSizeLimitMB", "64", "-volume.max", "32"]
+    ports = [f"-{part}.port={PORT + number}" for number, part in enumerate(["s3", "master", "volume", "filer"])]
+    return ["weed", "server", "-s3", "-s3.config", folder / "users.json", "-ip", "127.0.0.1", "-dir", folder, *sizes, *ports]
+
+
+@contextlib.contextmanager
+def running_store(folder):
+    """Yields a client of the store."""
+    config = botocore.config.Config(retries={"total_max_attempts": 1})
+    keys = {"aws_access_key_id": KEY, "aws_secret_access_key": SECRET}
+    s3 = boto3.client("s3", "us-east-1", endpoint_url=f"http://{ADDRESS}", config=config, **keys)
+
+    def is_ready():
+        with contextlib.suppress(botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError):
+            if not s3.list_buckets().get("Buckets"):
+                s3.create_bucket(Bucket=BUCKET)
+            # SeaweedFS delays its first conditional write for up to 20 s.
+            return s3.put_object(Bucket=BUCKET, Key=f"ready-{random.random()}", Body=b"yes", IfNoneMatch="*")
+
+    with (folder / "log").open("w") as log, subprocess.Popen(server_command(folder), stdout=log, stderr=log) as server:
+        try:
+            wait_until(is_ready, f"the store responds; see {folder}/log", 120)
+            yield s3
+        finally:
+            server.kill()
+
+
+class Request(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def forward(self):
+        """Sends the request to the store, and returns the status, the headers and the body of its response."""
+        with contextlib.closing(http.client.HTTPConnection(ADDRESS, timeout=60)) as connection:
+            connection.request(self.command, self.path, self.body, dict(self.headers))
+            response = connection.getresponse()
+            return response.status, dict(response.headers), response.read()
+
+    def is_write_of_pointer(self):
+        return self.command == "PUT" and self.path.endswith("/current")
+
+    def serve(self):
+        self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.requests.append(f"{self.command} {self.path}")
+        response = self.server.handle(self)
+        self.close_connection = True
+        if response:
+            self.respond(*response)
+
+    def respond(self, status, headers, body):
+        self.send_response_only(status)
+        for name, value in headers.items():
+            if name.lower() not in {"content-length", "transfer-encoding", "connection"}:
+                self.send_header(name, value)
+        self.send_header("Content-Length", len(body))
+        self.send_header("Connection", "close")
+        with contextlib.suppress(ConnectionError):
+            self.end_headers()
+            self.wfile.write(body)
+
+    do_CONNECT = do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = serve
+
+
+class Relay(ThreadingHTTPServer):
+    """`handle` gets each request, and returns its response, or `None` to close the connection."""
+
+    def __init__(self, handle=Request.forward, tls=None):
+        super().__init__(("127.0.0.1", 0), Request)
+        self.handle, self.requests = handle, []
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.socket.close()
+
+
+def without_conditions(request):
+    del request.headers["If-Match"], request.headers["If-None-Match"]
+    return signed_again(request)
+
+
+def signed_again(request):
+    """Forwards a request whose signature no longer fits."""
+    kept = {name: value for name, value in request.headers.items() if name.lower().startswith(("if-", "content-md5"))}
+    signed = AWSRequest(request.command, f"http://{ADDRESS}{request.path}", kept, request.body)
+    S3SigV4Auth(Credentials(KEY, SECRET), "s3", "us-east-1").add_auth(signed)
+    request.headers = signed.headers
+    return request.forward()
+
+
+def refusal(status, code, more=""):
+    return status, {}, f"<Error><Code>{code}</Code><Message>no</Message>{more}</Error>".encode()

@@ -86,8 +86,11 @@ fn check_link(page: &Text, target: &str, read: impl Fn(&str) -> Option<String>) 
 
 #[test]
 fn rust_code_in_docs_is_compiled() {
-    let examples: Vec<Text> =
-        EXAMPLES.into_iter().chain(["crates/fence/tests", "tests/suites/stores"]).flat_map(texts).collect();
+    let examples: Vec<Text> = EXAMPLES
+        .into_iter()
+        .chain(["crates/fence/tests", "tests/suites/s3", "tests/suites/stores"])
+        .flat_map(texts)
+        .collect();
     assert!(!examples.is_empty());
     let pages = pages();
     let uncompiled = pages.iter().flat_map(|page| check_code(page, &examples));

@@ -68,7 +68,8 @@ pub(crate) struct LockArgs {
         value_name = "s3://BUCKET/PREFIX",
         value_parser = Address::parse,
         conflicts_with = "foreground",
-        requires = "job"
+        requires = "job",
+        hide_short_help = true
     )]
     publish: Option<Address>,
     /// Text that others can read about this holder, for example its address (up to 4 KiB)

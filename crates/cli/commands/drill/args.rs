@@ -27,7 +27,7 @@ pub(crate) struct DrillArgs {
     #[command(flatten)]
     pub(super) database: FenceArg,
     /// Publish each run as `palisade lock --publish` does; the late write is then the first run's publication
-    #[arg(long, value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse, conflicts_with = "own_lock")]
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", value_parser = Address::parse, conflicts_with = "own_lock", hide_short_help = true)]
     pub(super) publish: Option<Address>,
     /// Let the command take the lock itself [default: if it waits for the lock]
     #[arg(long, conflicts_with = "fence", hide_short_help = true)]

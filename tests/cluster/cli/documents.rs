@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::palisade;
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
-const LEFT_OUT: [&str; 19] = [
+const LEFT_OUT: [&str; 20] = [
+    "bucket",
     "fence",
     "doctor",
     "access",

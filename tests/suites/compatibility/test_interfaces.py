@@ -59,6 +59,8 @@ def test_the_next_release_will_record_each_command_and_route():
     played |= {step[method].partition("?")[0] for step in STEPS for method in ("get", "post") if method in step}
     # `Cluster` runs `serve`, and the other commands print nothing for programs.
     played |= {"serve", "dev", "completions", "man"}
+    # This command needs a store, so the suite `buckets` checks its output.
+    played.add("bucket")
     offered = {line for line in commands.command_lines(PROGRAM) if line.isalpha()}
     with Cluster() as cluster:
         offered |= cluster.request(0, "/openapi.json")[1]["paths"].keys()

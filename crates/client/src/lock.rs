@@ -67,8 +67,8 @@ impl<G> AcquireBuilder<G> {
         Self { owner: Ok(Owner::Session(session)), spec: AcquireSpec::new(parts), guard: PhantomData }
     }
 
-    /// Waits for at most this time, up to a day. Then `acquire` returns [`AcquireError::TimedOut`], at most about 0.5 s late,
-    /// even if the cluster doesn't respond. If `Client::lock` couldn't even open its session in this time, the error is
+    /// Waits for this time, up to a day. Then `acquire` returns [`AcquireError::TimedOut`]: never early, and at most about 0.5 s
+    /// late, even if the cluster doesn't respond. If `Client::lock` couldn't even open its session in this time, the error is
     /// `Unreachable`. Less than 1 ms is the same as [`AcquireBuilder::try_now`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.spec.wait = if limit.as_millis() == 0 { WaitFor::Nothing } else { WaitFor::Limited(limit) };
@@ -233,9 +233,26 @@ async fn wait_in_session(
     deadline: Option<Instant>,
 ) -> Result<GuardSet, AcquireError> {
     let lock = spec.requested_locks();
+    let Some(deadline) = deadline else { return wait_for_grant(session, spec, lock).await };
     // Dropping `grant` cancels the request in the background. If the lock was granted in this moment, it is released.
-    let grant = wait_for_grant(session, spec, lock.clone());
-    with_deadline(deadline, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock }))
+    let grant = wait_until(session, spec, deadline - WAIT_GRACE);
+    timeout_at(deadline, grant).await.unwrap_or(Err(AcquireError::TimedOut { lock }))
+}
+
+/// Queues again if the leader ends the wait before `end`. The leader's clock can run faster than ours.
+async fn wait_until(
+    session: Arc<SessionHandle>,
+    mut spec: AcquireSpec,
+    end: Instant,
+) -> Result<GuardSet, AcquireError> {
+    loop {
+        let result = wait_for_grant(session.clone(), spec.clone(), spec.requested_locks()).await;
+        let left = end.saturating_duration_since(Instant::now());
+        if left.is_zero() || !matches!(result, Err(AcquireError::TimedOut { .. })) {
+            return result;
+        }
+        spec.wait = WaitFor::Limited(left.max(Duration::from_millis(1)));
+    }
 }
 
 /// Opens a session for this request alone, and waits for the grant.

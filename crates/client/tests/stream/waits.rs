@@ -32,19 +32,38 @@ async fn a_dropped_wait_is_cancelled() {
     assert_eq!(cancel(&setup.stream.next_request().await), acquire(&request).number);
 }
 
+fn timed_out(request: &v1::Request) -> Event {
+    let error = Some(v1::Error { name: "WAIT_TIMED_OUT".to_owned(), ..v1::Error::default() });
+    Event::WaitEnded(v1::WaitEnded { number: acquire(request).number, error })
+}
+
 #[tokio::test]
 async fn a_limited_wait_times_out() {
     let mut setup = Setup::start().await;
-    let limit = std::time::Duration::from_secs(5);
+    let limit = std::time::Duration::from_millis(100);
     let acquiring = tokio::spawn(setup.session.lock(orders()).timeout(limit).acquire());
     let request = setup.stream.next_request().await;
     // The flag `wait` means to wait without a timeout, so it must be false here.
-    assert_eq!((acquire(&request).wait, acquire(&request).wait_ms), (false, 5_000));
+    assert_eq!((acquire(&request).wait, acquire(&request).wait_ms), (false, 100));
     setup.stream.queue(&request).await;
-    let error = Some(v1::Error { name: "WAIT_TIMED_OUT".to_owned(), ..v1::Error::default() });
-    setup.stream.send_event(7, Event::WaitEnded(v1::WaitEnded { number: 1, error })).await;
+    tokio::time::sleep(limit).await;
+    setup.stream.send_event(7, timed_out(&request)).await;
     let outcome = finished(acquiring).await;
     assert!(matches!(outcome, Err(AcquireError::TimedOut { .. })), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn a_wait_that_the_leader_ends_early_continues() {
+    let mut setup = Setup::start().await;
+    let limit = std::time::Duration::from_secs(3_600);
+    let acquiring = tokio::spawn(setup.session.lock(orders()).timeout(limit).acquire());
+    let first = setup.stream.next_request().await;
+    setup.stream.queue(&first).await;
+    setup.stream.send_event(7, timed_out(&first)).await;
+    let second = setup.stream.next_request().await;
+    assert!((3_000_000..3_600_000).contains(&acquire(&second).wait_ms), "{second:?}");
+    setup.stream.grant(&second, 40).await;
+    assert_eq!(finished(acquiring).await.expect("the lock is granted").token().get(), 40);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use palisade_core::ids::{LogIndex, WallTime};
+use palisade_core::ids::LogIndex;
 use palisade_host::Moment;
 
 /// To save memory, entries that are applied within this time can share one sample. So an entry may count as applied up to this
@@ -15,25 +15,16 @@ const PRECISION: Duration = Duration::from_millis(100);
 /// Maximum number of samples. They cover at least three minutes, which is longer than a normal lock-delay. A timer
 /// that started before the oldest sample counts from that sample, so it ends later.
 const SAMPLES_MAX: usize = 4_096;
-/// An entry that this node applies this soon after its start may be much older.
-const CATCH_UP_TIME: Duration = Duration::from_secs(3);
-/// `palisade doctor` reports wall clocks that differ by more.
-const CLOCK_OFFSET_MAX: Duration = Duration::from_secs(1);
 
 /// Pairs of a log index and a time by which this node had applied it, from the oldest to the newest.
 #[derive(Debug, Default)]
 pub(super) struct AppliedTimes {
     samples: VecDeque<(LogIndex, Moment)>,
-    /// When this process recorded its first entry.
-    first: Option<Moment>,
-    /// The wall clock time in the latest entry.
-    pub(super) latest_wall: WallTime,
 }
 
 impl AppliedTimes {
     /// Records that this node has applied all entries up to `index`.
     pub(super) fn record(&mut self, index: LogIndex, now: Moment) {
-        self.first.get_or_insert(now);
         // Replace the last sample if the one before it is less than `PRECISION` old. The entries of the replaced sample then
         // count as applied now, which is at most `PRECISION` too late.
         let before_last = self.samples.len().checked_sub(2).and_then(|at| self.samples.get(at));
@@ -51,19 +42,6 @@ impl AppliedTimes {
     pub(super) fn applied_by(&self, index: LogIndex, now: Moment) -> Moment {
         let first = self.samples.partition_point(|(sample, _)| *sample < index);
         self.samples.get(first).map_or(now, |(_, at)| *at)
-    }
-
-    /// Returns how long ago an entry with the time `wall` was committed. Call it right after this node's `LeaderReady`.
-    ///
-    /// Unlike `applied_by`, this uses the wall clocks for an entry from before the start of this process. So the result can be
-    /// too long if they are wrong, and no guarantee may depend on it.
-    pub(super) fn estimate_age(&self, index: LogIndex, wall: WallTime, now: Moment) -> Duration {
-        let applied = self.applied_by(index, now);
-        if self.first.is_some_and(|first| applied.since(first) > CATCH_UP_TIME) {
-            return now.since(applied);
-        }
-        let by_wall_clocks = Duration::from_micros(self.latest_wall.0.saturating_sub(wall.0));
-        now.since(applied).max(by_wall_clocks.saturating_sub(CLOCK_OFFSET_MAX))
     }
 }
 
@@ -98,17 +76,6 @@ mod tests {
             times.record(LogIndex(index), at(millis));
         }
         assert_eq!(times.applied_by(LogIndex(3), at(9_000)), at(20));
-    }
-
-    #[test]
-    fn wall_clocks_count_only_for_entries_from_before_the_start() {
-        let mut times = AppliedTimes { latest_wall: WallTime(60_000_000), ..AppliedTimes::default() };
-        times.record(LogIndex(1), at(1_000));
-        times.record(LogIndex(2), at(5_000));
-        let age = |index, wall| times.estimate_age(LogIndex(index), WallTime(wall), at(6_000)).as_secs();
-        assert_eq!(age(1, 40_000_000), 19);
-        assert_eq!(age(1, 90_000_000), 5, "the earlier leader's clock was ahead");
-        assert_eq!(age(2, 40_000_000), 1, "this process has seen the commit");
     }
 
     #[test]

@@ -85,7 +85,6 @@ impl LeaseClock {
     /// only records the time.
     pub(crate) fn applied(&mut self, now: Moment, at: EntryMeta, applied: &Applied, table: &LockTable) {
         self.applied_times.record(at.index, now);
-        self.applied_times.latest_wall = at.wall;
         if self.epoch.is_none() {
             return;
         }

@@ -22,8 +22,7 @@ impl LeaseClock {
     /// time that has certainly passed (`docs/internals/spec.md`, section 3):
     ///
     /// - Lock-delays, waits with a timeout and maximum hold times (`hold_max`) count from the time at which this node applied the
-    ///   entry that started them. A wait is the exception after a restart: it uses the wall clocks, or it would never end while
-    ///   the leaders keep restarting.
+    ///   entry that started them. After a restart, that is the time of the restart, because only a wall clock could say more.
     /// - Short leases (up to 60 s) start again in full, because earlier leaders may have renewed them without a log entry.
     /// - Long leases lose one minute for each `Tick` in the log since the session's last entry (see `leader_minutes`). The first
     ///   of these ticks doesn't count, because most of its minute may have passed before that entry.
@@ -43,10 +42,7 @@ impl LeaseClock {
                 let id = AcquisitionId { session: id, number };
                 match (&acquisition.state, acquisition.wait) {
                     (AcquisitionState::Waiting, Wait::Timeout(timeout)) => {
-                        let age =
-                            self.applied_times.estimate_age(acquisition.arrived, acquisition.arrived_at, now);
-                        self.timers
-                            .insert_wait(id, now + Duration::from_millis(timeout.0).saturating_sub(age));
+                        self.start_wait(id, self.applied_times.applied_by(acquisition.arrived, now), timeout);
                     }
                     (AcquisitionState::Holding { .. }, _) => self.start_holder(now, id, table),
                     (AcquisitionState::Waiting, _) => {}

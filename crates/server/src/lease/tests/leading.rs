@@ -141,6 +141,21 @@ fn a_restarted_leader_starts_delays_again() {
 }
 
 #[test]
+fn a_wait_ignores_the_wall_clock_of_a_restarted_leader() {
+    let mut leader = Leader::ready();
+    let holder = leader.open();
+    leader.acquire(holder, 1, Wait::Unlimited, 0);
+    leader.acquire(holder, 2, Wait::Timeout(Millis(8_000)), 0);
+    leader.clock = LeaseClock::default();
+    leader.clock.installed(leader.now, leader.table.header().applied);
+    leader.advance(Duration::from_secs(1));
+    // The machine has booted with a clock that is an hour ahead.
+    leader.wall.0 += 3_600_000_000;
+    leader.lead(2);
+    assert_eq!(leader.clock.timers.next(), Some(leader.now + Duration::from_secs(7)));
+}
+
+#[test]
 fn a_deposed_leader_expires_nobody() {
     let mut leader = Leader::ready();
     let session = leader.open();

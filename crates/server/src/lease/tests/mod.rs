@@ -35,6 +35,8 @@ struct Leader {
     table: LockTable,
     clock: LeaseClock,
     now: Moment,
+    /// The wall clock time of new entries.
+    wall: WallTime,
     /// The number of sessions that were opened. It is also the byte that fills the key of the last one.
     keys: u8,
 }
@@ -44,7 +46,8 @@ impl Leader {
     fn ready() -> Self {
         let table = LockTable::new();
         let clock = LeaseClock::default();
-        let mut leader = Self { table, clock, now: Moment::from_nanos(1_000_000_000), keys: 0 };
+        let now = Moment::from_nanos(1_000_000_000);
+        let mut leader = Self { table, clock, now, wall: WallTime(1), keys: 0 };
         leader.apply(Command::Bootstrap(Bootstrap {
             cluster: ClusterId([1; 16]),
             name: ClusterName::new("test").expect("a valid name"),
@@ -67,7 +70,7 @@ impl Leader {
 
     fn apply(&mut self, command: Command) -> Applied {
         let index = LogIndex(self.table.header().applied.0 + 1);
-        let envelope = Envelope { wall: WallTime(1), node: NodeId(1), command, caller: None };
+        let envelope = Envelope { wall: self.wall, node: NodeId(1), command, caller: None };
         let applied = self.table.apply(index, &envelope);
         let at = EntryMeta { index, wall: envelope.wall, node: envelope.node };
         self.clock.applied(self.now, at, &applied, &self.table);

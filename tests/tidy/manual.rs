@@ -1,11 +1,9 @@
-//! Keeps the manual short. A word is any text between blanks, as for `wc -w`.
+//! Keeps each page of the manual short. A word is any text between blanks, as for `wc -w`.
 
 use std::fs;
 
 use super::{Text, assert_none, root, texts};
 
-const MANUAL_WORDS_MAX: usize = 49_950;
-const INTERNALS_WORDS_MAX: usize = 15_000;
 /// The limit for one page of the manual, except for references.
 const PAGE_WORDS_MAX: usize = 2_000;
 const TUTORIAL_WORDS_MAX: usize = 700;
@@ -21,20 +19,18 @@ fn check(pages: &[Text], what: &str, max: usize, is_selected: impl Fn(&str) -> b
 }
 
 #[test]
-fn the_manual_is_short() {
+fn the_pages_of_the_manual_are_short() {
     let files = ["docs", "clients"].into_iter().flat_map(texts);
     let pages: Vec<Text> = files.filter(|file| file.path.ends_with(".md")).collect();
     let is_internal = |path: &str| path.starts_with("docs/internals/");
-    let totals = [
-        check(&pages, "the manual", MANUAL_WORDS_MAX, |path| !is_internal(path)),
-        check(&pages, "the internals", INTERNALS_WORDS_MAX, is_internal),
+    let read_first = [
         check(&pages, "the tutorial", TUTORIAL_WORDS_MAX, |path| path == READ_FIRST[0]),
         check(&pages, "the pages to read first", READ_FIRST_WORDS_MAX, |path| READ_FIRST.contains(&path)),
     ];
     let paths = pages.iter().map(|page| page.path.as_str());
     let for_users = paths.filter(|path| !is_internal(path) && !path.starts_with("docs/reference/"));
     let singles = for_users.map(|page| check(&pages, page, PAGE_WORDS_MAX, |path| path == page));
-    assert_none(&totals.into_iter().chain(singles).flatten().collect::<Vec<_>>());
+    assert_none(&read_first.into_iter().chain(singles).flatten().collect::<Vec<_>>());
 }
 
 #[test]

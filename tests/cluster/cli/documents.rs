@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::process::Output;
 use std::time::Duration;
 
+use axum::Router;
+use axum::routing::get;
 use palisade_testkit::live::{Live, name};
 use serde_json::Value;
+use tokio::net::TcpListener;
 
 use super::palisade;
 
 /// Commands that this test leaves out. They print no JSON, need more than a cluster, or have their own tests.
-const LEFT_OUT: [&str; 20] = [
-    "bucket",
+const LEFT_OUT: [&str; 19] = [
     "fence",
     "doctor",
     "access",
@@ -44,8 +46,31 @@ fn commands() -> BTreeSet<String> {
     first.filter_map(|line| Some(line.split_whitespace().next()?.to_owned())).collect()
 }
 
-fn run(live: &Live, arguments: &[&str]) -> Output {
-    live.palisade().args(["-o", "json"]).args(arguments).output().unwrap()
+/// Starts a stand-in for S3 with one published run and one abandoned run, and returns its URL. The suite `buckets` has real stores.
+async fn start_store() -> String {
+    const POINTER: &str = "palisade-object 1 {\"writes\":1,\"marks\":[]}\nruns/9\n\
+        {\"cluster\":\"01\",\"lock\":\"export\",\"earlier\":[],\"known_from\":1}\n";
+    const LIST: &str = "<ListBucketResult><IsTruncated>false</IsTruncated>\
+        <Contents><Key>export/runs/5/part</Key><Size>3</Size></Contents>\
+        <Contents><Key>export/runs/9/part</Key><Size>3</Size></Contents></ListBucketResult>";
+    let store = Router::new()
+        .route("/lake/export/current", get(async || ([("etag", "\"1\"")], POINTER)))
+        .fallback(async || LIST);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, store).into_future());
+    url
+}
+
+fn run(live: &Live, store: &str, arguments: &[&str]) -> Output {
+    let mut command = live.palisade();
+    command.env("HOME", live.cluster.directory()).env_remove("AWS_PROFILE").env("NO_PROXY", "127.0.0.1");
+    command.envs([
+        ("AWS_ENDPOINT_URL_S3", store),
+        ("AWS_ACCESS_KEY_ID", "a"),
+        ("AWS_SECRET_ACCESS_KEY", "b"),
+    ]);
+    command.args(["-o", "json"]).args(arguments).output().unwrap()
 }
 
 /// Checks that all numbers are integers from 0 to 2^53 - 1, because many JSON parsers keep only 53 bits of a number.
@@ -63,6 +88,7 @@ fn assert_numbers_fit(value: &Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_with_a_result_also_print_json() {
     let live = Live::start(1).await;
+    let store = start_store().await;
     let client = live.client(Duration::from_secs(60));
     let session = client.open_session().await.unwrap();
     let guard = session.lock(name("orders")).with_sequencer().acquire().await.unwrap();
@@ -71,6 +97,8 @@ async fn commands_with_a_result_also_print_json() {
     let tested: [(&[&str], i32); _] = [
         (&["backup", &backup], 0),
         (&["restore", &backup], 0),
+        (&["bucket", "current", "s3://lake/export"], 0),
+        (&["bucket", "clean", "s3://lake/export", "--dry-run"], 0),
         (&["sessions"], 0),
         (&["sessions", "no-such-prefix"], 0),
         (&["top"], 0),
@@ -93,7 +121,7 @@ async fn commands_with_a_result_also_print_json() {
         (&["check", "--lock", "another", &sequencer], 1),
     ];
     for (arguments, code) in tested {
-        let output = run(&live, arguments);
+        let output = run(&live, &store, arguments);
         let message = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {message}");
         let document: Value = serde_json::from_slice(&output.stdout)

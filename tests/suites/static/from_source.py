@@ -11,6 +11,7 @@ from support import PROGRAM, REPOSITORY, base_image, build_image, docker, run, u
 from test_compose import Project, check_job_survives_the_leader, job_service
 
 BUILD_SECONDS = 3_600
+IMAGE_BYTES_MAX = 65_000_000
 BUILD_PACKAGES = ["base-files", "bash", "binutils", "coreutils", "dash", "gcc", "grep", "libc-bin", "libc6-dev", "python3", "sed"]
 
 
@@ -60,6 +61,8 @@ def main():
         run("git", "clone", "--quiet", REPOSITORY, file.parent)
         with Project(home, {"key": {"build": build}}, file=file, image=image) as project:
             project.shell("docker compose up -d", timeout=BUILD_SECONDS, stderr=subprocess.STDOUT)
+            size = int(docker("image", "inspect", "--format={{.Size}}", image))
+            assert size < IMAGE_BYTES_MAX, f"the image has {size} bytes"
             docker("cp", f"{project.container('n1')}:/usr/local/bin/palisade", PROGRAM)
             project.override({"job": job_service(busybox_image(), image, "Run your job")})
             check_job_survives_the_leader(project)

@@ -17,13 +17,13 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 /// The commands in the docs take minutes, so the tests below use smaller numbers. This test checks their arguments.
 #[test]
 fn benchmarks_accept_the_commands_in_the_docs() {
-    for page in [include_str!("../../../docs/performance.md"), include_str!("../../../benches/RESULTS.md")] {
-        let commands: Vec<&str> = page.split("cargo bench --bench cluster -- ").skip(1).collect();
-        assert!(!commands.is_empty());
-        for arguments in commands.iter().filter_map(|rest| rest.split(['`', '\n']).next()) {
-            let parsed = Workload::try_parse_from(["cluster"].into_iter().chain(arguments.split(' ')));
-            parsed.unwrap_or_else(|error| panic!("{arguments}: {error}"));
-        }
+    let pages = [include_str!("../../../docs/performance.md"), include_str!("../../../benches/RESULTS.md")];
+    let commands = pages.iter().flat_map(|page| page.split("cargo bench --bench cluster -- ").skip(1));
+    let commands: Vec<&str> = commands.filter_map(|rest| rest.split(['`', '\n']).next()).collect();
+    assert!(!commands.is_empty());
+    for arguments in commands {
+        let parsed = Workload::try_parse_from(["cluster"].into_iter().chain(arguments.split(' ')));
+        parsed.unwrap_or_else(|error| panic!("{arguments}: {error}"));
     }
 }
 

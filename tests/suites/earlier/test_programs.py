@@ -47,9 +47,14 @@ def test_the_http_page_runs(nodes, tmp_path):
     assert not wrong, "\n".join(wrong)
 
 
+def without_version(series):
+    """Each release has its own value of this label."""
+    return re.sub(r'\bversion="\d[^"]*"', "version", series)
+
+
 def test_metrics_have_their_names(nodes):
     was = [line for line in recorded(RELEASE, "metrics.json") if not GONE_SERIES.search(line)]
-    assert_kept(was, script.metric_names("?format=v1"), "series")
+    assert_kept([*map(without_version, was)], map(without_version, script.metric_names("?format=v1")), "series")
 
     # Without the parameter, only the labels and the name of one gauge are missing.
     types = [line for line in script.metric_lines() if line.startswith("# TYPE")]

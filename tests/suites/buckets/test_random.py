@@ -26,8 +26,8 @@ PAUSE_SECONDS = (2.5, 4)
 class Worker:
     """Runs the job again and again. Its own relay causes the faults, so that they hit it in the middle of its requests."""
 
-    def __init__(self, lake, is_control, counts):
-        self.lake, self.is_control, self.counts = lake, is_control, counts
+    def __init__(self, lake, counts):
+        self.lake, self.counts = lake, counts
         self.process, self.published = None, []
 
     def run(self, is_over):
@@ -49,7 +49,7 @@ class Worker:
             process.send_signal(signal.SIGSTOP if fault == "freeze" else signal.SIGKILL)
         if fault in {"freeze", "kill", "delay"}:
             time.sleep(random.uniform(*PAUSE_SECONDS))
-        response = without_conditions(request) if self.is_control and is_write else request.forward()
+        response = request.forward()
         if fault == "freeze":
             process.send_signal(signal.SIGCONT)
         if fault == "lose":
@@ -65,6 +65,23 @@ class Worker:
 
 
 IN_JOB = ["kill -KILL $PID", "kill -STOP $PID; sleep 3; kill -CONT $PID"]
+
+
+class OvertakenWorker(Worker):
+    """Freezes while it publishes, until the next holder has published. Its write then arrives without conditions."""
+
+    def handle(self, request):
+        is_publication = request.is_write_of_pointer() and f"\nruns/{self.lake.current()}\n".encode() not in request.body
+        if not is_publication:
+            return request.forward()
+        self.process.send_signal(signal.SIGSTOP)
+        successor = self.lake.start(*self.lake.locked(JOB))
+        token = int(successor.communicate(timeout=300)[0])
+        assert successor.returncode == 0
+        response = without_conditions(request)
+        self.published.append(token)
+        self.process.send_signal(signal.SIGCONT)
+        return response
 
 
 def read_run(lake):
@@ -94,10 +111,16 @@ def clean_until(lake, is_over, counts, options):
         time.sleep(0.5)
 
 
-def lost_updates(lake, seconds, is_control):
+def lost_updates(lake, workers):
+    published = {token for worker in workers for token in worker.published}
+    assert published
+    return published - set(read_run(lake))
+
+
+def test_no_update_is_lost(lake):
     lake.publish(JOB)
-    counts, lost, end = collections.Counter(), set(), time.monotonic() + seconds
-    workers = [Worker(lake, is_control, counts) for _ in range(WORKERS)]
+    counts, lost, end = collections.Counter(), set(), time.monotonic() + SECONDS
+    workers = [Worker(lake, counts) for _ in range(WORKERS)]
 
     def is_over():
         return bool(lost) or time.monotonic() > end
@@ -105,21 +128,16 @@ def lost_updates(lake, seconds, is_control):
     with ThreadPoolExecutor(WORKERS + 2) as pool:
         tasks = [pool.submit(worker.run, is_over) for worker in workers]
         tasks.append(pool.submit(read_until, lake, is_over, lost))
-        # In the control, the pointer can go back to a removed run, which would end the test before it has counted.
-        if not is_control:
-            tasks.append(pool.submit(clean_until, lake, is_over, counts, ["--keep", "1"]))
+        tasks.append(pool.submit(clean_until, lake, is_over, counts, ["--keep", "1"]))
     for task in tasks:
         task.result()
-    published = {token for worker in workers for token in worker.published}
-    lost |= published - set(read_run(lake))
-    print(f"{len(published)} publications, {len(lost)} lost; {dict(counts)}")
-    assert published
-    return lost
+    lost |= lost_updates(lake, workers)
+    print(f"{sum(len(worker.published) for worker in workers)} publications, {len(lost)} lost; {dict(counts)}")
+    assert not lost
 
 
-def test_no_update_is_lost(lake):
-    assert not lost_updates(lake, SECONDS, is_control=False)
-
-
-def test_updates_are_lost_if_the_pointer_is_written_without_conditions(lake):
-    assert lost_updates(lake, 600, is_control=True)
+def test_an_update_is_lost_if_the_pointer_is_written_without_conditions(lake):
+    lake.publish(JOB)
+    worker = OvertakenWorker(lake, collections.Counter())
+    worker.run(is_over=lambda: worker.process is not None)
+    assert lost_updates(lake, [worker])

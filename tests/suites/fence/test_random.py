@@ -62,6 +62,8 @@ def play(site, options):
         successor = start_holder(site, options)
         # The job wakes up first, because its wrapper would end it at once.
         send(job, signal.SIGCONT)
+        if holders == 1:
+            wait_until(lambda: site.sql(LATE_WRITES)[0] or site.sql("SELECT 1 FROM failures"), "the woken job tries to write")
         time.sleep(chance.uniform(0.3, 0.6))
         wrapper.send_signal(signal.SIGCONT)
         wrapper.communicate(timeout=60)

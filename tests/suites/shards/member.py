@@ -22,10 +22,12 @@ interval = float(os.environ["WRITE_INTERVAL"])
 
 def write(shard):
     """Returns whether the work continues."""
+    # Ask before the write. Wherever a freeze stops this member, its next step is then a write with the old token.
+    continues = arguments.behavior == "hang" or not shard.leaving
     os.write(1, f"{shard.slot} {shard.token}\n".encode())
     if arguments.behavior == "return" or str(shard.slot) == arguments.poisoned:
         raise RuntimeError("the work has failed")
-    return arguments.behavior == "hang" or not shard.leaving
+    return continues
 
 
 def work(shard):

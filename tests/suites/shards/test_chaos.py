@@ -5,6 +5,7 @@ import random
 import time
 
 from chaos import LOCK_DELAY, TTL, Chaos
+from cluster import wait_until
 from members import KINDS
 
 FAULTS = ["join", "join", "kill", "leave", "freeze", "freeze", "leader", "loop", "fail", "hang"]
@@ -18,12 +19,14 @@ def test_no_stale_write_is_accepted_and_all_good_shards_are_worked_on(new_group)
     for kind in KINDS:
         group.start(kind)
     group.settle()
-    # Every run has one freeze that is long enough for a stale write.
-    first, *others = group.members
+    # The program stops its commands in time. But the member in Python always writes once more when it wakes up.
+    command, python, *others = group.members
     began = time.time()
-    with group.frozen(first):
+    with group.frozen(command), group.frozen(python):
         group.settle(others)
-    chaos.troubles[first].append((began, time.time() + TTL))
+    for name in (command, python):
+        chaos.troubles[name].append((began, time.time() + TTL))
+    wait_until(lambda: group.store.stale_writes("unfenced"), "the woken member writes")
 
     deadline = time.monotonic() + float(os.environ.get("PALISADE_CHAOS_SECONDS", "45"))
     for fault in ("loop", "fail", "hang"):

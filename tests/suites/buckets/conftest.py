@@ -2,23 +2,14 @@
 
 import itertools
 import json
-import os
 import subprocess
-import tempfile
-from pathlib import Path
 
 import pytest
 import store
-from cluster import FEW_NODES, PROGRAM, Cluster, memory_folder
+from cluster import FEW_NODES, PROGRAM, Cluster
 from store import BUCKET
 
 NUMBERS = itertools.count()
-# `s3 put URL` writes its input, and `s3 get URL` prints an object. It starts much faster than other clients.
-S3_SCRIPT = f"""#!/bin/sh
-[ "$1" != put ] || upload='-X PUT --data-binary @-'
-exec curl -sSf $upload --aws-sigv4 aws:amz:us-east-1:s3 --user {store.KEY}:{store.SECRET} \\
-    -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'Content-Type: text/plain' "http://{store.ADDRESS}/${{2#s3://}}"
-"""
 
 
 class Lake:
@@ -28,12 +19,8 @@ class Lake:
     def __init__(self, cluster, s3, folder):
         self.cluster, self.s3, self.folder = cluster, s3, folder
         self.lock = self.prefix = f"export-{next(NUMBERS)}"
-        (folder / "bin").mkdir()
+        self.environment = store.environment(cluster.environment, folder)
         (folder / "bin/palisade").symlink_to(PROGRAM)
-        (folder / "bin/s3").write_text(S3_SCRIPT)
-        (folder / "bin/s3").chmod(0o755)
-        inherited = {name: value for name, value in cluster.environment.items() if not is_about_network(name)}
-        self.environment = inherited | store.VARIABLES | {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": str(folder)}
 
     @property
     def url(self):
@@ -84,10 +71,6 @@ class Lake:
         return json.loads(self.run("palisade", "-q", "-o", "json", "bucket", "clean", self.url, *options, **variables))["runs"]
 
 
-def is_about_network(variable):
-    return variable.startswith("AWS_") or variable.lower().endswith("_proxy")
-
-
 @pytest.fixture(scope="session")
 def cluster():
     with Cluster(size=FEW_NODES) as cluster:
@@ -96,7 +79,7 @@ def cluster():
 
 @pytest.fixture(scope="session")
 def s3():
-    with tempfile.TemporaryDirectory(dir=memory_folder()) as folder, store.running_store(Path(folder)) as s3:
+    with store.temporary_store() as s3:
         yield s3
 
 

@@ -13,7 +13,9 @@ from pathlib import Path
 
 import commands
 import rust_api
+import store
 import stored
+import stored_bucket
 from cluster import NODES, REPOSITORY, Cluster
 from releases import FORMATS, PROMISES, build, git, run_in, source
 from replay import Player
@@ -45,7 +47,7 @@ def write_marks(release, folder):
     run_in(release, *test.split(), PALISADE_WRITE_MARKS=str(folder))
 
 
-def record(release, out):
+def record(release, s3, out):
     program = build(release)
     documents = {
         "commands.json": commands.command_lines(program),
@@ -54,10 +56,12 @@ def record(release, out):
     }
     for name, document in documents.items():
         (out / name).write_text(json.dumps(document, indent=1, ensure_ascii=False) + "\n")
-    for name in [*stored.ENGINES, "marks"]:
+    for name in [*stored.ENGINES, "bucket", "marks"]:
         with tempfile.TemporaryDirectory() as folder:
             if name == "marks":
                 write_marks(release, Path(folder))
+            elif name == "bucket":
+                stored_bucket.write(program, s3, Path(folder))
             else:
                 stored.write(program, name, Path(folder))
             stored.pack(Path(folder), out / f"{name}.tar.xz")
@@ -75,9 +79,9 @@ if __name__ == "__main__":
     commit = git("rev-parse", "--verify", f"{sys.argv[1]}^{{commit}}").decode()[:7]
     if os.path.exists(FORMATS / commit):
         sys.exit(f"{FORMATS / commit} exists, and a released fixture is never written again")
-    with tempfile.TemporaryDirectory() as work:
+    with tempfile.TemporaryDirectory() as work, store.temporary_store() as s3:
         Path(work, commit).mkdir()
-        record(commit, Path(work, commit))
+        record(commit, s3, Path(work, commit))
         shutil.move(Path(work, commit), FORMATS)
     add_to_promises(commit)
     print(f"recorded {commit}; commit {FORMATS / commit} and {PROMISES}")

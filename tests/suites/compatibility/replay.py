@@ -5,17 +5,22 @@ A step is plain data, so that record.py can store it together with what a releas
 - `name` identifies the step. A later step can use its JSON as `${name.field.0.field}`.
 - `get`, `post`, `put` or `patch` is a path, and `body` the JSON of the request. `run` has the arguments of `palisade`.
 - `background` leaves the command running until the end, and `stop_after` for this number of seconds.
+- `needs` is `bucket` or `postgres`. The command then gets an empty prefix in `${bucket.url}`, or a database with the table `orders`.
 - `only_status` leaves out the fields of a document whose layout may change.
 - `pause` waits for this number of seconds first.
 - `read` marks a step that can be repeated. That happens until the cluster has the state that the step expects.
 """
 
 import contextlib
+import functools
 import json
 import re
 import subprocess
 import time
+import uuid
 
+import databases
+import store
 from cluster import PROGRAM
 
 # Programs compare the values of these fields with constants.
@@ -70,12 +75,13 @@ def read_events(response):
 
 
 class Player(contextlib.ExitStack):
-    """Plays steps against a `Cluster`. Commands run in the cluster's folder."""
+    """Plays steps against a `Cluster`. Commands run in the cluster's folder. The store of the module `store` must run."""
 
     def __init__(self, cluster, program=PROGRAM):
         super().__init__()
         self.cluster, self.program = cluster, program
         self.results = {"node": {"client": cluster.endpoints[0], "metrics": cluster.metrics[0], "program": str(program)}}
+        self.results["bucket"] = {"url": f"s3://{store.BUCKET}/{uuid.uuid4()}"}
 
     def play(self, step, expected=()):
         """Returns the description of a step's result, as a set of lines."""
@@ -135,9 +141,21 @@ class Player(contextlib.ExitStack):
             described |= metrics(text)
         return described, [json.loads(text)] if kind.endswith("json") and not step.get("only_status") else []
 
+    @functools.cached_property
+    def postgres_environment(self):
+        inherited = {name: value for name, value in self.cluster.environment.items() if not name.startswith(("PG", "DATABASE_URL"))}
+        environment = inherited | {"PGHOST": self.enter_context(databases.postgres()), "PGUSER": "postgres"}
+        subprocess.run(["psql", "-Xqc", "CREATE TABLE orders (id int)"], env=environment, check=True)
+        return environment
+
+    def environment(self, step):
+        if step.get("needs") == "bucket":
+            return store.environment(self.cluster.environment, self.cluster.folder)
+        return self.postgres_environment if step.get("needs") == "postgres" else self.cluster.environment
+
     def run(self, step):
         command = [self.program, *map(str, step["run"])]
-        options = {"cwd": self.cluster.folder, "env": self.cluster.environment, "stdin": subprocess.DEVNULL}
+        options = {"cwd": self.cluster.folder, "env": self.environment(step), "stdin": subprocess.DEVNULL}
         if step.get("background"):
             process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options)
             self.callback(process.wait)

@@ -184,4 +184,36 @@ CHANGES = [
     run("admin remove-node nobody"),
 ]
 
-STEPS = SETUP + READS + CHANGES
+
+def with_bucket(line, name=None):
+    return run(line, name, needs="bucket")
+
+
+def with_postgres(line, name=None):
+    return run(line, name, needs="postgres")
+
+
+PUBLISH = """lock export --publish ${bucket.url} -- sh -c 'env; echo row | s3 put "$PALISADE_OUTPUT/part"; exit $0'"""
+PUBLISH_LATE = """sh -c '[ $PALISADE_DRILL = second ] || { echo ready; sleep 1; }; echo row | s3 put "$PALISADE_OUTPUT/part"'"""
+BUCKETS = [
+    with_bucket("bucket current ${bucket.url}", "nothing is published"),
+    with_bucket(f"{PUBLISH} 0", "the first run"),
+    with_bucket(f"{PUBLISH} 1", "an abandoned run"),
+    with_bucket(f"{PUBLISH} 0", "the second run"),
+    with_bucket("lock another --publish ${bucket.url} -- true"),
+    with_bucket("bucket current ${bucket.url}"),
+    with_bucket("bucket clean ${bucket.url} --dry-run"),
+    with_bucket("bucket clean ${bucket.url} --keep 1"),
+    with_bucket(f"drill export --publish ${{bucket.url}} --ttl 2s --when ready -- {PUBLISH_LATE}") | {"read": True},
+]
+
+POSTGRES = [
+    with_postgres("fence status", "no fence"),
+    with_postgres("fence protect orders --lock billing --lock 'customers/*' --role postgres"),
+    with_postgres("""lock billing --fence postgres -- sh -c 'env; psql -Xqc "DELETE FROM orders"'"""),
+    with_postgres("fence status"),
+    with_postgres("fence unprotect orders"),
+    with_postgres("fence uninstall --yes"),
+]
+
+STEPS = SETUP + READS + CHANGES + BUCKETS + POSTGRES

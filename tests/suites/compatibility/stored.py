@@ -148,10 +148,12 @@ def has_recipes(holder):
     return "lease" in holder
 
 
-def check_nodes(program, folder):
+def check_nodes(program, folder, launcher=()):
     """Starts the nodes, compares their answers with the facts, and continues the work of the stored holders."""
     facts = json.loads((folder / "facts.json").read_text())
-    with StoredCluster(program, folder) as cluster:
+    cluster = StoredCluster(program, folder)
+    cluster.launcher = launcher
+    with cluster:
         call = cluster.call
         lost = [line for read, fields, was in facts["reads"] for line in differences(was, call(read, **fields), read)]
         assert not lost, "\n".join(lost)

@@ -1,11 +1,13 @@
 """Checks that the program opens what each release stored, and that nobody has rewritten those fixtures."""
 
 import re
+import subprocess
 
 import pytest
 import stored
+import stored_bucket
 from cluster import PROGRAM, REPOSITORY
-from releases import FORMATS, PROMISES, RELEASES, assert_kept, git
+from releases import FORMATS, PROMISES, RELEASES, assert_kept, git, recorded
 
 each_release = pytest.mark.parametrize("release", RELEASES)
 each_engine = pytest.mark.parametrize("engine", stored.ENGINES)
@@ -19,10 +21,25 @@ def test_killed_nodes_continue(release, engine, tmp_path):
 
 
 @each_release
+def test_killed_nodes_continue_years_later(release, tmp_path):
+    """The fixtures grow older each day. This test finds now what their age would break."""
+    stored.unpack(FORMATS / release / "segments.tar.xz", tmp_path)
+    # The command `faketime` would start the node as its child, which a kill leaves running.
+    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
+    stored.check_nodes(PROGRAM, tmp_path, ["env", f"LD_PRELOAD={library}", "FAKETIME=+10y", "FAKETIME_DONT_FAKE_MONOTONIC=1"])
+
+
+@each_release
 @each_engine
 def test_backups_restore(release, engine, tmp_path):
     stored.unpack(FORMATS / release / f"{engine}.tar.xz", tmp_path)
     stored.check_backup(PROGRAM, tmp_path)
+
+
+@pytest.mark.parametrize("release", [release for release in RELEASES if "bucket" in recorded(release, "commands.json")])
+def test_publications_continue(release, s3, tmp_path):
+    stored.unpack(FORMATS / release / "bucket.tar.xz", tmp_path)
+    stored_bucket.check(PROGRAM, s3, tmp_path)
 
 
 @each_release

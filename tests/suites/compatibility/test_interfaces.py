@@ -46,6 +46,7 @@ def test_unknown_commands_and_flags_are_not_accepted(line):
 
 
 @each_release
+@pytest.mark.usefixtures("s3")
 def test_requests_and_commands_have_their_results(release):
     calls = recorded(release, "calls.json")
     with Cluster("--audit") as cluster, Player(cluster) as player:
@@ -59,9 +60,9 @@ def test_the_next_release_will_record_each_command_and_route():
     played |= {step[method].partition("?")[0] for step in STEPS for method in ("get", "post") if method in step}
     # `Cluster` runs `serve`, and the other commands print nothing for programs.
     played |= {"serve", "dev", "completions", "man"}
-    # This command needs a store, so the suite `buckets` checks its output.
-    played.add("bucket")
-    offered = {line for line in commands.command_lines(PROGRAM) if line.isalpha()}
+    played |= {" ".join(step["run"][2:4]) for step in STEPS if "run" in step}
+    # Each subcommand of these has its own kind of output.
+    offered = {line for line in commands.command_lines(PROGRAM) if re.fullmatch(r"(bucket |fence )?[a-z]+", line)}
     with Cluster() as cluster:
         offered |= cluster.request(0, "/openapi.json")[1]["paths"].keys()
     assert not offered - played, "add these to steps.py"

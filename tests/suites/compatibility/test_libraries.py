@@ -38,14 +38,20 @@ def test_python(release):
     assert [change.explain() for change in changes] == []
 
 
-def test_go(release):
+@functools.cache
+def go_names(checkout):
+    """Returns the public names of each module: the client, and the wrappers for pgx."""
     environment = os.environ | {"GOCACHE": str(TARGET.resolve() / "tmp/go-cache"), "GOFLAGS": "-buildvcs=false"}
-    old, new = (
-        output("go", "run", "go_api.go", checkout / "clients/go", cwd=Path(__file__).parent, env=environment).splitlines()
-        + output("head", "-1", checkout / "clients/go/go.mod").splitlines()
-        for checkout in (source(release), REPOSITORY)
-    )
-    assert_kept(old, new, "Go names")
+    client, names = checkout / "clients/go", []
+    for manifest in [client / "go.mod", *client.glob("*/go.mod")]:
+        module = re.search(r"^module (.*)", manifest.read_text(), re.MULTILINE)[1]
+        listing = output("go", "run", "go_api.go", manifest.parent, cwd=Path(__file__).parent, env=environment)
+        names += [f"{module}: {line}" for line in listing.splitlines()]
+    return names
+
+
+def test_go(release):
+    assert_kept(go_names(source(release)), go_names(REPOSITORY), "Go names")
 
 
 @functools.cache

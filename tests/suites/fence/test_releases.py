@@ -9,6 +9,8 @@ from test_commands import ADAPTERS, WRITE
 SQL = {release: file.read_text() for release in RELEASES if (file := source(release) / ADAPTERS / "postgres.sql").exists()}
 # These releases have `palisade fence protect`, which calls this function.
 WITH_RULES = [release for release in SQL if "FUNCTION palisade_fence(" in SQL[release]]
+# These releases have patterns, and keep the rules in a table.
+WITH_STORED_RULES = [release for release in SQL if "palisade_rules" in SQL[release]]
 
 
 @pytest.mark.parametrize("release", SQL)
@@ -53,3 +55,33 @@ def test_rules_of_a_release_still_apply(site, release, is_upgraded):
         site.assert_refused(statement)
         with pytest.raises(psycopg.Error, match="stale token"):
             earlier.execute(statement)
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("release", WITH_STORED_RULES)
+def test_stored_rules_of_a_release_still_apply(site, release, is_upgraded):
+    cluster = site.cluster.call("get_status")["cluster_id"]
+    site.lock = f"{site.name}/7"
+    site.sql(SQL[release])
+    site.sql(f"""CREATE TABLE dropped (run int); CREATE TABLE shared (run int); GRANT ALL ON shared TO app, job;
+        SELECT palisade_fence('orders', '{cluster}', ARRAY['{site.name}/*']);
+        SELECT palisade_fence('dropped', '{cluster}', ARRAY['{site.lock}']);
+        SELECT palisade_fence('shared', '{cluster}', ARRAY['{site.lock}'], ARRAY['job']);
+        SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7)""")
+    earlier = site.connect(options=f"-c palisade.hold={cluster}:0:7:{site.lock.encode().hex()}")
+    earlier.execute("DROP TABLE dropped")
+    if is_upgraded:
+        site.sql(site.must("fence", "print", "postgres").stdout)
+
+    status = site.status()
+    assert (status["problems"], status["ddl_fenced"]) == ([], True)
+    assert [mark["mark"] for mark in status["marks"]] == [7]
+    # The rule of the dropped table has waited for its successor.
+    earlier.execute("CREATE TABLE dropped (run int)")
+    for statement in (WRITE, "INSERT INTO dropped VALUES (1)", "ALTER TABLE orders ADD note text"):
+        site.assert_refused(statement)
+    site.assert_refused("INSERT INTO shared VALUES (1)", "job")
+    site.sql("INSERT INTO shared VALUES (1)", "app")
+    site.assert_writes()
+    with pytest.raises(psycopg.Error, match="stale token"):
+        earlier.execute(WRITE)

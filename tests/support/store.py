@@ -6,8 +6,10 @@ import json
 import os
 import random
 import subprocess
+import tempfile
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import boto3
 import botocore.config
@@ -15,7 +17,7 @@ import botocore.exceptions
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from cluster import wait_until
+from cluster import memory_folder, wait_until
 
 NAME = os.environ.get("PALISADE_STORE", "weed")
 # The tests have a network of their own. But SeaweedFS names sockets in /tmp after its ports, so two servers need different ones.
@@ -29,6 +31,26 @@ VARIABLES = {
     "AWS_DEFAULT_REGION": "us-east-1",
     "AWS_EC2_METADATA_DISABLED": "true",
 }
+# `s3 put URL` writes its input, and `s3 get URL` prints an object. It starts much faster than other clients.
+S3_SCRIPT = f"""#!/bin/sh
+[ "$1" != put ] || upload='-X PUT --data-binary @-'
+exec curl -sSf $upload --aws-sigv4 aws:amz:us-east-1:s3 --user {KEY}:{SECRET} \\
+    -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'Content-Type: text/plain' "http://{ADDRESS}/${{2#s3://}}"
+"""
+
+
+def is_about_network(variable):
+    return variable.startswith("AWS_") or variable.lower().endswith("_proxy")
+
+
+def environment(inherited, home):
+    """Returns the variables of a program that uses only this store. It finds the command `s3` in the folder `bin` of its home."""
+    script = home / "bin/s3"
+    script.parent.mkdir(exist_ok=True)
+    script.write_text(S3_SCRIPT)
+    script.chmod(0o755)
+    kept = {name: value for name, value in inherited.items() if not is_about_network(name)}
+    return kept | VARIABLES | {"PATH": f"{script.parent}:{inherited['PATH']}", "HOME": str(home)}
 
 
 def server_command(folder):
@@ -62,6 +84,12 @@ def running_store(folder):
             yield s3
         finally:
             server.kill()
+
+
+@contextlib.contextmanager
+def temporary_store():
+    with tempfile.TemporaryDirectory(dir=memory_folder()) as folder, running_store(Path(folder)) as s3:
+        yield s3
 
 
 class Request(BaseHTTPRequestHandler):

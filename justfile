@@ -8,7 +8,7 @@ default:
 verify:
     .ci/run --quick
 
-# Run everything that the build server runs, or the named steps; needs more tools, and installs them with --install
+# Run what each change must pass, the named steps, or every step with --all; needs more tools, and installs them with --install
 ci *ARGUMENTS:
     .ci/run {{ARGUMENTS}}
 
@@ -25,7 +25,7 @@ deny:
 seed SEED:
     PALISADE_SIM_SEED={{SEED}} cargo test --locked --test simulation -- --nocapture
 
-# Run the long tests: more seeds and cases, a rolling upgrade, and every checker on broken code; takes hours on two cores
+# Run every step at its long size; takes many hours on two cores
 nightly *ARGUMENTS:
     .ci/run --nightly {{ARGUMENTS}}
 

@@ -18,15 +18,8 @@ jobs:
   tests:
     uses: ./.github/workflows/ci.yml
 
-  # The run for each change leaves out these steps, or a part of them.
   checks:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v4
-        with: { fetch-depth: 0, persist-credentials: false }
-      - uses: ./.github/actions/prepare
-      - run: .ci/run advisories deny deploy static monitoring migrating random clients inputs earlier attacks leases examples verify power clock
+    uses: ./.github/workflows/all.yml
 
   program:
     strategy:

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
 
-/// Number of seeds of `cargo test`. `just nightly` sets a higher one.
+/// Number of seeds of `cargo test`. `.ci/run --long random` sets a higher one.
 const SEEDS: u64 = 1;
 /// Number of seeds that come from `PALISADE_SIM_COMMIT`.
 const COMMIT_SEEDS: u64 = 2;

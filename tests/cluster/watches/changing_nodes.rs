@@ -15,7 +15,7 @@ use crate::cluster::faults::load::Load;
 /// The watch moves to another node after this number of events.
 const EVENTS_PER_NODE: usize = 10;
 
-/// Returns the minimum number of events that the watch in the test `b98_…` must receive. `just nightly` sets the variable.
+/// Returns the minimum number of events that the watch in the test `b98_…` must receive. `.ci/run --long` sets the variable.
 fn events_min() -> usize {
     if std::env::var_os("PALISADE_FULL_SCALE").is_some() { 10_000 } else { 1_500 }
 }

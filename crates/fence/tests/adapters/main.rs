@@ -1,7 +1,7 @@
 //! Runs the conformance tests (fixed scenarios and random runs, see `palisade_fence::conformance`) for all adapters that need no
 //! server. `tests/suites/stores` tests the other adapters.
 //!
-//! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 200, and `just nightly` sets 10,000.
+//! `PALISADE_FENCE_RUNS` sets the number of random runs per store. The default is 200, and `.ci/run --long` sets 10,000.
 #![allow(clippy::unwrap_used, reason = "a failed test may panic")]
 
 mod aliases;

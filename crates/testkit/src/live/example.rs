@@ -48,7 +48,7 @@ fn built(name: &str, selected: &[&str]) -> PathBuf {
 pub fn cargo_build() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
-        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR" {
             cargo.env_remove(name);
         }
     }

@@ -5,7 +5,7 @@ A step is plain data, so that record.py can store it together with what a releas
 - `name` identifies the step. A later step can use its JSON as `${name.field.0.field}`.
 - `get`, `post`, `put` or `patch` is a path, and `body` the JSON of the request. `run` has the arguments of `palisade`.
 - `background` leaves the command running until the end, and `stop_after` for this number of seconds.
-- `needs` is `bucket` or `postgres`. The command then gets an empty prefix in `${bucket.url}`, or a database with the table `orders`.
+- `needs` is `bucket` or `postgres`. The command then gets a prefix in `${bucket.url}`, or a database with the table `orders`.
 - `only_status` leaves out the fields of a document whose layout may change.
 - `pause` waits for this number of seconds first.
 - `read` marks a step that can be repeated. That happens until the cluster has the state that the step expects.

@@ -41,7 +41,7 @@ class Prefix:
     def write(self, key, data):
         self.s3.put_object(Bucket=store.BUCKET, Key=f"{self.name}/{key}", Body=data)
 
-    def keys(self):
+    def list_keys(self):
         listed = self.s3.list_objects_v2(Bucket=store.BUCKET, Prefix=f"{self.name}/")["Contents"]
         return [item["Key"].removeprefix(f"{self.name}/") for item in listed]
 
@@ -69,7 +69,7 @@ def write(program, s3, folder):
     with StoredCluster(program, folder) as cluster:
         tokens = {name: int(prefix.publish(cluster, code)) for name, code in RUNS.items()}
     prefix.write(f"runs/{UNLISTED}/part", b"")
-    for key in prefix.keys():
+    for key in prefix.list_keys():
         path = folder / "objects" / key
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(prefix.read(key))

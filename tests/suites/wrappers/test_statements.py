@@ -262,6 +262,9 @@ def test_no_other_way_skips_the_check(program, store):
     ways = actor.do("ways")["ways"]
     if store.kind == "mysql" and "MariaDB" not in store.sql("SELECT version()")[0]:
         ways = [way for way in ways if way != "returning"]
+    if store.kind == "mysql":
+        # Some ways call it. A driver may look it up before the wrapper sees the call.
+        store.sql(f"CREATE PROCEDURE IF NOT EXISTS work() {insert(3)}")
     assert ways
     for way in ways:
         store.sql("DELETE FROM orders")

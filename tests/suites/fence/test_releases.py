@@ -8,9 +8,14 @@ from test_commands import ADAPTERS, WRITE
 
 SQL = {release: file.read_text() for release in RELEASES if (file := source(release) / ADAPTERS / "postgres.sql").exists()}
 # These releases have `palisade fence protect`, which calls this function.
-WITH_RULES = [release for release in SQL if "FUNCTION palisade_fence(" in SQL[release]]
+WITH_RULES = [release for release in SQL if "palisade_fence(target" in SQL[release]]
 # These releases have patterns, and keep the rules in a table.
 WITH_STORED_RULES = [release for release in SQL if "palisade_rules" in SQL[release]]
+
+
+def test_each_release_is_tested_with_the_rules_that_it_had():
+    assert set(SQL) - set(WITH_RULES) == {"54ec172", "b73de67"}
+    assert set(WITH_RULES) - set(WITH_STORED_RULES) == {"4b18279"}
 
 
 @pytest.mark.parametrize("release", SQL)
@@ -66,19 +71,19 @@ def test_stored_rules_of_a_release_still_apply(site, release, is_upgraded):
     site.sql(f"""CREATE TABLE dropped (run int); CREATE TABLE shared (run int); GRANT ALL ON shared TO app, job;
         SELECT palisade_fence('orders', '{cluster}', ARRAY['{site.name}/*']);
         SELECT palisade_fence('dropped', '{cluster}', ARRAY['{site.lock}']);
-        SELECT palisade_fence('shared', '{cluster}', ARRAY['{site.lock}'], ARRAY['job']);
+        SELECT palisade_fence('shared', '{cluster}', ARRAY['another'], ARRAY['job']);
         SELECT palisade_claim('{cluster}', '{site.lock}', 0, 7)""")
     earlier = site.connect(options=f"-c palisade.hold={cluster}:0:7:{site.lock.encode().hex()}")
     earlier.execute("DROP TABLE dropped")
     if is_upgraded:
         site.sql(site.must("fence", "print", "postgres").stdout)
 
+    # The rule of the dropped table has waited for its successor.
+    earlier.execute("CREATE TABLE dropped (run int)")
     status = site.status()
     assert (status["problems"], status["ddl_fenced"]) == ([], True)
     assert [mark["mark"] for mark in status["marks"]] == [7]
-    # The rule of the dropped table has waited for its successor.
-    earlier.execute("CREATE TABLE dropped (run int)")
-    for statement in (WRITE, "INSERT INTO dropped VALUES (1)", "ALTER TABLE orders ADD note text"):
+    for statement in (WRITE, "INSERT INTO dropped VALUES (1)", "DROP TABLE orders"):
         site.assert_refused(statement)
     site.assert_refused("INSERT INTO shared VALUES (1)", "job")
     site.sql("INSERT INTO shared VALUES (1)", "app")

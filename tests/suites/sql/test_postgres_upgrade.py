@@ -25,7 +25,7 @@ def install_release(connect, release, installer):
     db.execute(f"{sql}; GRANT SELECT, INSERT, UPDATE ON palisade_marks TO app")
     claim(db, OLD)
     holders = [(connect("app"), f"{call('palisade_admit', OLD)}; {INSERT}")]
-    if "FUNCTION palisade_fence(" in sql:
+    if "palisade_fence(target" in sql:
         db.execute(f"SELECT palisade_fence('orders', '{CLUSTER}', ARRAY['{LOCK}'])")
         holders += [(connect("app", hold=hold(OLD)), INSERT), (connect("app"), f"{call('palisade_share', OLD)}; {INSERT}")]
     elif "FUNCTION palisade_protect(" in sql:

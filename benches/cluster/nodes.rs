@@ -116,7 +116,9 @@ impl Nodes {
             }
             sleep(POLL).await;
         }
-        bail!("timed out after {WAIT_TIMEOUT:?} while waiting for this condition: {what}")
+        let status = self.client.status(false).await;
+        let counts = status.map(|status| (status.slots_held, status.waiters, status.sessions, status.term));
+        bail!("timed out after {WAIT_TIMEOUT:?} until {what}; held, waiters, sessions and term: {counts:?}")
     }
 
     /// Returns the token of the current holder, or `None` if the lock isn't held.

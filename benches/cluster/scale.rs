@@ -175,7 +175,8 @@ impl Crowd {
                 let request = session.lock(lock(&lock_name(number % locks))?).acquire();
                 let mut may_release = may_release.clone();
                 tokio::spawn(async move {
-                    let guard = request.await?;
+                    // Nobody awaits this task. Without the message, its failure would only show as a cluster that never fills.
+                    let guard = request.await.inspect_err(|error| eprintln!("request {number}: {error}"))?;
                     may_release.wait_for(|release| *release).await?;
                     guard.release().await?;
                     Ok::<_, anyhow::Error>(())

@@ -144,7 +144,7 @@ record Ways(DataSource pool, Supplier<HikariDataSource> newPool, Wrapper wrapper
             var jdbc = new JdbcTemplate(direct);
             jdbc.execute("CREATE TABLE IF NOT EXISTS keyed (id int PRIMARY KEY)");
             jdbc.execute(store.equals("mysql")
-                    ? "CREATE OR REPLACE TRIGGER copy AFTER INSERT ON keyed FOR EACH ROW INSERT INTO orders (id) VALUES (NEW.id)"
+                    ? "CREATE TRIGGER IF NOT EXISTS copy AFTER INSERT ON keyed FOR EACH ROW INSERT INTO orders (id) VALUES (NEW.id)"
                     : "CREATE OR REPLACE RULE copy AS ON INSERT TO keyed DO ALSO INSERT INTO orders (id) VALUES (NEW.id)");
         }
         try (Connection db = pool.getConnection()) {

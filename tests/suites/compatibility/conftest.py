@@ -3,6 +3,9 @@
 import pytest
 import store
 
+# Without this, a failed assertion in this module would show no values.
+pytest.register_assert_rewrite("stored_bucket")
+
 
 @pytest.fixture(scope="session")
 def s3():

@@ -2,21 +2,16 @@
 
 import sys
 
-from orders import Rejected, Unavailable, serve
+from orders import LOCK, Hold, serve
 
 import palisade_locks
 
 client = palisade_locks.connect()
 
 
-def current_token(sequencer: str) -> int:
-    try:
-        result = client.check(sequencer, "orders", mode="exclusive", slot=0)
-    except palisade_locks.PalisadeError as error:
-        raise (Rejected if error.name == "BAD_ARGUMENT" else Unavailable)(error) from error
-    if not result:
-        raise Rejected(result.message)
-    return result.token
+def check(sequencer: str) -> Hold:
+    result = client.check(sequencer, LOCK)
+    return Hold(result.state, result.message, result.token, result.slot, is_exclusive=result.mode == "exclusive")
 
 
-serve(int(sys.argv[1]), current_token)
+serve(int(sys.argv[1]), check)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc  # type: ignore[import-untyped]
-from orders import Rejected, Unavailable, serve
+from orders import LOCK, Hold, serve
 from palisade.v1 import fence_pb2, lock_service_pb2_grpc, types_pb2  # type: ignore[import-not-found]
 
 # A check changes nothing, so gRPC can repeat it until the cluster has a new leader.
@@ -30,23 +30,22 @@ def connect(context_text: str) -> Any:
         grpc.ssl_channel_credentials(context["authority"].encode()),
         grpc.access_token_call_credentials(context["token"]),
     )
-    options = [("grpc.service_config", json.dumps({"methodConfig": [{"name": [{}], "retryPolicy": RETRY_POLICY}]}))]
+    options = [
+        ("grpc.service_config", json.dumps({"methodConfig": [{"name": [{}], "retryPolicy": RETRY_POLICY}]})),
+        # By default, gRPC waits up to 120 s before it connects again after an outage.
+        ("grpc.max_reconnect_backoff_ms", 2000),
+    ]
     if server_name := context.get("server_name"):
         options.append(("grpc.ssl_target_name_override", server_name))
     return lock_service_pb2_grpc.LockServiceStub(grpc.secure_channel(context["endpoints"][0], credentials, options))
 
 
-def current_token(sequencer: str) -> int:
+def check(sequencer: str) -> Hold:
     # A key rotation replaces the file.
     service = connect(Path(sys.argv[2]).read_text())
-    request = fence_pb2.CheckSequencerRequest(sequencer=sequencer, lock="orders", mode=types_pb2.MODE_EXCLUSIVE, slot=0)
-    try:
-        result = service.CheckSequencer(request, timeout=10).result
-    except grpc.RpcError as error:
-        raise (Rejected if error.code() == grpc.StatusCode.INVALID_ARGUMENT else Unavailable)(error.details()) from error
-    if result.state != fence_pb2.CheckResult.STATE_CURRENT:
-        raise Rejected(result.message)
-    return int(result.token)
+    result = service.CheckSequencer(fence_pb2.CheckSequencerRequest(sequencer=sequencer, lock=LOCK), timeout=10).result
+    state = fence_pb2.CheckResult.State.Name(result.state).removeprefix("STATE_").lower()
+    return Hold(state, result.message, result.token, result.slot, is_exclusive=result.mode == types_pb2.MODE_EXCLUSIVE)
 
 
-serve(int(sys.argv[1]), current_token)
+serve(int(sys.argv[1]), check)

@@ -5,6 +5,7 @@
 
 mod failures;
 
+use std::error::Error as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,6 +20,7 @@ use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Floor, Scope};
 use palisade_fence::verifier::SignedFloor;
 use tokio::runtime::Runtime;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, IsolationLevel, NoTls, Transaction};
 
 use crate::random_runs;
@@ -93,15 +95,20 @@ impl FencedLines {
     }
 
     /// Runs `work` in a new transaction, and commits it if `work` succeeds.
+    ///
+    /// A holder that has waited for a second ends the sessions with lower tokens, and on a busy machine one flush can take that
+    /// long. So this function does what an application would: it repeats such a transaction on a new connection.
     fn in_transaction<R>(
         &self,
-        work: impl AsyncFnOnce(&Transaction<'_>) -> Result<R, FenceError>,
+        work: impl AsyncFn(&Transaction<'_>) -> Result<R, FenceError>,
     ) -> Result<R, FenceError> {
         self.run(async |client| {
-            let transaction = client.transaction().await.unwrap();
-            let done = work(&transaction).await?;
-            transaction.commit().await.map_err(FenceError::effect)?;
-            Ok(done)
+            loop {
+                if let Some(result) = unless_session_ends(client, &work).await {
+                    return result;
+                }
+                *client = connect(self.server.folder.path(), &self.schema).await;
+            }
         })
     }
 
@@ -117,6 +124,23 @@ impl FencedLines {
             error.code().unwrap().code().to_owned()
         })
     }
+}
+
+/// Runs a transaction. Returns `None` if the server has ended the session instead of committing it.
+async fn unless_session_ends<R>(
+    client: &mut Client,
+    work: &impl AsyncFn(&Transaction<'_>) -> Result<R, FenceError>,
+) -> Option<Result<R, FenceError>> {
+    let transaction = client.transaction().await.ok()?;
+    let result = match work(&transaction).await {
+        Ok(done) => transaction.commit().await.map(|()| done).map_err(FenceError::effect),
+        Err(error) => Err(error),
+    };
+    let cause =
+        result.as_ref().err().and_then(|error| error.source()?.downcast_ref::<tokio_postgres::Error>());
+    let has_ended =
+        cause.is_some_and(|cause| cause.is_closed() || cause.code() == Some(&SqlState::ADMIN_SHUTDOWN));
+    (!has_ended).then_some(result)
 }
 
 /// Returns SQL for triggers that reject each write without a token check. The trigger of `orders` lists all locks that the

@@ -81,3 +81,24 @@ fn errors_name_the_setting_and_the_repair() {
     subject.run(async |client| PostgresMarks::create(client).await).unwrap();
     subject.append(&cluster.exclusive("a", 34), "repaired").unwrap();
 }
+
+/// The first commit takes longer than the next holder waits, so that one ends its session.
+#[test]
+fn a_write_that_the_next_holder_interrupts_is_stale_when_repeated() {
+    let (cluster, subject) = super::setup();
+    let slow_commit = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON orders INITIALLY DEFERRED FOR EACH ROW
+            WHEN (NEW.line = 'slow') EXECUTE FUNCTION slow()";
+    subject.sql(slow_commit).unwrap();
+    let sleeps = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = 'COMMIT'";
+    std::thread::scope(|threads| {
+        let slow = threads.spawn(|| subject.append(&cluster.exclusive("a", 34), "slow"));
+        while server::psql(subject.server.folder.path(), sleeps).as_deref() != Some("1") {
+            assert!(!slow.is_finished(), "the commit must be slow");
+        }
+        subject.append(&cluster.exclusive("a", 41), "next").unwrap();
+        let error = slow.join().unwrap().unwrap_err();
+        assert!(error.is_stale(), "{error}");
+    });
+    assert_eq!(subject.lines(), ["next"]);
+}

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 LOCK = "orders"
 DATABASE = "orders.db"
@@ -99,15 +100,16 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(self.claim_or_write)
 
     def list_orders(self) -> str:
-        if self.path != "/orders":
+        if urlsplit(self.path).path != "/orders":
             raise Problem(404, "Not Found", "there is no such path; use GET /orders")
         with closing(sqlite3.connect(DATABASE)) as database:
             return "\n".join(line for [line] in database.execute("SELECT line FROM orders ORDER BY rowid"))
 
     def claim_or_write(self) -> str:
-        if self.path not in ("/", "/orders", "/claim"):
+        path = urlsplit(self.path).path
+        if path not in ("/", "/orders", "/claim"):
             raise Problem(404, "Not Found", "there is no such path; use POST /orders or POST /claim")
-        line = None if self.path == "/claim" else self.read_order()
+        line = None if path == "/claim" else self.read_order()
         store(verify(self.headers.get_all("Palisade-Sequencer", []), self.server.check), line)
         return "claimed" if line is None else "stored"
 

@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::Output;
 
-use palisade_testkit::live::{Live, Service};
+use palisade_testkit::live::{Job, Live, Service, example};
 use serde_json::Value;
 
 use super::palisade;
@@ -111,6 +111,19 @@ async fn http_service_passes_and_each_fault_is_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpc_service_passes_and_each_fault_is_detected() {
     check_all_faults(&GRPC).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_example_that_asks_the_cluster_passes() {
+    let live = Live::start(1).await;
+    let mut service = std::process::Command::new(example("check_by_rpc"));
+    service.env("PALISADE_CONTEXT", live.root_context_file());
+    let mut service = Job::spawn(service, &["127.0.0.1:0"]);
+    let line = service.wait_for_line("listening on ").await;
+    let mut command = tokio::process::Command::from(live.palisade());
+    command.args(["conform", line.trim_start_matches("listening on "), "--lock", LOCK]);
+    let output = command.args(["--write", HTTP.write, "--claim", HTTP.claim]).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 async fn check_all_faults(api: &Api) {

@@ -5,7 +5,8 @@
 //! a new format version, and don't change the files. `PALISADE_WRITE_FIXTURES=1` writes missing files, and replaces none.
 //!
 //! Version 3 has the same layouts. `v3` has the only kinds of data that begin with its number. In version 4, the
-//! runs of jobs follow the other fields of the table, and in version 5 the jobs follow these.
+//! runs of jobs follow the other fields of the table, and in version 5 the jobs follow these. Version 6 adds the
+//! older holds and the next holders of the history.
 //!
 //! The folders that are named after a commit have what that release stored. `tests/suites/compatibility` opens them.
 
@@ -74,7 +75,8 @@ fn every_kind_of_command_has_a_sample() {
 fn the_format_of_the_table_is_unchanged() {
     let mut raised = table::table();
     raised.apply(LogIndex(raised.header().applied.0 + 1), &samples::envelope(raise_to(3)));
-    for table in [table::table(), raised, table::with_runs(4), table::with_runs(5)] {
+    for table in [table::table(), raised, table::with_runs(4), table::with_runs(5), table::with_older_holds()]
+    {
         let written = encode_table(&table);
         let known = fixture("table", &written);
         let read = decode_table(&known).expect("the table can be read");

@@ -7,7 +7,7 @@ use palisade_core::command::{
     Expiry, HoldOptions, LeaderReady, Release, ReportProgress, SetCapacity, SetCheckpoint, SetDelayRule,
     SetLimits, SetMetadata, Tick, Wait,
 };
-use palisade_core::history::HistorySizes;
+use palisade_core::history::{HistorySizes, Successor};
 use palisade_core::ids::{
     AcquisitionId, LockPrefix, LogIndex, Millis, NodeId, SessionId, Slot, TaskName, Term,
 };
@@ -243,5 +243,26 @@ pub(super) fn with_runs(version: u8) -> LockTable {
     }
     let outcomes: Vec<_> = table.runs().of_lock(&lock("job")).map(|run| run.outcome).collect();
     assert_eq!(outcomes, [Outcome::Lost, Outcome::Skipped, Outcome::Done, Outcome::Failed]);
+    table
+}
+
+/// Returns a table of version 6 with older holds, gaps, and an incident with and without its next holder.
+pub(super) fn with_older_holds() -> LockTable {
+    let mut table = with_runs(6);
+    let (base, limits) = (table.header().token_base, table.header().limits.clone());
+    let mut apply = |command| {
+        let index = LogIndex(table.header().applied.0 + 1);
+        table.apply(index, &envelope(command));
+        index
+    };
+    apply(Command::SetLimits(SetLimits { limits, history: HistorySizes { expired_max: 2, others_max: 2 } }));
+    for number in 200..203 {
+        let session = SessionId(base.at(apply(Command::OpenSession(open(number, "crashes")))));
+        apply(Command::Acquire(acquire(session.0, Some(1), "crashing", Wait::Try)));
+        apply(Command::EndSession(EndSession { session, lock_delay: Some(Millis(0)), by: admin() }));
+    }
+    let lost: Vec<_> = table.history().expired().filter(|hold| hold.lock == lock("crashing")).collect();
+    let successors = table.history().successors_of(&lost);
+    assert!(matches!(successors[..], [Successor::Ended(_), Successor::Ended(_), Successor::NotEnded]));
     table
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use palisade_core::command::{Command, HoldOptions};
-use palisade_core::history::EndedHold;
+use palisade_core::history::{EndedHold, Successor};
 use palisade_core::ids::{LockName, Slot};
 use palisade_core::lock::SlotState;
 use palisade_core::mode::Mode;
@@ -182,7 +182,34 @@ impl Run {
                     break;
                 }
             }
-            prop_assert_eq!(actual, expected, "wrong history of {}", name);
+            prop_assert_eq!(&actual, &expected, "wrong history of {}", &name);
+            let [lost, others] = self.table.history().gaps_of(&name);
+            for hold in past.all.iter().filter(|hold| hold.lock == name && !actual.contains(hold)) {
+                let gap = if hold.loss.is_some() { lost } else { others };
+                let is_in_gap = hold.end <= gap.end;
+                prop_assert!(is_in_gap, "{:?} is forgotten, but the gap is {:?}", hold, gap);
+            }
+        }
+        self.check_successors()
+    }
+
+    /// Checks that each incident names the true next holder, or says that it doesn't know.
+    fn check_successors(&self) -> Checked {
+        let past = &self.model.past;
+        let lost: Vec<&EndedHold> = past.lost.holds.iter().collect();
+        for (hold, successor) in lost.iter().zip(self.table.history().successors_of(&lost)) {
+            let is_later = |other: &&EndedHold| {
+                (&other.lock, other.slot) == (&hold.lock, hold.slot) && other.token > hold.token
+            };
+            let expected = past.all.iter().filter(is_later).min_by_key(|later| later.token);
+            let expected = expected.map(|next| (next.token, next.acquisition));
+            match successor {
+                Successor::Ended(next) => {
+                    prop_assert_eq!(Some((next.token, next.acquisition)), expected, "wrong next holder")
+                }
+                Successor::NotEnded => prop_assert_eq!(None, expected, "wrong next holder"),
+                Successor::Forgotten => prop_assert!(!past.with_known_successor.contains(&hold.number)),
+            }
         }
         Ok(())
     }

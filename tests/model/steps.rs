@@ -308,7 +308,7 @@ fn rare_step(dice: &mut Dice) -> Step {
             let (delay, resource) = (dice.pick(), resource(dice.weighted([5, 5, 1]) as Pick));
             Step::Confirm { delay, resource, off: dice.one_of(&[0, 0, 0, 0, 1, -1, i64::MAX]) }
         }
-        10 => Step::Version(dice.one_of(&[0, 1, 3])),
+        10 => Step::Version(dice.one_of(&[0, 1, 3, 6])),
         11 => Step::Keepalives((0..dice.below(4)).map(|_| dice.pick()).collect()),
         12 => Step::Tick(dice.stale()),
         13 => Step::Retire { key: dice.below(KEYS) as u8, other_principal: dice.rarely() },

@@ -35,6 +35,7 @@ pub(super) fn history(path: &Path, query: &HistoryQuery) -> Result<v1::GetHistor
         lost_known_after: header.lost_known_after,
         others_known_after: header.others_known_after,
         index: header.last_token,
+        known_after_us: 0,
     })
 }
 
@@ -54,6 +55,8 @@ pub(super) fn incidents(path: &Path, query: &IncidentQuery) -> Result<v1::ListIn
         }
         _ => {}
     })?;
+    let known_after = header.lost_known_after.max(header.others_known_after);
+    incidents.iter_mut().for_each(|incident| doubt_next_holder(incident, known_after));
     Ok(v1::ListIncidentsResponse {
         incidents,
         more,
@@ -62,9 +65,38 @@ pub(super) fn incidents(path: &Path, query: &IncidentQuery) -> Result<v1::ListIn
     })
 }
 
+/// Marks the next holder as unknown if later holds were forgotten. Releases up to 0.2.0 then named the next one that was left. Their
+/// backups are recognized by a next holder without `grant_index`.
+fn doubt_next_holder(incident: &mut v1::Incident, known_after: u64) {
+    let has_gap = incident.lost.as_ref().is_some_and(|lost| lost.end_index < known_after);
+    if has_gap && incident.next.as_ref().is_none_or(|next| next.grant_index == 0) {
+        (incident.next, incident.next_holds, incident.next_unknown) = (None, false, true);
+    }
+}
+
 /// Returns whether the hold's sequence number is below `number`, the `before` limit of a query. `None` means no limit.
 ///
 /// Queries count ended holds from 0, but `hold.id` counts them from 1. That is why the comparison is `<=`.
 fn is_before(hold: &v1::EndedHold, number: Option<u64>) -> bool {
     number.is_none_or(|number| hold.id <= number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_backup_names_no_next_holder_across_a_gap() {
+        let is_named = |end_index, grant_index| {
+            let mut incident = v1::Incident {
+                lost: Some(v1::EndedHold { end_index, ..v1::EndedHold::default() }),
+                next: Some(v1::Holder { grant_index, ..v1::Holder::default() }),
+                ..v1::Incident::default()
+            };
+            doubt_next_holder(&mut incident, 50);
+            assert_eq!(incident.next_unknown, incident.next.is_none());
+            incident.next.is_some()
+        };
+        assert_eq!([is_named(49, 0), is_named(50, 0), is_named(49, 60)], [false, true, true]);
+    }
 }

@@ -47,6 +47,8 @@ const JOB_COLUMNS: Columns = Columns {
     optional: &["TOKEN", "ENDED", "HELD"],
 };
 
+pub(super) const GAP: &str = "(gap: from here on down, the cluster may have forgotten holds)";
+
 /// The JSON output.
 #[derive(Serialize)]
 struct Document {
@@ -71,7 +73,10 @@ pub(crate) async fn run(globals: &Globals, arguments: &HistoryArgs) -> Result<Ex
     let Document { page, job } = &document;
     let to_text = |_: Output| {
         let mut text = match job.runs.is_empty() {
-            true => COLUMNS.table(page.holds.iter().map(row)) + &next_page(page.more, page.holds.last()),
+            true => {
+                let table = with_gap(&COLUMNS.table(page.holds.iter().map(row)), page, page.holds.iter());
+                table + &next_page(page.more, page.holds.last())
+            }
             false => job_table(page, job),
         };
         // The cluster keeps only a limited number of ended holds. Holds that were lost (incidents) have a limit of their own, so
@@ -94,12 +99,34 @@ fn job_table(page: &v1::GetHistoryResponse, job: &v1::ListRunsResponse) -> Strin
     let last = ends.into_iter().flatten().max_by_key(|hold| hold.id);
     let shown = holds.chain(of_runs).filter(|(hold, _)| last.is_none_or(|last| hold.id >= last.id));
     let by_id: BTreeMap<_, _> = shown.map(|(hold, run)| (Reverse(hold.id), (hold, run))).collect();
-    let rows = by_id.into_values().map(|(hold, run)| {
+    let rows = by_id.values().map(|&(hold, run)| {
         let [token, _mode, holder, began, held, ended] = row(hold);
         let key = run.map_or_else(|| "–".to_owned(), |run| runs::shown_key(&run.key));
         [key, run.map_or_else(|| "–".to_owned(), runs::outcome), token, holder, began, held, ended]
     });
-    JOB_COLUMNS.table(rows) + &next_page(true, last)
+    with_gap(&JOB_COLUMNS.table(rows), page, by_id.values().map(|(hold, _)| *hold)) + &next_page(true, last)
+}
+
+/// Adds a line to a table where the holds stop being complete. The table has a header, and then a line for each of the `holds`.
+fn with_gap<'a>(
+    table: &str,
+    page: &v1::GetHistoryResponse,
+    holds: impl Iterator<Item = &'a v1::EndedHold>,
+) -> String {
+    let mut lines: Vec<&str> = table.lines().collect();
+    if let Some(row) = first_in_gap(page, holds) {
+        lines.insert((1 + row).min(lines.len()), GAP);
+    }
+    lines.join("\n")
+}
+
+/// Returns the position of the first hold after which the cluster may have forgotten another one. The latest hold comes first.
+pub(super) fn first_in_gap<'a>(
+    page: &v1::GetHistoryResponse,
+    mut holds: impl Iterator<Item = &'a v1::EndedHold>,
+) -> Option<usize> {
+    let known_after = page.lost_known_after.max(page.others_known_after);
+    holds.position(|hold| hold.end_index < known_after)
 }
 
 fn row(hold: &v1::EndedHold) -> [String; 6] {
@@ -124,13 +151,24 @@ pub(super) fn next_page(more: bool, last: Option<&v1::EndedHold>) -> String {
 pub(super) fn deleted_note(what: &str, known_after: u64) -> String {
     match known_after {
         0 => String::new(),
-        index => format!("\nalready deleted: {what} that ended up to log index {index}"),
+        index => format!("\nalready deleted, if there were any: {what} that ended up to log index {index}"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_marks_where_holds_may_be_missing() {
+        let holds = [30, 10].map(|end_index| v1::EndedHold { end_index, ..v1::EndedHold::default() });
+        let table = |others_known_after| {
+            let page = v1::GetHistoryResponse { others_known_after, ..v1::GetHistoryResponse::default() };
+            with_gap("HEAD\nlate\nearly", &page, holds.iter())
+        };
+        assert_eq!(table(5), "HEAD\nlate\nearly");
+        assert_eq!(table(20), format!("HEAD\nlate\n{GAP}\nearly"));
+    }
 
     #[test]
     fn a_page_shows_how_to_continue_and_what_was_deleted() {
@@ -140,7 +178,7 @@ mod tests {
         assert_eq!(deleted_note("lost holds", 0), "");
         assert_eq!(
             deleted_note("lost holds", 9),
-            "\nalready deleted: lost holds that ended up to log index 9"
+            "\nalready deleted, if there were any: lost holds that ended up to log index 9"
         );
     }
 }

@@ -57,6 +57,9 @@ const REJECTIONS: Columns = Columns {
     optional: &["LOWEST ACCEPTED", "TOKEN", "REJECTED BY", "TIMES"],
 };
 
+/// Stands for a next holder that the cluster has forgotten. A dash means that there was none.
+const UNKNOWN: &str = "unknown";
+
 /// Maximum number of further pages that are read to complete the incidents of members. Each has up to 1,000 holds.
 const FURTHER_PAGES_MAX: usize = 20;
 
@@ -139,6 +142,7 @@ fn joint_row(incidents: &[v1::Incident]) -> Option<[String; 7]> {
     let next: BTreeSet<&str> =
         shards.iter().filter_map(|shard| Some(view::client(&shard.next.as_ref()?.client))).collect();
     let next = match next.len() {
+        _ if shards.iter().any(|shard| shard.next_unknown) => UNKNOWN.to_owned(),
         0 => "–".to_owned(),
         1..=3 => Vec::from_iter(next).join(", "),
         count => format!("{count} members"),
@@ -164,6 +168,7 @@ fn row(incident: &v1::Incident) -> Option<[String; 7]> {
             let after = Duration::from_micros(next.granted_at_us.saturating_sub(lost.ended_at_us));
             (next.token.to_string(), format!("{} after {}", view::client(&next.client), span(after)))
         }
+        None if incident.next_unknown => (UNKNOWN.to_owned(), UNKNOWN.to_owned()),
         None => (dash(), dash()),
     };
     Some([
@@ -315,11 +320,13 @@ mod tests {
             granted_at_us: 1_735_689_627_000_000,
             ..v1::Holder::default()
         };
-        let incident = v1::Incident { lost: Some(lost.clone()), next: Some(next), next_holds: true };
+        let incident = v1::Incident { lost: Some(lost.clone()), next: Some(next), ..v1::Incident::default() };
         let expected =
             ["orders/7", "34", "billing-3", "expired", "2025-01-01T00:00:12Z", "52", "billing-4 after 15.0s"];
         assert_eq!(row(&incident).expect("a row"), expected);
         let without_next = v1::Incident { lost: Some(lost), ..v1::Incident::default() };
         assert_eq!(row(&without_next).expect("a row")[5..], ["–", "–"]);
+        let after_a_gap = v1::Incident { next_unknown: true, ..without_next };
+        assert_eq!(row(&after_a_gap).expect("a row")[5..], ["unknown", "unknown"]);
     }
 }

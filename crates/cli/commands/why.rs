@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::endpoints::connect;
 use super::group::{Group, Subject};
+use super::history::{GAP, first_in_gap};
 use super::{Failure, columns, runs, view};
 use crate::args::Globals;
 use crate::commands::names::shown;
@@ -61,7 +62,7 @@ async fn explain_lock(
     why.extend(runs::sentence(&job));
     why.extend(group.map(Group::sentences).unwrap_or_default());
     let (title, mut details) = match runs::lines(&job) {
-        lines if lines.is_empty() => ("Last holds:", history.holds.iter().map(hold_line).collect()),
+        lines if lines.is_empty() => ("Last holds:", hold_lines(&history, lock)),
         lines => ("Last keys:", lines),
     };
     if !details.is_empty() {
@@ -70,6 +71,16 @@ async fn explain_lock(
     let document = json!({ "why": why, "lock": lock, "history": history, "group": group, "job": job });
     Output::new(globals).print(|_| text(why, details), &document)?;
     Ok(exit(lock))
+}
+
+fn hold_lines(history: &v1::GetHistoryResponse, lock: &v1::Lock) -> Vec<String> {
+    let mut lines: Vec<String> = history.holds.iter().map(hold_line).collect();
+    let may_be_forgotten = history.lost_known_after.max(history.others_known_after) > 0;
+    let are_all_gone = lines.is_empty() && lock.previous.is_some() && may_be_forgotten;
+    if let Some(line) = first_in_gap(history, history.holds.iter()).or(are_all_gone.then_some(0)) {
+        lines.insert(line, format!("  {GAP}"));
+    }
+    lines
 }
 
 fn text(sentences: Vec<String>, details: Vec<String>) -> String {

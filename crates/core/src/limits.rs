@@ -74,6 +74,10 @@ pub const HISTORY_EXPIRED_DEFAULT: u32 = 65_536;
 pub const HISTORY_OTHERS_DEFAULT: u32 = 16_384;
 /// Maximum size of each of these two lists of ended holds. This many holds use about 250 MB.
 pub const HISTORY_MAX: u32 = 1 << 20;
+/// Maximum number of older holds that each of the two lists keeps beside its latest ones, so that quiet locks keep their history.
+pub const OLDER_HOLDS_MAX: u32 = 16_384;
+/// Maximum number of these that one lock can have. The timeline of the console begins with this many.
+pub const OLDER_HOLDS_PER_LOCK_MAX: usize = 20;
 
 /// Minimum TTL (docs/internals/spec.md, section 3).
 pub const TTL_MIN: Millis = Millis(2_000);

@@ -34,10 +34,11 @@ function releaseText({ from, to, run }) {
  * function yields causes before their effects, for example a release before the next grant.
  * `accepted` has the writes that resources accepted. `late` has the writes of stale holders, rejected or not.
  */
-function* rowsOf({ holds, waits, delays, accepted, late }, events) {
+function* rowsOf({ gap, holds, waits, delays, accepted, late }, events) {
   // `text` is a function, so that only the visible rows create elements.
   const row = (at, subject, text, tone) => ({ at, token: subject.token, tone, text });
   const byClient = (at, subject, text, tone) => row(at, subject, () => [named(subject.client), ' ', text], tone);
+  if (gap) yield row(gap.to, gap, () => 'Gap: before this time, the cluster may have forgotten holds', 'warn');
   for (const event of events) {
     if (event.kind in OTHER_EVENTS) yield row(event.at, event, () => OTHER_EVENTS[event.kind](event));
   }
@@ -48,7 +49,7 @@ function* rowsOf({ holds, waits, delays, accepted, late }, events) {
   for (const hold of holds) {
     if (hold.queuedAt) yield byClient(hold.queuedAt, { client: hold.client }, 'began to wait');
     if (hold.isLost) yield byClient(hold.to, hold, `lost the lock: ${LOSSES[hold.ended]}`, 'warn');
-    else if (hold.ended) yield byClient(hold.to, hold, releaseText(hold));
+    else if (hold.ended && hold.ended !== 'forgotten') yield byClient(hold.to, hold, releaseText(hold));
   }
   for (const delay of delays) {
     yield row(delay.from, delay, () => 'The lock-delay began');

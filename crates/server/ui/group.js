@@ -3,7 +3,7 @@
 
 import { fromMicros, get, now } from './api.js';
 import { LOSSES, plural } from './format.js';
-import { holdersOf } from './story.js';
+import { gapOf, holdersOf } from './story.js';
 
 /** The capacity of the lock GROUP/members. It tells a group from other locks with such a name. */
 const MEMBERS_MAX = 1000;
@@ -50,21 +50,26 @@ export async function loadGroup(name, earlier, signal) {
   return { ...past, shards, members: membersOf(seats, lock) };
 }
 
-/** Returns the latest ended holds, the latest first. `hasOlder` is true if some are left out. */
+/**
+ * Returns the latest ended holds, the latest first. `hasOlder` is true if some are left out, and `gap` says
+ * up to where the cluster may have forgotten some.
+ */
 async function loadHistory(lock, earlier, signal) {
   const known = earlier?.history ?? [];
   const history = [];
+  let gap = null;
   while (history.length < HOLDS_MAX) {
     const limit = known.length && !history.length ? 20 : 1000;
     const page = await get('get_history', { lock, limit, before: history.at(-1)?.id ?? 0 }, signal);
     history.push(...page.holds);
-    if (!page.more) return { history, hasOlder: false };
+    gap = gapOf(page);
+    if (!page.more) return { history, gap, hasOlder: false };
     if (history.at(-1).id <= known[0]?.id) {
       const all = [...history, ...known.filter((hold) => hold.id < history.at(-1).id)];
-      return { history: all.slice(0, HOLDS_MAX), hasOlder: earlier.hasOlder || all.length > HOLDS_MAX };
+      return { history: all.slice(0, HOLDS_MAX), gap, hasOlder: earlier.hasOlder || all.length > HOLDS_MAX };
     }
   }
-  return { history, hasOlder: true };
+  return { history, gap, hasOlder: true };
 }
 
 /** A lock forgets its capacity while all slots are free. Each member has the count as metadata. */

@@ -12,6 +12,9 @@ import { duration, LOSSES, moment, plural } from './format.js';
 import { noLateWriteText } from './page-incidents.js';
 import { successorOf } from './story.js';
 
+const RELEASED_END = 'This holder then released the lock.';
+const FORGOTTEN_END = 'The cluster has forgotten how that hold ended.';
+
 /**
  * Returns the incident of the hold with this ID, or else the latest one, or null. It searches `shown`, the spans in the
  * visible time range. The details come from `allSpans`, so that zooming doesn't change them.
@@ -62,7 +65,7 @@ export function stepsOf({ hold, next, nextWrite, delay, write }, shorten) {
       title: 'New holder',
       text: phrase`${named(next.client)} got the lock with the higher token ${shorten(next.token)}.
         ${nextWrite && phrase`${named(nextWrite.resource)} accepted what it wrote.`}
-        ${next.ended && !next.isLost && 'This holder then released the lock.'}`,
+        ${next.ended && !next.isLost && (next.ended === 'forgotten' ? FORGOTTEN_END : RELEASED_END)}`,
     },
     write && writeStep(write, shorten),
   ];

@@ -80,10 +80,10 @@ function header(name, { shards, members }) {
   );
 }
 
-/** Returns the time to show. Before `knownFrom`, the group didn't exist, or its holds aren't loaded. */
-function rangeOf({ shards, history, hasOlder }, query) {
+/** Returns the time to show. Before `knownFrom`, the group didn't exist, or some of its holds are missing. */
+function rangeOf({ shards, history, gap, hasOlder }, query) {
   const firstGrant = shards.reduce((first, { holds }) => Math.min(first, holds[0]?.from ?? first), now());
-  const knownFrom = hasOlder ? fromMicros(history.at(-1).ended_at_us) : firstGrant;
+  const knownFrom = Math.max(gap.to, hasOlder ? fromMicros(history.at(-1).ended_at_us) : firstGrant);
   const from = Number(query.from);
   const to = Math.min(Number(query.to), now());
   if (from > 0 && from < to) return { from, to, knownFrom };
@@ -118,6 +118,7 @@ function owners({ name, data, colorOf }, query, width) {
     listed.length < rows.length && note(`${plural(rows.length - listed.length, 'row is', 'rows are')} left out.`),
     data.hasOlder && range.from <= range.knownFrom &&
       note('The shards have changed often, so earlier holds are left out.'),
+    range.from <= data.gap.to && note('The cluster may have forgotten earlier owners, so an empty row says nothing there.'),
   );
 }
 

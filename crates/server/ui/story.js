@@ -29,14 +29,20 @@ export const holdersOf = (lock) =>
  *   delays     lock-delays
  *   accepted   the writes of one holder that one resource accepted
  *   late       the writes of one stale holder at one resource, which were rejected (`isRejected`) or accepted
+ * It also has the `gap` of the history (see gapOf). `incidents` has the lost holds in the gap, with their next holders.
  */
-export function spansOf({ lock, history, reports, writes }, events, now) {
+export function spansOf({ lock, history, gap, incidents, reports, writes }, events, now) {
   const queued = new Map(
     events.filter(({ kind }) => kind === 'queued').map((event) => [acquisitionOf(event), event.at]),
   );
   // The lock is loaded before its history, so a hold that ended in between is in both. The history's version wins.
-  const byKey = new Map([...holdersOf(lock), ...history].map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
+  const all = [...forgottenHolds(incidents), ...holdersOf(lock), ...history];
+  const byKey = new Map(all.map((hold) => [`${acquisitionOf(hold)}:${hold.slot}`, hold]));
   const holds = [...byKey.values()].map((hold) => holdSpan(hold, queued, now));
+  const nextTokens = new Map(incidents.map(({ lost, next }) => [lost.id, next?.token]));
+  for (const hold of holds.filter((each) => each.end_index < gap.index)) {
+    Object.assign(hold, { isInGap: true, nextToken: nextTokens.get(hold.id) });
+  }
   holds.sort((a, b) => a.grant_index - b.grant_index);
   const accepted = acceptedSpans(writes);
   const rejected = reports.rejections
@@ -47,6 +53,7 @@ export function spansOf({ lock, history, reports, writes }, events, now) {
     hold: writerOf(write, holds),
   }));
   return {
+    gap,
     holds,
     waits: waitSpans(lock, events, queued, now),
     delays: delaySpans(lock, holds, events, now),
@@ -54,6 +61,24 @@ export function spansOf({ lock, history, reports, writes }, events, now) {
     late: late.sort((a, b) => a.from - b.from),
   };
 }
+
+/**
+ * Returns up to which log `index`, and `to` which time, the cluster may have forgotten holds of a lock. Both are 0 if it
+ * has forgotten none. The argument is a page of the lock's history.
+ */
+export const gapOf = ({ lost_known_after, others_known_after, known_after_us = 0 }) => ({
+  index: Math.max(lost_known_after, others_known_after),
+  to: fromMicros(known_after_us),
+});
+
+/** An incident keeps who got the lock next and when, even if the rest of that hold is forgotten. */
+const forgottenHolds = (incidents) =>
+  incidents.filter(({ next }) => next).map(({ lost, next }) => ({
+    ...next,
+    slot: lost.slot,
+    ended: 'forgotten',
+    ended_at_us: next.granted_at_us,
+  }));
 
 /** Returns the span of a hold. If it expired, `silentSince` is when the cluster last heard from its holder. */
 function holdSpan(hold, queued, now) {
@@ -75,8 +100,11 @@ function waitSpans(lock, events, queued, now) {
   return [...new Map(spans.map((wait) => [acquisitionOf(wait), wait])).values()];
 }
 
-/** Returns the next holder of the same slot. */
-export const successorOf = (hold, holds) => holds.find(({ slot, token }) => slot === hold.slot && token > hold.token);
+/** Returns the next holder of the same slot. In a gap, the next hold that is left can be a much later one. */
+export function successorOf(hold, holds) {
+  const isNext = (token) => (hold.isInGap ? token === hold.nextToken : token > hold.token);
+  return holds.find(({ slot, token }) => slot === hold.slot && isNext(token));
+}
 
 /**
  * Returns the lock-delays. It estimates them from the ended holds, and corrects that with the events and the current
@@ -138,12 +166,13 @@ function writerOf(write, holds) {
 }
 
 /** Keeps the spans that touch a range of time, and the holds whose late writes do. */
-export function clip({ holds, waits, delays, accepted, late }, { from, to }) {
+export function clip({ gap, holds, waits, delays, accepted, late }, { from, to }) {
   const isInside = (span) => span.to >= from && (span.queuedAt ?? span.from) <= to;
   const writers = new Set(late.filter(isInside).map((write) => write.hold));
   return {
     from,
     to,
+    gap: gap.to > from ? { from, to: Math.min(gap.to, to) } : null,
     holds: holds.filter((hold) => isInside(hold) || writers.has(hold)),
     waits: waits.filter(isInside),
     delays: delays.filter(isInside),

@@ -7,6 +7,7 @@ Then it runs the release's own clients and conformance suite against the tested 
 
 import contextlib
 import json
+import operator
 import subprocess
 import sys
 
@@ -105,9 +106,41 @@ def upgrade(release, old, engine):
         print(f"upgraded {release} with {engine}: {load.finish()}", flush=True)
 
 
+def past(cluster):
+    """Returns the ended holds of one lock, and each incident with its next holder."""
+    fields = operator.itemgetter("id", "client", "token", "granted_at_us", "ended", "ended_at_us")
+    incidents = cluster.call("list_incidents", prefix="billing")["incidents"]
+    next_holders = [(fields(each["lost"]), each["next"]["client"], each["next"]["token"]) for each in incidents]
+    return list(map(fields, cluster.call("get_history", lock="billing")["holds"])), next_holders
+
+
+def keep_history(release, old):
+    cluster = Cluster("--snapshot-count", "50", "--snapshot-catchup-entries", "5")
+    cluster.programs = [old for _ in NODES]
+    with cluster:
+        cluster.call("set_settings", settings={"history_others_max": 100})
+        cluster.call("lock", key="0" * 32, lock="billing", client="frozen", ttl_ms=2000, lock_delay_ms=0)
+        for _ in range(15):
+            cluster.run("-q", "lock", "billing", "true")
+        before = past(cluster)
+        assert (len(before[0]), len(before[1])) == (16, 1), before
+        for node in NODES:
+            restart(cluster, node, PROGRAM)
+            cluster.call("move_leader", name=f"n{node + 1}")
+            assert past(cluster) == before, f"n{node + 1} has lost history"
+        cluster.run("admin", "upgrade")
+        cluster.run("bench", "grant", "--tasks", "4", "--duration", "3s")
+        assert cluster.call("get_history", lock="billing")["others_known_after"] == 0
+        restart(cluster, 0, PROGRAM, is_killed=True)
+        cluster.call("move_leader", name="n1")
+        assert past(cluster) == before, "the benchmark has pushed out holds from before the upgrade"
+        print(f"upgraded {release}: the history is whole", flush=True)
+
+
 if __name__ == "__main__":
     for release in sys.argv[1:] or RELEASES:
         program = build(release)
         for engine in stored.ENGINES:
             upgrade(release, program, engine)
+        keep_history(release, program)
         run_in(release, "clients/check", PALISADE_BIN=str(PROGRAM))

@@ -149,7 +149,7 @@ pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
     /// The newest version that this build supports. It supports all earlier ones as well.
-    pub const CURRENT: Self = Self(5);
+    pub const CURRENT: Self = Self(6);
     /// No cluster may have this version. The release 6f68d71 used its number for another format.
     pub const UNUSED: Self = Self(2);
     /// From this version on, a checkpoint stays until a holder deletes it, and the resources of a lock-delay rule count for a
@@ -161,6 +161,8 @@ impl ClusterVersion {
     pub const REMEMBERS_RUNS: Self = Self(4);
     /// From this version on, the table remembers the last results and the older keys of jobs (`jobs.rs`).
     pub const REMEMBERS_JOBS: Self = Self(5);
+    /// From this version on, the history keeps the last holds of quiet locks, and the next holder of each incident (`history.rs`).
+    pub const HAS_LASTING_HISTORY: Self = Self(6);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

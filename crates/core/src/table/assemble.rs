@@ -35,6 +35,7 @@ impl LockTable {
             contents;
         let at = EntryMeta { index: header.applied, wall: header.wall_max, node: NodeId(0) };
         let mut table = Self { header, history, delay_rules, ticks, ..Self::new() };
+        table.use_version(table.header.version);
         let mut ctx = ApplyContext::new(at, &table.header.limits);
         for (id, session) in sessions {
             let waits = session.acquisitions.iter().filter(|(_, it)| it.state == AcquisitionState::Waiting);

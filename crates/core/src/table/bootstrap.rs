@@ -19,7 +19,7 @@ impl LockTable {
         });
         self.header.limits = bootstrap.limits.clone();
         self.header.token_base = bootstrap.token_base;
-        self.header.version = bootstrap.version;
+        self.use_version(bootstrap.version);
         ctx.events.push(Event::Cluster(ClusterEvent::Bootstrapped));
         Reply::Done
     }

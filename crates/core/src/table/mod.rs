@@ -51,6 +51,7 @@ mod set_version;
 mod sharded;
 mod slot_memories;
 mod slot_order;
+mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;
@@ -120,7 +121,7 @@ pub struct LockTable {
     changes: Arc<Changes>,
     /// Statistics of the writes that resources have accepted and rejected.
     reports: Arc<Reports>,
-    /// Only some versions store these fields (`runs.rs`).
+    /// Only some versions store these fields (`stored.rs`).
     #[serde(skip)]
     runs: Arc<Runs>,
     #[serde(skip)]
@@ -228,7 +229,7 @@ impl Default for LockTable {
 impl LockTable {
     /// Creates the table as it is before the first entry.
     pub fn new() -> Self {
-        Self {
+        let mut table = Self {
             header: Header {
                 identity: None,
                 limits: Limits::default(),
@@ -253,7 +254,9 @@ impl LockTable {
             reports: Arc::default(),
             runs: Arc::default(),
             jobs: Arc::default(),
-        }
+        };
+        table.use_version(ClusterVersion::CURRENT);
+        table
     }
 
     /// Applies one committed entry and returns its result.

@@ -1,11 +1,6 @@
-//! Adds the runs of jobs to the table, and stores them behind its other fields from cluster version 4 on. The jobs follow them.
+//! Adds the runs of jobs to the table, from cluster version 4 on.
 
-use std::fmt;
 use std::sync::Arc;
-
-use serde::de::{Error, SeqAccess, Visitor};
-use serde::ser::SerializeTuple;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::LockTable;
 use crate::command::ClusterVersion;
@@ -41,66 +36,7 @@ impl LockTable {
         !self.remembers_jobs() || (part.slot == Slot(0) && !self.has_plain_list(&part.lock))
     }
 
-    fn remembers_runs(&self) -> bool {
+    pub(super) fn remembers_runs(&self) -> bool {
         self.header.version >= ClusterVersion::REMEMBERS_RUNS
-    }
-}
-
-/// The fields that all versions have. `LockTable::serialize` and `LockTable::deserialize` name the derived functions, because
-/// the table has the attribute `remote = "Self"`.
-struct CommonFields<T>(T);
-
-impl Serialize for CommonFields<&LockTable> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        LockTable::serialize(self.0, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for CommonFields<LockTable> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        LockTable::deserialize(deserializer).map(Self)
-    }
-}
-
-impl Serialize for LockTable {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut parts = serializer
-            .serialize_tuple(1 + usize::from(self.remembers_runs()) + usize::from(self.remembers_jobs()))?;
-        parts.serialize_element(&CommonFields(self))?;
-        if self.remembers_runs() {
-            parts.serialize_element(&self.runs)?;
-        }
-        if self.remembers_jobs() {
-            parts.serialize_element(&self.jobs)?;
-        }
-        parts.end()
-    }
-}
-
-impl<'de> Deserialize<'de> for LockTable {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(3, TableVisitor)
-    }
-}
-
-struct TableVisitor;
-
-impl<'de> Visitor<'de> for TableVisitor {
-    type Value = LockTable;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a lock table")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<LockTable, A::Error> {
-        let CommonFields::<LockTable>(mut table) =
-            parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
-        if table.remembers_runs() {
-            table.runs = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
-        }
-        if table.remembers_jobs() {
-            table.jobs = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
-        }
-        Ok(table)
     }
 }

@@ -18,9 +18,19 @@ impl LockTable {
             return Reply::Refused(Refusal::Version { present, newest: ClusterVersion::CURRENT });
         }
         if set.version > present {
-            self.header.version = set.version;
+            self.use_version(set.version);
             ctx.events.push(Event::Cluster(ClusterEvent::VersionSet { version: set.version }));
         }
         Reply::Done
+    }
+
+    /// Sets the version, and gives the history the parts that this version has.
+    pub(super) fn use_version(&mut self, version: ClusterVersion) {
+        self.header.version = version;
+        if version >= ClusterVersion::HAS_LASTING_HISTORY {
+            self.history.make_lasting(self.header.wall_max);
+        } else {
+            self.history.lasting = None;
+        }
     }
 }

@@ -61,9 +61,24 @@ pub enum Line {
         #[serde(deserialize_with = "Option::deserialize")]
         value: Option<SavedAccount>,
     },
+    #[serde(serialize_with = "write_incident")]
     Incident(v1::Incident),
     /// A hold that ended without an incident.
     EndedHold(v1::EndedHold),
+}
+
+/// Leaves out `next_unknown`, because earlier releases refuse a backup with a field that they don't know. A reader derives it from
+/// the header.
+fn write_incident<S: serde::Serializer>(incident: &v1::Incident, serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct SavedIncident<'a> {
+        lost: &'a Option<v1::EndedHold>,
+        next: &'a Option<v1::Holder>,
+        next_holds: bool,
+    }
+
+    let v1::Incident { lost, next, next_holds, next_unknown: _ } = incident;
+    SavedIncident { lost, next, next_holds: *next_holds }.serialize(serializer)
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

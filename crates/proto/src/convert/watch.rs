@@ -276,11 +276,13 @@ pub fn history_page(
     applied: LogIndex,
 ) -> v1::GetHistoryResponse {
     let page = history.of_lock(&query.lock, query.before, query.limit);
+    let [lost, others] = history.gaps_of(&query.lock);
     v1::GetHistoryResponse {
         holds: page.holds.iter().map(|hold| ended_hold(hold, base)).collect(),
         more: page.more,
-        lost_known_after: known_after(history.expired_known_after(), base),
-        others_known_after: known_after(history.others_known_after(), base),
+        lost_known_after: known_after(lost.end, base),
+        others_known_after: known_after(others.end, base),
+        known_after_us: lost.join(others).ended_at.0,
         index: base.at(applied),
     }
 }

@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(error, DecodeError::Newer { item: "a vote", found: VERSION + 1 });
         assert_eq!(
             error.to_string(),
-            "a vote has format version 6, but this program supports only versions up to 5; start a newer one"
+            "a vote has format version 7, but this program supports only versions up to 6; start a newer one"
         );
     }
 

@@ -3,10 +3,9 @@
 //! A backup is not a consistent snapshot: the table can change between two pages. That does no harm, because the items don't
 //! depend on each other. Each item says when it was changed, and a restore keeps the newest version.
 //!
-//! A page from the current table would need a search through all items and all ended holds. So the leader keeps a copy of the table
-//! while a backup runs, with the results of these searches.
+//! A page from the current table would need a search through all items. So the leader keeps a copy of the table while a backup
+//! runs, with the result of that search.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::Call;
-use super::history::NextHolders;
+use super::history::incidents_of;
 use super::lists::page;
 
 /// The copy of the table is dropped if no page was read for this time.
@@ -102,13 +101,11 @@ pub struct BackupSource {
     table: LockTable,
     /// The sorted names of all items.
     names: OnceLock<Vec<ItemName>>,
-    /// For the number of a lost hold: the next holder of its slot, and whether that one still holds.
-    next_holders: OnceLock<BTreeMap<u64, (v1::Holder, bool)>>,
 }
 
 impl BackupSource {
     pub fn new(table: LockTable) -> Self {
-        Self { table, names: OnceLock::new(), next_holders: OnceLock::new() }
+        Self { table, names: OnceLock::new() }
     }
 
     /// Returns the page at `cursor`, which is empty for the first page.
@@ -139,21 +136,9 @@ impl BackupSource {
                 names.iter().take(PAGE_LINES_MAX).map(line).collect()
             }
             Cursor::Incidents(before) => {
-                let next_holders = self.next_holders.get_or_init(|| {
-                    let lost: Vec<_> = history.expired().collect();
-                    let next = NextHolders::of(&self.table, &lost);
-                    lost.iter().filter_map(|hold| Some((hold.number, next.after(hold)?))).collect()
-                });
-                let lines = history.expired_before(*before).take(PAGE_LINES_MAX).map(|hold| {
-                    let (next, next_holds) = next_holders.get(&hold.number).cloned().unzip();
-                    let (lost, next_holds) =
-                        (Some(watch::ended_hold(hold, base)), next_holds.unwrap_or_default());
-                    (
-                        Cursor::Incidents(Some(hold.number)),
-                        Line::Incident(v1::Incident { lost, next, next_holds }),
-                    )
-                });
-                lines.collect()
+                let lost: Vec<_> = history.expired_before(*before).take(PAGE_LINES_MAX).collect();
+                let cursors = lost.iter().map(|hold| Cursor::Incidents(Some(hold.number)));
+                cursors.zip(incidents_of(&self.table, &lost).into_iter().map(Line::Incident)).collect()
             }
             Cursor::OtherHolds(before) => {
                 let holds = history.others_before(*before).take(PAGE_LINES_MAX);

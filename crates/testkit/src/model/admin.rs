@@ -173,7 +173,7 @@ impl Reference {
         if set.history.expired_max.max(set.history.others_max) > HISTORY_MAX {
             return Err(Refusal::BadArgument(BadArgument::HistorySize));
         }
-        self.past.resize(set.history);
+        self.past.resize(set.history, self.version);
         self.limits = limits.clone();
         self.trim_ended_sessions();
         self.trim_slot_memories();

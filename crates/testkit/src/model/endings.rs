@@ -105,7 +105,7 @@ impl Reference {
             requested_at: self.requests[at].arrived_at,
             loss: is_loss(how).then(|| Box::new(Loss { ttl, lock_delay, silence })),
         };
-        self.past.end(ended);
+        self.past.end(ended, self.version);
         let last = Predecessor {
             slot: held.slot,
             acquisition: id,

@@ -1,8 +1,12 @@
 //! Remembers ended holds for the reference implementation: their history (`PastHolds`), and the last holder and checkpoint of
-//! each slot (`PastSlots`). Both drop their oldest items at a limit, as the real lock table does.
+//! each slot (`PastSlots`). Both drop items at a limit, as the real lock table does.
 
+use std::cmp::Reverse;
+
+use palisade_core::command::ClusterVersion;
 use palisade_core::history::{EndedHold, HistorySizes};
 use palisade_core::ids::{LockName, LogIndex, Slot};
+use palisade_core::limits::{OLDER_HOLDS_MAX, OLDER_HOLDS_PER_LOCK_MAX};
 use palisade_core::lock::Predecessor;
 use palisade_core::payload::Checkpoint;
 use palisade_core::reply::EndReason;
@@ -11,8 +15,10 @@ use palisade_core::table::{Change, SlotMemory};
 #[derive(Clone, Default)]
 pub struct PastHolds {
     sizes: HistorySizes,
-    /// The number of holds that have ended so far. It numbers the next one.
-    count: u64,
+    /// Every hold that has ended so far, also the forgotten ones. Its position is its number.
+    pub all: Vec<EndedHold>,
+    /// The numbers of the lost holds whose next holder must be known.
+    pub with_known_successor: Vec<u64>,
     /// Holds that expired, were overdue, or were ended by an admin.
     pub lost: HoldList,
     /// All other holds, most of which were released.
@@ -23,36 +29,84 @@ pub struct PastHolds {
 #[derive(Clone, Default)]
 pub struct HoldList {
     pub holds: Vec<EndedHold>,
-    /// The log index at which the most recently dropped hold ended, or 0 if none was dropped. No hold that ended later is missing.
+    /// The number of holds at the start that only stay as the last ones of their locks.
+    older: usize,
+    /// The highest log index at which a dropped hold ended, or 0 if none was dropped. No hold that ended later is missing.
     pub known_after: LogIndex,
 }
 
+impl HoldList {
+    fn trim(&mut self, latest_max: u32, version: ClusterVersion) {
+        let older_max = if version.0 >= 6 { latest_max.min(OLDER_HOLDS_MAX) as usize } else { 0 };
+        while self.holds.len() - self.older > latest_max as usize {
+            let own = self.older_of(self.older);
+            let would_have_most = self.next_to_forget().is_some_and(|next| {
+                self.older >= older_max
+                    && self.family(next) == self.family(self.older)
+                    && own.len() + 1 >= self.older_of(next).len()
+            });
+            self.older += 1;
+            if let Some(oldest) =
+                own.first().filter(|_| would_have_most || own.len() == OLDER_HOLDS_PER_LOCK_MAX)
+            {
+                self.forget(*oldest);
+            }
+        }
+        while let Some(next) = self.next_to_forget().filter(|_| self.older > older_max) {
+            self.forget(next);
+        }
+    }
+
+    /// Returns the position of the oldest hold of the largest lock in the largest family.
+    fn next_to_forget(&self) -> Option<usize> {
+        (0..self.older).max_by_key(|at| {
+            let in_family = (0..self.older).filter(|other| self.family(*other) == self.family(*at)).count();
+            let count = self.older_of(*at).len();
+            (
+                in_family,
+                count,
+                (count == 1).then_some(Reverse(*at)),
+                self.holds[*at].lock.clone(),
+                Reverse(*at),
+            )
+        })
+    }
+
+    fn family(&self, at: usize) -> Option<&str> {
+        self.holds[at].lock.as_str().split('/').next()
+    }
+
+    /// Returns the positions of the older holds that have the same lock as the hold at this position.
+    fn older_of(&self, at: usize) -> Vec<usize> {
+        (0..self.older).filter(|other| self.holds[*other].lock == self.holds[at].lock).collect()
+    }
+
+    fn forget(&mut self, at: usize) {
+        self.known_after = self.known_after.max(self.holds.remove(at).end);
+        self.older -= 1;
+    }
+}
+
 impl PastHolds {
-    pub fn end(&mut self, hold: EndedHold) {
-        let number = self.count;
-        self.count += 1;
+    pub fn end(&mut self, hold: EndedHold, version: ClusterVersion) {
+        let hold = EndedHold { number: self.all.len() as u64, ..hold };
         let lost = matches!(
             hold.ended,
             EndReason::Expired | EndReason::ByAdmin | EndReason::Broken | EndReason::Overdue
         );
-        let kept = if lost { &mut self.lost } else { &mut self.others };
-        kept.holds.push(EndedHold { number, ..hold });
-        self.trim();
-    }
-
-    pub fn resize(&mut self, sizes: HistorySizes) {
-        self.sizes = sizes;
-        self.trim();
-    }
-
-    fn trim(&mut self) {
-        for (kept, max) in
-            [(&mut self.lost, self.sizes.expired_max), (&mut self.others, self.sizes.others_max)]
-        {
-            while kept.holds.len() > max as usize {
-                kept.known_after = kept.holds.remove(0).end;
-            }
+        if lost && version.0 >= 6 {
+            self.with_known_successor.push(hold.number);
         }
+        self.all.push(hold.clone());
+        let kept = if lost { &mut self.lost } else { &mut self.others };
+        kept.holds.push(hold);
+        self.resize(self.sizes, version);
+    }
+
+    pub fn resize(&mut self, sizes: HistorySizes, version: ClusterVersion) {
+        self.sizes = sizes;
+        self.lost.trim(sizes.expired_max, version);
+        self.others.trim(sizes.others_max, version);
     }
 }
 

@@ -121,7 +121,7 @@ fn a_principal_gets_at_most_half_of_the_slots_for_checkpoints() {
 
 #[test]
 fn the_resources_of_a_rule_count_as_bytes_after_version_1() {
-    for (mut test, is_granted) in [(TestTable::new(), false), (TestTable::new().in_version_1(), true)] {
+    for (mut test, is_granted) in [(TestTable::new(), false), (TestTable::new().in_version(1), true)] {
         let fenced_by = (0..16).map(|number| resource(&format!("{number:0100}"))).collect();
         let rule = Some(DelayRule { least: Millis(0), most: Millis(60_000), fenced_by });
         test.apply(Command::SetDelayRule(SetDelayRule { prefix: LockPrefix::new("l").unwrap(), rule }));

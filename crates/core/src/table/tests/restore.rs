@@ -281,7 +281,7 @@ fn backups_of_a_cluster_with_higher_tokens_keep_their_order() {
 /// deleted checkpoint.
 #[test]
 fn in_version_1_restore_drops_no_slot_that_a_holder_has_changed() {
-    let mut test = incarnation(2).in_version_1();
+    let mut test = incarnation(2).in_version(1);
     test.change_limits(|limits| limits.slot_memories_max = 2);
     test.save("l", "");
     test.save("m", "new");

@@ -53,7 +53,7 @@ fn other_checkpoints_and_earlier_versions_have_no_runs() {
     let mut test = TestTable::new();
     run(&mut test, "", "row 7");
     assert_eq!(outcomes(&test), []);
-    let mut earlier = TestTable::new().in_version_1();
+    let mut earlier = TestTable::new().in_version(1);
     run(&mut earlier, "\npalisade-once: a", r#"["a"]"#);
     assert_eq!(outcomes(&earlier), []);
 }

@@ -139,7 +139,7 @@ fn stale_holder_cannot_save_a_checkpoint() {
 
 #[test]
 fn in_version_1_the_oldest_checkpoint_is_dropped_at_the_limit() {
-    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2).in_version_1();
+    let mut test = TestTable::with_limits(|limits| limits.slot_memories_max = 2).in_version(1);
     let sessions: Vec<_> = ["l", "m", "n"]
         .map(|name| {
             let session = test.open("a");

@@ -289,9 +289,10 @@ impl TestTable {
         change(&mut self.replica.header.limits);
     }
 
-    /// Changes a new table so that it has the rules of cluster version 1.
-    pub(crate) fn in_version_1(mut self) -> Self {
-        (self.table.header.version, self.replica.header.version) = (ClusterVersion(1), ClusterVersion(1));
+    /// Changes a new table so that it has the rules of an earlier cluster version.
+    pub(crate) fn in_version(mut self, version: u8) -> Self {
+        self.table.use_version(ClusterVersion(version));
+        self.replica.use_version(ClusterVersion(version));
         self
     }
 

@@ -1,0 +1,77 @@
+//! Encodes the table. What later cluster versions have added follows the fields of the first one: the runs from version 4 on, the
+//! jobs from 5 on, and the lasting part of the history from 6 on.
+
+use std::fmt;
+
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::LockTable;
+use crate::command::ClusterVersion;
+
+/// The fields that all versions have. `LockTable::serialize` and `LockTable::deserialize` name the derived functions, because
+/// the table has the attribute `remote = "Self"`.
+struct CommonFields<T>(T);
+
+impl Serialize for CommonFields<&LockTable> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        LockTable::serialize(self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for CommonFields<LockTable> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        LockTable::deserialize(deserializer).map(Self)
+    }
+}
+
+impl Serialize for LockTable {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let additions = [self.remembers_runs(), self.remembers_jobs(), self.history.lasting.is_some()];
+        let mut parts = serializer.serialize_tuple(1 + additions.map(usize::from).iter().sum::<usize>())?;
+        parts.serialize_element(&CommonFields(self))?;
+        if self.remembers_runs() {
+            parts.serialize_element(&self.runs)?;
+        }
+        if self.remembers_jobs() {
+            parts.serialize_element(&self.jobs)?;
+        }
+        if let Some(lasting) = &self.history.lasting {
+            parts.serialize_element(lasting)?;
+        }
+        parts.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for LockTable {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(4, TableVisitor)
+    }
+}
+
+struct TableVisitor;
+
+impl<'de> Visitor<'de> for TableVisitor {
+    type Value = LockTable;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a lock table")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<LockTable, A::Error> {
+        let CommonFields::<LockTable>(mut table) =
+            parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
+        if table.remembers_runs() {
+            table.runs = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
+        }
+        if table.remembers_jobs() {
+            table.jobs = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
+        }
+        if table.header.version >= ClusterVersion::HAS_LASTING_HISTORY {
+            table.history.lasting =
+                Some(parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?);
+        }
+        Ok(table)
+    }
+}

@@ -13,6 +13,7 @@ that runs alone; only the ratios count. Needs root, to create the namespaces and
 """
 import argparse
 import json
+import math
 import os
 import pathlib
 import signal
@@ -110,13 +111,16 @@ def main():
         rounds.append(measure(options.builds, options, number))
         print(f"round {number}:", *(f"{tasks} tasks {[round(build[tasks]['rate']) for build in rounds[-1]]}/s"
                                     for tasks in rounds[-1][0]), flush=True)
-    print("\n| build | tasks | cycles/s | server CPU per cycle |\n|---|---|---|---|")
+    print("\n| build | tasks | cycles/s | server CPU per cycle | that of the leader's request thread | its µs |\n|---|---|---|---|---|---|")
     for at, build in enumerate(options.builds[1:], 1):
         for tasks in rounds[0][0]:
             cells = []
-            for name in ["rate", "srv_cpu_per_1k"]:
-                ratios = [measured[at][tasks][name] / measured[0][tasks][name] for measured in rounds]
+            for name in ["rate", "srv_cpu_per_1k", "thread_cpu_per_1k"]:
+                # The load generators of earlier commits don't measure the thread.
+                ratios = [measured[at][tasks].get(name, math.nan) / measured[0][tasks].get(name, math.nan) for measured in rounds]
                 cells.append(f"{statistics.median(ratios):.3f} ({min(ratios):.3f}–{max(ratios):.3f})")
+            thread = statistics.median(measured[at][tasks].get("thread_cpu_per_1k", math.nan) for measured in rounds)
+            cells.append(f"{thread * 1000:.1f}")
             print(f"| {build.name} | {tasks} | {' | '.join(cells)} |")
 
 

@@ -139,7 +139,7 @@ fn notify_client(coordinator: &Coordinator, event: &Event, index: u64, table: &L
             for to in streams {
                 let mut wire = convert::common::grant(grant);
                 if to.take_wants_sequencer(grant.acquisition) {
-                    coordinator.add_sequencers(&mut wire, table, grant);
+                    coordinator.add_sequencers(&to, &mut wire, table, grant);
                 }
                 let session = grant.acquisition.session.0;
                 to.event(v1::Event { session, index, event: Some(v1::event::Event::Granted(wire)) });

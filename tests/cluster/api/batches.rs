@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use palisade_core::sequencer::Sequencer;
+use palisade_core::sequencer_text;
 use palisade_testkit::live::{Http, HttpClient, Live, eventually, merged, new_key};
 use serde_json::{Value, json};
 
@@ -230,4 +232,30 @@ async fn grpc_takes_the_released_batch_and_openapi_shows_hold_max() {
     let schemas = &document["components"]["schemas"];
     assert!(schemas["BatchRequest"]["properties"]["start"].is_object());
     assert!(schemas["BatchAcquireInput"]["properties"]["hold_max_ms"].is_object());
+}
+
+/// The leader signs these on another thread. Their responses need several frames, and so do not arrive together with them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_many_grants_has_its_own_sequencer() {
+    let live = Live::start(1).await;
+    let names: Vec<String> = (0..1_000).map(|number| format!("many/{number}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let (holder, waiter) = (Session::at(&live, 0), Session::at(&live, 0));
+    let granted = holder.open(TTL_MS, &names).await["granted"].clone();
+    assert_eq!(numbers(&granted), Vec::from_iter(1..=1_000));
+    let request = json!({ "number": 1, "lock": names[0], "wait": true });
+    let twice =
+        holder.call("batch", json!({ "acquire": [request, request] })).await.json()["granted"].clone();
+    assert_eq!(numbers(&twice), [1, 1]);
+    waiter.open(TTL_MS, &names[..20]).await;
+    holder.call("batch", json!({ "close": true })).await;
+    let granted_later = waiter.poll(&json!(0), 0).await["granted"].clone();
+    assert_eq!(numbers(&granted_later).len(), 20);
+
+    for grant in [granted, twice, granted_later].iter().flat_map(|grants| grants.as_array().unwrap()) {
+        let text = sequencer_text::parse(grant["sequencer"].as_str().unwrap()).unwrap();
+        let signed = Sequencer::try_from(text.sequencer_claims().unwrap()).unwrap();
+        let lock = names[grant["number"].as_u64().unwrap() as usize - 1];
+        assert_eq!((signed.lock.as_str(), Some(signed.token.get())), (lock, grant["token"].as_u64()));
+    }
 }

@@ -16,6 +16,8 @@ pub(crate) struct Window {
     data: PathBuf,
     /// The resources that the nodes had used before.
     servers: Sample,
+    /// The CPU time that the main thread of each node had used before, in seconds.
+    main_threads_s: Vec<f64>,
     /// The CPU time that this process had used before, in seconds.
     client_s: f64,
     /// What the whole machine had used before. The results show whether other programs disturbed the measurement.
@@ -27,6 +29,13 @@ pub(crate) struct Window {
     counts_flushes: bool,
 }
 
+/// Returns the CPU time of a process's first thread in seconds, or 0 if the process has ended.
+fn cpu_of_main_thread(pid: u32) -> f64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/schedstat")).unwrap_or_default();
+    let nanos = text.split(' ').next().and_then(|nanos| nanos.parse::<f64>().ok());
+    nanos.unwrap_or_default() / 1e9
+}
+
 impl Window {
     /// Starts a measurement.
     pub(crate) async fn open(backend: &dyn Backend, cluster: &Cluster) -> Self {
@@ -36,6 +45,7 @@ impl Window {
         let counts_flushes = flushes::start();
         Self {
             servers: sample(&pids),
+            main_threads_s: pids.iter().copied().map(cpu_of_main_thread).collect(),
             client_s: cpu_of_this_process(),
             machine: sample_of_the_machine(&data),
             began: Instant::now(),
@@ -52,11 +62,14 @@ impl Window {
     ///
     /// - `srv` stands for all nodes together, `cli` for this process, and `dev` for the disk that has the data.
     /// - `cpu_per_1k` is the CPU time in seconds for 1,000 operations, and `b_per` is bytes per operation.
+    /// - `thread` is the busiest main thread of a node. In Palisade, that is the leader's thread for requests.
     /// - `cores` is the average number of busy cores, and `sys_frac` the fraction of the CPU time spent in the kernel.
     /// - `per_unit` has the fsyncs and the counters of the service, each divided by the number of operations.
     pub(crate) async fn close(self, backend: &dyn Backend, units: u64) -> Value {
         let secs = self.began.elapsed().as_secs_f64();
         let servers = sample(&self.pids);
+        let threads = self.pids.iter().zip(&self.main_threads_s);
+        let thread_s = threads.map(|(pid, before)| cpu_of_main_thread(*pid) - before).fold(0.0, f64::max);
         let client_s = cpu_of_this_process() - self.client_s;
         let machine = sample_of_the_machine(&self.data);
         let mut counts = if self.counts_flushes { flushes::stop(&self.pids) } else { Vec::new() };
@@ -75,6 +88,7 @@ impl Window {
             "units": units,
             "rate": units / secs,
             "srv_cpu_per_1k": server_s / units * 1_000.0,
+            "thread_cpu_per_1k": thread_s / units * 1_000.0,
             "srv_cores": server_s / secs,
             "srv_sys_frac": (servers.system_s - self.servers.system_s) / server_s.max(1e-9),
             "cli_cpu_per_1k": client_s / units * 1_000.0,

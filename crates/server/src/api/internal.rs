@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Api;
 use super::table::Limit;
 use crate::error;
+use crate::signer::Signed;
 use crate::stream::{EdgeStream, StreamKind};
 
 /// How long a call waits for the leader's first response. The slowest request, a removal of nodes, needs several log entries.
@@ -28,7 +29,10 @@ pub(super) enum OnNewLeader {
 }
 
 pub(super) struct InternalStream<'a> {
+    api: &'a Api,
     stream: Arc<EdgeStream>,
+    /// The sequencers for the items of the next frame, which the leader has queued already.
+    signed: Signed,
     /// The tag of a request is its position. With `OnNewLeader::Fail`, sending empties the list.
     requests: Vec<v1::Request>,
     on_new_leader: OnNewLeader,
@@ -53,7 +57,15 @@ impl<'a> InternalStream<'a> {
         };
         let permit = permits.try_acquire().map_err(|_| error::overloaded())?;
         let stream = api.router.open(&api.coordinator, caller.clone(), StreamKind::Unary);
-        Ok(Self { stream, requests, on_new_leader, is_sent: false, _permit: permit })
+        Ok(Self {
+            api,
+            stream,
+            signed: Signed::default(),
+            requests,
+            on_new_leader,
+            is_sent: false,
+            _permit: permit,
+        })
     }
 
     /// Returns the responses and events of the next frame, or `None` if the deadline passes first.
@@ -72,11 +84,25 @@ impl<'a> InternalStream<'a> {
         if let Some(leader) = frame.leader {
             self.send(&leader).await?;
         }
-        let items: Vec<Item> = frame.items.into_iter().filter_map(|item| item.item).collect();
-        for item in &items {
+        self.sign().await?;
+        let mut items: Vec<Item> = frame.items.into_iter().filter_map(|item| item.item).collect();
+        for item in &mut items {
             self.keep_request_number(item);
+            self.signed.fill_in(item);
         }
         Ok(Some(items))
+    }
+
+    /// Signs the sequencers that this node has left for the call as the leader.
+    async fn sign(&mut self) -> Result<(), v1::Error> {
+        let unsigned = std::mem::take(&mut *self.stream.queue.unsigned.lock());
+        if unsigned.is_empty() {
+            return Ok(());
+        }
+        let key = self.api.coordinator.keyring.key().ok_or_else(error::no_cluster_key)?;
+        let signing = self.api.signing_threads.sign(key, unsigned, std::mem::take(&mut self.signed));
+        self.signed = signing.await.ok_or_else(error::outcome_unknown)?;
+        Ok(())
     }
 
     /// Sends the requests to the current leader: the first time, and again whenever the leader changes.

@@ -49,6 +49,7 @@ pub(crate) use self::table::{Operation, WhileStalled};
 use crate::coordinator::Coordinator;
 use crate::error;
 use crate::rates::Rates;
+use crate::signer::SigningThreads;
 use crate::stream::Router;
 
 /// The name of the service in the protocol.
@@ -67,6 +68,7 @@ pub(crate) struct Api {
     releases: Arc<Semaphore>,
     /// Limits the polls that wait for news.
     polls: Arc<Semaphore>,
+    signing_threads: Arc<SigningThreads>,
     /// The latest survey, which asks all members for their status (see `health.rs`). Callers that arrive before it starts
     /// share its result.
     survey: Arc<parking_lot::Mutex<Option<health::SharedSurvey>>>,
@@ -93,6 +95,7 @@ impl Api {
             keepalives: Arc::new(Semaphore::new(limits.calls_max)),
             releases: Arc::new(Semaphore::new(limits.calls_max)),
             polls: Arc::new(Semaphore::new(limits.connections_max)),
+            signing_threads: Arc::default(),
             survey: Arc::default(),
             last_catch_up: Arc::default(),
             request_rates: Arc::new(Rates::new(limits.client_requests_per_second)),

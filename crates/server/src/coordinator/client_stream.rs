@@ -15,6 +15,7 @@ use palisade_proto::v1;
 use parking_lot::Mutex;
 
 use crate::shares::{Share, Shares};
+use crate::signer::{Signer, Unsigned};
 use crate::stream::{Deliver, StreamKind};
 
 /// Maximum number of pending keepalives of one stream. A client normally waits for one at a time.
@@ -109,6 +110,16 @@ impl ClientStream {
     pub(crate) fn take_wants_sequencer(&self, acquisition: AcquisitionId) -> bool {
         let mut state = self.state.lock();
         !state.want_sequencer.is_empty() && state.want_sequencer.remove(&acquisition)
+    }
+
+    /// Returns the signed sequencer for a grant to this stream. It is empty for a unary call of this node, which adds it later
+    /// (`signer/later.rs`).
+    pub(super) fn sign(&self, signer: &Signer, unsigned: Unsigned) -> String {
+        let Some(later) = self.output.unsigned().filter(|_| self.kind.is_unary()) else {
+            return signer.sign(&unsigned.sequencer);
+        };
+        later.lock().push(unsigned);
+        String::new()
     }
 
     pub(crate) fn is_closed(&self) -> bool {

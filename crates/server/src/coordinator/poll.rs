@@ -13,11 +13,11 @@ use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
 
 use super::bind::hash_key;
-use super::{Call, Coordinator};
+use super::{Call, ClientStream, Coordinator};
 use crate::news::Latest;
-use crate::signer;
+use crate::signer::{self, Unsigned};
 
-/// Maximum number of grants in one response. They are signed while the lock table is locked.
+/// Maximum number of grants in one response. For a relayed call, they are signed while the lock table is locked.
 const GRANTS_MAX: usize = 256;
 
 impl Call<'_> {
@@ -26,8 +26,9 @@ impl Call<'_> {
             return self.renew_with_news(request);
         }
         let coordinator = self.coordinator;
-        let news = coordinator
-            .read_for(self.stream, |table| coordinator.news_of(table, self.session, request.after));
+        let news = coordinator.read_for(self.stream, |table| {
+            coordinator.news_of(self.stream, table, self.session, request.after)
+        });
         match news {
             Ok(Ok(news)) => self.answer(response::Result::Poll(news)),
             Ok(Err(error)) | Err(error) => self.fail(error),
@@ -39,6 +40,7 @@ impl Coordinator {
     /// Returns the news of a session after the public index `after`. Call it only for a response to the session's client.
     pub(super) fn news_of(
         &self,
+        to: &ClientStream,
         table: &LockTable,
         id: SessionId,
         after: u64,
@@ -56,11 +58,11 @@ impl Coordinator {
             let mut numbers = session.acquisitions.granted_later(after);
             let grants = numbers.by_ref().take(GRANTS_MAX);
             response.granted =
-                grants.filter_map(|number| self.signed_grant(table, id, number, index)).collect();
+                grants.filter_map(|number| self.signed_grant(to, table, id, number, index)).collect();
             response.also_granted = numbers.map(|number| number.0).collect();
         }
         if self.keyring.has_switched_within(Duration::from_millis(session.ttl.0)) {
-            self.repeat_grants(table, id, session, &mut response);
+            self.repeat_grants(to, table, id, session, &mut response);
         }
         Ok(response)
     }
@@ -69,6 +71,7 @@ impl Coordinator {
     /// rotation drops that key. Each live session renews within its TTL, so it gets such a response.
     fn repeat_grants(
         &self,
+        to: &ClientStream,
         table: &LockTable,
         id: SessionId,
         session: &Session,
@@ -77,7 +80,7 @@ impl Coordinator {
         let is_missing =
             |number: &RequestNumber| response.granted.iter().all(|grant| grant.number != number.0);
         let numbers = session.acquisitions.iter_full().map(|(number, _)| number).filter(is_missing);
-        let grants = numbers.filter_map(|number| self.signed_grant(table, id, number, response.index));
+        let grants = numbers.filter_map(|number| self.signed_grant(to, table, id, number, response.index));
         let repeated: Vec<_> = grants.take(GRANTS_MAX - response.granted.len()).collect();
         response.granted.extend(repeated);
     }
@@ -96,20 +99,17 @@ impl Coordinator {
 
     fn signed_grant(
         &self,
+        to: &ClientStream,
         table: &LockTable,
         session: SessionId,
         number: RequestNumber,
         index: u64,
     ) -> Option<v1::BatchGrant> {
         let held = signer::sequencers(table, AcquisitionId { session, number }).into_iter().next()?;
-        let sequencer = self.keyring.key().map(|key| key.signer().sign(&held)).unwrap_or_default();
-        Some(v1::BatchGrant {
-            number: number.0,
-            index,
-            token: held.token.get(),
-            slot: held.slot.0,
-            sequencer,
-        })
+        let (token, slot) = (held.token.get(), held.slot.0);
+        let unsigned = Unsigned { part: 0, sequencer: held };
+        let sequencer = self.keyring.key().map(|key| to.sign(key.signer(), unsigned)).unwrap_or_default();
+        Some(v1::BatchGrant { number: number.0, index, token, slot, sequencer })
     }
 }
 

@@ -13,9 +13,9 @@ use palisade_proto::v1::{self, response};
 use palisade_raft::Proposal;
 
 use super::lists::page;
-use super::{Call, Coordinator};
+use super::{Call, ClientStream, Coordinator};
 use crate::error;
-use crate::signer;
+use crate::signer::{self, Unsigned};
 
 /// A lock with more slots, holders and waiters than this is slow to read, so it is treated like a list (see `lists.rs`).
 const SMALL_LOCK_MAX: usize = 16;
@@ -185,11 +185,17 @@ impl Coordinator {
     }
 
     /// Adds a signed sequencer to each part of a grant, if this node has a cluster key.
-    pub(crate) fn add_sequencers(&self, wire: &mut v1::Grant, table: &LockTable, grant: &Grant) {
+    pub(crate) fn add_sequencers(
+        &self,
+        to: &ClientStream,
+        wire: &mut v1::Grant,
+        table: &LockTable,
+        grant: &Grant,
+    ) {
         let Some(key) = self.keyring.key() else { return };
-        for (wire, part) in wire.parts.iter_mut().zip(&grant.parts) {
-            if let Some(held) = signer::sequencer(table, grant, part) {
-                wire.sequencer = key.signer().sign(&held);
+        for (position, (wire, part)) in wire.parts.iter_mut().zip(&grant.parts).enumerate() {
+            if let Some(sequencer) = signer::sequencer(table, grant, part) {
+                wire.sequencer = to.sign(key.signer(), Unsigned { part: position, sequencer });
             }
         }
     }

@@ -209,7 +209,7 @@ impl Coordinator {
                 Ok(match news_after {
                     None => v1::response::Result::KeepAlive(v1::KeepAliveResponse { safe_ms, renew_ms }),
                     Some(after) => {
-                        let news = self.news_of(table, session, after)?;
+                        let news = self.news_of(stream, table, session, after)?;
                         v1::response::Result::Poll(v1::PollResponse { safe_ms, renew_ms, ..news })
                     }
                 })

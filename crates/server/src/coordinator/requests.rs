@@ -337,7 +337,7 @@ impl Coordinator {
         if let (response::Result::Acquire(wire), Reply::Granted(grant), true) =
             (&mut result, reply, pending.want_sequencer)
         {
-            self.replica.read(|table| self.add_sequencers(wire, table, grant));
+            self.replica.read(|table| self.add_sequencers(stream, wire, table, grant));
         }
         stream.answer(v1::Response {
             tag: pending.tag,

@@ -62,6 +62,12 @@ pub enum RotationStep {
     Drop,
 }
 
+impl AsRef<Signer> for ClusterKey {
+    fn as_ref(&self) -> &Signer {
+        self.signer()
+    }
+}
+
 impl ClusterKey {
     /// Returns a random key for a new cluster.
     pub fn generate(host: &Host) -> Self {

@@ -3,6 +3,7 @@
 //! All nodes derive the same signing key from the cluster key. The key is never in the log or in a snapshot.
 
 mod key;
+mod later;
 mod verifier;
 
 use base64::Engine;
@@ -18,6 +19,7 @@ use palisade_core::table::LockTable;
 use sha2::{Digest, Sha256};
 
 use self::key::SigningKey;
+pub(crate) use self::later::{Signed, SigningThreads, Unsigned};
 pub(crate) use self::verifier::{KeySet, RetiredKey, SequencerError, SequencerVerifier, Verified};
 
 /// One Ed25519 signing key.

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use crate::shares::{Buffered, Share};
+use crate::signer::Unsigned;
 
 /// Maximum number of items in one frame.
 const FRAME_ITEMS_MAX: usize = 1_024;
@@ -40,12 +41,18 @@ pub(crate) trait Deliver: Send + Sync {
     fn hint(&self, item: v1::Item);
     /// Sends the response to a keepalive.
     fn renewed(&self, renewed: v1::SessionsRenewed);
+    /// Returns where to leave sequencers for a unary call of this node, which signs them itself. Add each before its item.
+    fn unsigned(&self) -> Option<&Mutex<Vec<Unsigned>>> {
+        None
+    }
 }
 
 /// The messages to a client of this node that the transport hasn't taken yet.
 #[derive(Default)]
 pub(crate) struct ClientQueue {
     inner: Mutex<Inner>,
+    /// Only a unary call has any.
+    pub(crate) unsigned: Mutex<Vec<Unsigned>>,
 }
 
 #[derive(Default)]
@@ -147,7 +154,7 @@ impl ClientQueue {
     /// Returns a queue whose first frame has the limit of unanswered requests and the current leader.
     pub(crate) fn new(window: u32, leader: v1::Leader, share: std::sync::Arc<Share>) -> Self {
         let inner = Inner { window, leader: Some(leader), unread: Buffered::new(share), ..Inner::default() };
-        Self { inner: Mutex::new(inner) }
+        Self { inner: Mutex::new(inner), unsigned: Mutex::default() }
     }
 
     /// Sends a change of the leader. The client then repeats its unanswered requests.
@@ -225,6 +232,10 @@ impl ClientQueue {
 }
 
 impl Deliver for ClientQueue {
+    fn unsigned(&self) -> Option<&Mutex<Vec<Unsigned>>> {
+        Some(&self.unsigned)
+    }
+
     fn item(&self, item: v1::Item) {
         self.update(|inner| {
             inner.answered += usize::from(matches!(item.item, Some(v1::item::Item::Response(_))));

@@ -7,7 +7,7 @@ use palisade_proto::v1::{self, request::Op};
 
 use crate::error;
 
-/// Maximum number of requests in one call. Each grant is signed while later log entries wait.
+/// Maximum number of requests in one call. If a follower relays it, each grant is signed while later log entries wait.
 pub(super) const REQUESTS_MAX: usize = 1_024;
 
 /// A batch that has arrived over HTTP or gRPC.

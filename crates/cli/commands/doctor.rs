@@ -1,13 +1,15 @@
 //! `palisade doctor`: prints all problems that the cluster reports, and checks the context of this client.
 
 use palisade_client::CallError;
+use palisade_proto::v1::get_status_response::State;
 use palisade_proto::v1::node::Role;
 use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{GetStatusResponse, Problem};
 use serde_json::json;
 
 use super::endpoints::connect;
-use super::{Failure, columns, status};
+use super::status::Scope;
+use super::{Failure, columns, cut_links, status};
 use crate::args::Globals;
 use crate::exit::Exit;
 use crate::output::{Output, Tone};
@@ -22,11 +24,15 @@ pub(crate) async fn run(globals: &Globals) -> Result<Exit, Failure> {
     let mut status = status::of_cluster(globals, &connect(globals).await?).await?;
     // A node that isn't a member yet knows no other nodes to compare the context with.
     if status.voters > 0 {
-        for (endpoint, response) in
-            status::ask_each_endpoint(globals, globals.context()?.context.endpoints).await?
-        {
+        // Both wait for the same nodes that are down.
+        let (responses, own_views) = tokio::try_join!(
+            status::ask_each_endpoint(globals, globals.context()?.context.endpoints, Scope::Cluster),
+            cut_links::own_views(globals, &status)
+        )?;
+        for (endpoint, response) in responses {
             status.problems.extend(endpoint_problem(&status, &endpoint, response));
         }
+        cut_links::correct(&mut status, &own_views);
     }
     let document = || json!({ "state": status.state(), "problems": status.problems });
     Output::new(globals).report("palisade.doctor/1", |output| lines(output, &status), document)?;
@@ -86,7 +92,9 @@ fn lines(output: Output, status: &GetStatusResponse) -> String {
     let line = |tone, word, text: &str| columns::labeled(&format!("{}  ", output.paint(tone, word)), text);
     // Print "ok" lines only with a quorum. Without one, too few nodes were checked.
     let has_passed = |topic| status.serving && status.problems.iter().all(|problem| problem.topic() != topic);
-    let passed = good_results(status).into_iter().filter(|(topic, _)| has_passed(*topic));
+    // A problem of a disk also decides whether the cluster survives the loss of a voter.
+    let is_true = |topic| topic != Topic::Members || status.state() == State::Healthy;
+    let passed = good_results(status).into_iter().filter(|(topic, _)| has_passed(*topic) && is_true(*topic));
     let mut lines: Vec<_> = passed.map(|(_, text)| line(Tone::Good, "ok  ", &text)).collect();
     for problem in &status.problems {
         let (tone, word) = if is_failure(problem) { (Tone::Bad, "fail") } else { (Tone::Doubt, "warn") };

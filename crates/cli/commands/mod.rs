@@ -20,6 +20,7 @@ mod confirm;
 pub(crate) mod conform;
 mod console;
 pub(crate) mod context;
+mod cut_links;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod doctor;

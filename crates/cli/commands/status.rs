@@ -113,7 +113,7 @@ pub(super) async fn of_cluster(globals: &Globals, client: &Client) -> Result<v1:
     let deadline = Instant::now() + ELECTION_WAIT.min(globals.timeout);
     let mut status = client.status(false).await?;
     while !status.serving {
-        let responses = ask_each_endpoint(globals, globals.context()?.known_endpoints())
+        let responses = ask_each_endpoint(globals, globals.context()?.known_endpoints(), Scope::Cluster)
             .await?
             .into_iter()
             .filter_map(|(_, response)| response.ok());
@@ -132,10 +132,18 @@ pub(super) async fn of_cluster(globals: &Globals, client: &Client) -> Result<v1:
     Ok(status)
 }
 
+/// Whether a node reports only about itself, or also asks the others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Node,
+    Cluster,
+}
+
 /// Asks all endpoints for their status at the same time, without following the leader. Returns each endpoint with its response.
 pub(super) async fn ask_each_endpoint(
     globals: &Globals,
     endpoints: Vec<String>,
+    scope: Scope,
 ) -> Result<Vec<(String, Result<v1::GetStatusResponse, CallError>)>, Failure> {
     let config = client_config(globals, None)?;
     let mut calls = JoinSet::new();
@@ -143,7 +151,7 @@ pub(super) async fn ask_each_endpoint(
         let mut config = config.clone();
         (config.endpoints, config.follow_leader) = (vec![endpoint.clone()], false);
         let client = Client::new(config)?;
-        calls.spawn(async move { (endpoint, client.status(false).await) });
+        calls.spawn(async move { (endpoint, client.status(scope == Scope::Node).await) });
     }
     let mut responses = calls.join_all().await;
     responses.sort_by(|a, b| a.0.cmp(&b.0));
@@ -160,14 +168,15 @@ fn state(output: Output, status: &v1::GetStatusResponse) -> String {
     }
 }
 
-/// Returns the lines above the table: the state, its reason, and the problems of members, versions and certificates.
+/// Returns the lines above the table: the state, its reason, and the problems of members, versions, certificates and missing data.
 fn summary(output: Output, status: &v1::GetStatusResponse) -> String {
     // Unless the cluster is healthy, the first problem is the reason. Only a degraded one can have a reason of another topic.
     let (reason, others) =
         status.problems.split_at(usize::from(status.state() == State::Degraded).min(status.problems.len()));
     let others = others.iter().filter(|problem| {
         // An expired certificate is often the cause of an unreachable node.
-        matches!(problem.topic(), Topic::Members | Topic::Versions) || problem.code == "certificate_expires"
+        matches!(problem.topic(), Topic::Members | Topic::Versions)
+            || matches!(problem.code.as_str(), "certificate_expires" | "data_missing")
     });
     let shown = reason.iter().chain(others);
     let mut lines: Vec<_> =

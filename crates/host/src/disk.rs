@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +80,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn write_durably(&self, blocks: &[u8], at: u64) -> io::Result<()> {
         self.write_at(blocks, at)?;
         self.sync_data()
+    }
+
+    /// Fails unless `path` still leads to this file. An open file takes writes even after it was deleted, moved or unmounted.
+    fn check_is_at(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -184,6 +189,14 @@ impl DiskFile for SystemFile {
         }
         self.file.write_all_at(blocks, at)?;
         self.file.sync_data()
+    }
+
+    fn check_is_at(&self, path: &Path) -> io::Result<()> {
+        let (open, named) = (self.file.metadata()?, fs::metadata(path)?);
+        if (open.dev(), open.ino()) != (named.dev(), named.ino()) {
+            return Err(io::Error::other("another file has replaced it"));
+        }
+        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use openraft::type_config::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::OpenError;
 use crate::run_in_background::run_in_background;
@@ -24,6 +24,8 @@ use crate::state_machine::Raft;
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Time between two checks of the newest snapshot. Otherwise damage would show only at a restart, when it is too late for a repair.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// Time between two checks that the newest snapshot exists at all.
+const LOOK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A store of snapshots that remembers its last failure.
 pub(crate) struct WatchedSnapshots {
@@ -75,8 +77,9 @@ impl WatchedSnapshots {
 
     /// Builds a new snapshot whenever the newest one can't be read. Returns when openraft has stopped.
     pub(crate) async fn repair(self: Arc<Self>, raft: Raft) {
+        let mut last_read = Instant::now();
         loop {
-            if timeout(CHECK_INTERVAL, self.is_unreadable.notified()).await.is_ok() {
+            if timeout(LOOK_INTERVAL, self.is_unreadable.notified()).await.is_ok() {
                 if raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -84,8 +87,16 @@ impl WatchedSnapshots {
                 continue;
             }
             let Some(newest) = raft.metrics().borrow_watched().snapshot else { continue };
-            let this = Arc::clone(&self);
-            let _ = run_in_background(self.blocks(), move || drop(this.read(newest.index))).await;
+            let (this, is_due) = (Arc::clone(&self), last_read.elapsed() >= CHECK_INTERVAL);
+            if is_due {
+                last_read = Instant::now();
+            }
+            let check = move || {
+                if is_due || !this.store.contains(newest.index) {
+                    drop(this.read(newest.index));
+                }
+            };
+            let _ = run_in_background(self.blocks(), check).await;
         }
     }
 

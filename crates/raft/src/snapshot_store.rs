@@ -33,6 +33,11 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Returns the snapshot that covers the entries up to `index`, or `None` if it was deleted.
     fn read(&self, index: u64) -> Result<Option<Bytes>, OpenError>;
 
+    /// Returns whether that snapshot is still there. Unlike `read`, this is cheap, and notices no damage.
+    fn contains(&self, _index: u64) -> bool {
+        true
+    }
+
     /// Stores the snapshot that `write` writes. It covers the entries up to `index`, and is durable when this returns.
     fn save(&self, index: u64, write: WriteSnapshot<'_>) -> Result<(), OpenError>;
 
@@ -209,6 +214,10 @@ impl Write for BlockWriter {
 }
 
 impl SnapshotStore for FileSnapshots {
+    fn contains(&self, index: u64) -> bool {
+        self.indexes().is_ok_and(|indexes| indexes.contains(&index))
+    }
+
     fn path(&self) -> PathBuf {
         self.dir.clone()
     }

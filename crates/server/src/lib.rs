@@ -49,6 +49,7 @@ mod signer;
 mod state_check;
 mod status;
 mod storage;
+mod storage_checks;
 mod stream;
 mod timing;
 mod trace;

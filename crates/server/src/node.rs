@@ -36,6 +36,7 @@ use crate::port;
 use crate::state_check::StateCheck;
 use crate::status;
 use crate::storage::{self, NodeStorage};
+use crate::storage_checks;
 use crate::stream::Router;
 use crate::trace;
 use crate::upgrade;
@@ -253,6 +254,7 @@ impl Node {
         self.tasks.spawn(proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));
+        self.tasks.spawn(storage_checks::run(coordinator.clone()));
         self.tasks.spawn(coordinator.clone().record_reports());
         self.tasks.spawn(upgrade::run(coordinator.clone(), self.router.clone()));
         if !coordinator.config.insecure {

@@ -15,9 +15,8 @@ use palisade_proto::v1::{self, node};
 use palisade_raft::{PeerNode, Role};
 use tonic::{Request, Response, Status};
 
-use crate::config::Storage;
 use crate::coordinator::{Coordinator, is_large};
-use crate::health::{Member, Survey, WITHOUT_QUORUM, limits, timing};
+use crate::health::{Member, Survey, WAITS_FOR_DISK, WAITS_FOR_ROOM, WITHOUT_QUORUM, limits, timing};
 use crate::links;
 use crate::shares::Counted;
 use crate::stream::Router;
@@ -33,6 +32,8 @@ const LAG_MAX: u64 = 50_000;
 /// A node isn't ready once it has waited this long for a flush of its disk, or for a message from the leader. It then doesn't
 /// help to commit new entries, even if it still applies committed ones.
 const STALL_MAX: Duration = Duration::from_secs(2);
+/// The same for a check of its storage, which can queue behind other flushes.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A large table is compared with its limits at most this often.
 const TABLE_PROBLEMS_KEPT: Duration = Duration::from_secs(15);
 
@@ -46,10 +47,12 @@ pub(crate) fn readiness(coordinator: &Coordinator, router: &Router) -> Result<()
         return Err("is stopping");
     }
     if coordinator.replica.is_disk_full() {
-        return Err("waits for room on its full disk");
+        return Err(WAITS_FOR_ROOM);
     }
-    if coordinator.replica.flush_pending_for() > stall_max {
-        return Err("waits for its disk");
+    let check_is_late =
+        coordinator.vitals.storage.lock().running_for() > coordinator.replica.stretch(CHECK_WAIT_MAX);
+    if coordinator.replica.flush_pending_for() > stall_max || check_is_late {
+        return Err(WAITS_FOR_DISK);
     }
     if !router.reaches_leader(coordinator) || is_too_far_to_lead(coordinator) {
         return Err(WITHOUT_QUORUM);
@@ -103,9 +106,17 @@ pub(crate) async fn own(coordinator: &Coordinator, router: &Router) -> NodeStatu
     let mut report = own_without_links(coordinator, router);
     if let Some(node) = &mut report.node {
         node.round_trip_us = micros(links.longest_round_trip());
+        node.unreached = names_of(coordinator, &links.unreached);
     }
     let Links { reached, unreached, near, .. } = links;
     NodeStatusResponse { reached, unreached, near, ..report }
+}
+
+fn names_of(coordinator: &Coordinator, nodes: &[u64]) -> Vec<String> {
+    let mut names: Vec<_> = nodes.iter().map(|id| coordinator.member(NodeId(*id)).name).collect();
+    names.retain(|name| !name.is_empty());
+    names.sort();
+    names
 }
 
 fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusResponse {
@@ -115,14 +126,15 @@ fn own_without_links(coordinator: &Coordinator, router: &Router) -> NodeStatusRe
         seconds: coordinator.leader.member_progress.lock().silence(id, Some(&follower)).as_secs(),
     });
     let slow_flush = *coordinator.vitals.slow_flush.lock();
+    let storage = coordinator.vitals.storage.lock().clone();
     NodeStatusResponse {
+        term: replica.status().term.0,
+        lacks_quorum: !router.reaches_leader(coordinator),
+        missing_data: storage.problem().unwrap_or_default(),
         node: Some(own_node(coordinator, router)),
         wall_us: coordinator.host.clock.wall_micros(),
         open_files_max: palisade_host::open_files_max() as u64,
-        disk_free_bytes: match &config.storage {
-            Storage::Disk { directory, .. } => palisade_host::disk_free_bytes(directory).ok(),
-            Storage::Memory => None,
-        },
+        disk_free_bytes: storage.free_bytes.and_then(Result::ok),
         disk_free_bytes_min: Some(replica.free_bytes_min()),
         flushes: replica.flush_times().count,
         changing_voters: replica.membership().is_joint,
@@ -184,7 +196,7 @@ async fn table_problems(coordinator: &Coordinator, ttl_min: Duration) -> Vec<v1:
 fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
     let (status, flush) = (coordinator.replica.status(), coordinator.replica.flush_times());
     let peer = coordinator.member(coordinator.node);
-    let round_trip = coordinator.vitals.links.lock().longest_round_trip();
+    let links = coordinator.vitals.links.lock().clone();
     let role = match status.role {
         Role::Leader => node::Role::Leader,
         Role::Follower => node::Role::Follower,
@@ -212,7 +224,8 @@ fn own_node(coordinator: &Coordinator, router: &Router) -> v1::Node {
         votes: false,
         ready: readiness(coordinator, router).is_ok(),
         newest_version: palisade_raft::newest_version().0.into(),
-        round_trip_us: micros(round_trip),
+        round_trip_us: micros(links.longest_round_trip()),
+        unreached: names_of(coordinator, &links.unreached),
     }
 }
 
@@ -232,8 +245,7 @@ pub(crate) async fn cluster(
     if !local {
         problems.extend(table_problems(coordinator, survey.ttl_min()).await);
     }
-    let leader = router.leader();
-    let status = replica.status();
+    let (leader, term) = survey.leader_and_term(&router.leader());
     replica.read(|table| {
         let header = table.header();
         let identity = header.identity.as_ref();
@@ -242,8 +254,8 @@ pub(crate) async fn cluster(
             cluster_name: coordinator.config.cluster.as_str().to_owned(),
             cluster_id: identity.map(|identity| identity.cluster.to_string()).unwrap_or_default(),
             incarnation: identity.map(|identity| identity.incarnation.to_string()).unwrap_or_default(),
-            leader: leader.name.clone(),
-            term: status.term.0,
+            leader: leader.clone(),
+            term,
             token_base: header.token_base.get(),
             slots_held: counts.held,
             sessions: table.session_count() as u64,
@@ -253,7 +265,7 @@ pub(crate) async fn cluster(
             problems,
             voters: survey.voters as u32,
             cluster_version: survey.version,
-            nodes: survey.members.into_iter().map(|member| member.node).collect(),
+            nodes: survey.into_nodes(&leader),
         }
     })
 }
@@ -266,10 +278,12 @@ pub(crate) async fn survey(coordinator: &Coordinator, router: &Router) -> Survey
     let (others, links) = futures_util::future::join(others, links::current(coordinator)).await;
     let mut survey = Survey { is_local: false, ..local_survey(coordinator, router, &members) };
     survey.members[0].node.round_trip_us = micros(links.longest_round_trip());
+    survey.members[0].node.unreached = names_of(coordinator, &links.unreached);
     let own = &mut survey.members[0].report;
     (own.reached, own.unreached, own.near) = (links.reached, links.unreached, links.near);
     survey.members.extend(others);
     survey.members.sort_by(|a, b| a.node.name.cmp(&b.node.name));
+    survey.depose_former_leaders();
     survey
 }
 
@@ -290,6 +304,7 @@ fn local_survey(coordinator: &Coordinator, router: &Router, members: &[(NodeId, 
         version: coordinator.replica.read(|table| table.header().version.0.into()),
         is_insecure: coordinator.config.insecure,
         timing: coordinator.config.timing,
+        obstacle: coordinator.vitals.obstacle.lock().clone(),
     }
 }
 

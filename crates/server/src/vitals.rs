@@ -1,11 +1,13 @@
-//! Holds the latest measurements of this node's log, disk and links. The tasks in `fitness` and `links` write them. Requests, the
-//! readiness check and the status read them.
+//! Holds the latest measurements of this node's log, disk and links. The tasks in `fitness`, `links`, `storage_checks` and
+//! `members` write them. Requests, the readiness check and the status read them.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use palisade_core::ids::LogIndex;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
 #[derive(Default)]
@@ -17,6 +19,51 @@ pub(crate) struct Vitals {
     /// The time of the latest flush, if for seconds each one has been too slow for the election timeouts.
     pub(crate) slow_flush: Mutex<Option<Duration>>,
     pub(crate) links: Mutex<Links>,
+    pub(crate) storage: Mutex<StorageChecks>,
+    /// What this node waits for before it can join or create its cluster.
+    pub(crate) obstacle: Mutex<Option<Obstacle>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    /// Continues the sentence "this node is …".
+    pub(crate) wait: String,
+    /// Says in whole sentences what the admin can do.
+    pub(crate) fix: &'static str,
+}
+
+/// The latest results of `storage_checks`.
+#[derive(Clone, Default)]
+pub(crate) struct StorageChecks {
+    /// Names a file that a restart wouldn't find, and says why.
+    pub(crate) missing_file: Option<String>,
+    /// `None` if the node keeps its data in memory.
+    pub(crate) free_bytes: Option<Result<u64, String>>,
+    pub(crate) running: Option<RunningCheck>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct RunningCheck {
+    pub(crate) began: Instant,
+    /// The end of the log, if the check flushes it because the node was idle.
+    pub(crate) idle_log_end: Option<LogIndex>,
+}
+
+impl StorageChecks {
+    /// Returns why the data directory can't be relied on.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.missing_file.clone().or_else(|| self.free_bytes.clone()?.err())
+    }
+
+    /// Returns how long the running check has taken so far, or zero if none runs.
+    pub(crate) fn running_for(&self) -> Duration {
+        self.running.map_or(Duration::ZERO, |check| check.began.elapsed())
+    }
+
+    /// Returns whether a running flush is only that of a check, so that no entry waits for it.
+    pub(crate) fn is_only_probing(&self, log_end: LogIndex) -> bool {
+        self.running.is_some_and(|check| check.idle_log_end == Some(log_end))
+    }
 }
 
 #[derive(Default)]

@@ -2,6 +2,7 @@
 
 mod backup;
 mod clients;
+mod data_directory;
 mod joining;
 mod lost_quorum;
 mod settings;

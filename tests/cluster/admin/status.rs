@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use palisade_proto::v1::node::Role;
 use palisade_testkit::live::{Live, eventually, hold};
 use serde_json::Value;
 
@@ -129,4 +130,29 @@ async fn a_node_with_a_lost_disk_is_ready_once_it_votes() {
     live.node_ready(1).await;
     live.cluster.kill(2);
     wait_for_output(&live, "status", 0, &["Degraded: n3 "]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_nodes_with_join_say_why_they_create_no_cluster() {
+    let mut live = Live::prepare(3);
+    let peers: Vec<String> = live.cluster.nodes().iter().map(|node| node.peer_address.clone()).collect();
+    live.cluster = live.cluster.with_arguments(&["--join", &peers.join(",")]);
+    live.cluster.start_all().unwrap();
+    wait_for_output(&live, "status", 1, &["Starting: ", "it has --join", "without --join", "lost-quorum"])
+        .await;
+    eventually("the log says it, too", async || live.cluster.log(0).find("without --join")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_majority_is_shown_as_no_leader() {
+    let live = Live::start(3).await;
+    let (leader, followers) = (live.leader().await, live.followers().await);
+    for follower in followers {
+        live.pause(follower).await;
+    }
+    let status =
+        eventually("the leader notices", async || live.status(leader).await.filter(|it| !it.serving)).await;
+    assert_eq!((status.leader.as_str(), status.nodes[0].role()), ("", Role::Follower));
+    let metrics = eventually("the node responds", async || live.http(leader).get("/metrics").await).await;
+    assert!(metrics.body.contains("palisade_raft_is_leader 0"));
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use palisade_proto::v1::node::Role;
 use palisade_testkit::live::{Live, eventually, hold};
 
 use super::trace::run_under_strace;
@@ -22,7 +23,21 @@ async fn leader_whose_disk_hangs_hands_over() {
     })
     .await;
     eventually("another node leads", async || live.leader_now().await.filter(|(node, _)| *node != 0)).await;
+    let status = eventually("a node responds", async || client.status(false).await.ok()).await;
+    let leaders = status.nodes.iter().filter(|node| node.role() == Role::Leader);
+    assert!(leaders.count() <= 1 && status.leader != "n1", "{status:?}");
     drop(hold(&session, "after").await);
     live.node_ready(0).await;
     client.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_node_notices_that_its_disk_hangs() {
+    let mut live = Live::prepare(1);
+    // The start needs fewer flushes, and no client causes any.
+    run_under_strace(&mut live.cluster, 0, &["-e", "inject=fdatasync,pwritev2:delay_enter=4000000:when=9+"]);
+    live.cluster.start_all().unwrap();
+    live.ready().await;
+    let waits = async || live.http(0).get("/readyz").await?.body.find("waits for its disk");
+    eventually("the node isn't ready", waits).await;
 }

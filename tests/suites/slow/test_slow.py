@@ -48,8 +48,7 @@ def assert_failovers_cost_no_lock(cluster):
 
 
 def recommended_options(cluster):
-    """Returns the options that `doctor` names, if it names any. A disk must write to show that it is slow."""
-    is_granted(cluster, 0)
+    """Returns the options that `doctor` names, if it names any."""
     fixes = " ".join(problem["fix"] for problem in cluster.report("doctor")["problems"])
     found = re.search(r"--election-min \w+ --election-max \w+", fixes)
     return found and found[0].split()
@@ -159,3 +158,17 @@ def test_a_new_link_has_a_round_trip_at_once():
         status = wait_until(status_without_other_problems, "the node is back")
         assert status["nodes"][cluster.distant]["round_trip_us"] >= 200_000
         assert status["state"] == "degraded"
+
+
+def test_idle_cluster_reports_hung_disks_and_keeps_its_holders():
+    """A handover would need a flush of the votes, so the leader must stay although the test of its disk hangs."""
+    with SlowCluster() as cluster:
+        holder = Actor(ACTORS[:1], cluster.environment, cluster.context, TTL_SECONDS)
+        held = holder.hold("kept")
+        before = cluster.call("get_status")
+        cluster.slow_down(flush=20)
+        wait_until(lambda: "waits for its disk" in str(cluster.report("doctor")), "doctor names the disks")
+        holder.assert_keeps(held, TTL_SECONDS + 1)
+        after = cluster.call("get_status")
+        assert (after["state"], after["leader"], after["term"]) == ("no_quorum", before["leader"], before["term"])
+        holder.kill()

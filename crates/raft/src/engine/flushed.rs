@@ -12,10 +12,11 @@
 //! to the latest writes, but it never rejects an intact log.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use palisade_host::{Disk, DiskFile};
 
+use super::flusher::naming;
 use crate::codec::{seal, unseal};
 use crate::error::OpenError;
 
@@ -24,6 +25,7 @@ const NAME: &str = "flushed";
 /// The number of the last fsync, and the file that contains it.
 pub(super) struct Flushed {
     file: Box<dyn DiskFile>,
+    path: PathBuf,
     number: u64,
 }
 
@@ -60,7 +62,12 @@ impl Flushed {
             return Err(OpenError::damaged(log, why));
         }
         let file = disk.open(&path).map_err(failed)?;
-        Ok(Self { file, number })
+        Ok(Self { file, path, number })
+    }
+
+    /// Fails if the next start wouldn't find this file.
+    pub(super) fn check_file(&self) -> io::Result<()> {
+        self.file.check_is_at(&self.path).map_err(naming(&self.path))
     }
 
     /// Returns the number of the last fsync.

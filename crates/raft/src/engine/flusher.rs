@@ -9,6 +9,7 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::mpsc::Receiver;
 
 use futures_util::FutureExt;
@@ -21,24 +22,34 @@ use crate::flush_meter::FlushMeter;
 
 /// An operation of [`Engine`](super::Engine).
 pub(super) enum Write {
-    Append { first: u64, records: Vec<Record> },
-    Truncate { last: Option<u64> },
-    Purge { point: LogPoint },
+    Append {
+        first: u64,
+        records: Vec<Record>,
+    },
+    Truncate {
+        last: Option<u64>,
+    },
+    Purge {
+        point: LogPoint,
+    },
     Vote(SavedVote),
     Committed(Option<LogPoint>),
     Identity(Box<Identity>),
+    /// Changes nothing, but makes the commit reach the disk.
+    Nothing,
 }
 
 /// A message to the flusher thread. A write has a callback if its caller waits until it is durable.
 pub(super) enum Op {
     Write(Write, Option<Done>),
+    CheckFiles(Done),
     Close,
 }
 
 impl Op {
     /// Calls the callback of the operation with an error, if it has a callback.
     pub(super) fn fail(self, why: &str) {
-        if let Self::Write(_, Some(done)) = self {
+        if let Self::Write(_, Some(done)) | Self::CheckFiles(done) = self {
             done(Err(io::Error::other(why.to_owned())));
         }
     }
@@ -58,8 +69,16 @@ pub(super) trait Store: Send + 'static {
     /// Writes the group, and waits until it is durable.
     fn commit(&mut self) -> io::Result<()>;
 
+    /// See `Engine::check_files`.
+    fn check_files(&self) -> io::Result<()>;
+
     /// Called after an error. The store must not write or sync anything from now on, not even when it is dropped.
     fn abandon(&mut self) {}
+}
+
+/// Adds the name of a file to an error of `Store::check_files`.
+pub(super) fn naming(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 pub(super) struct Flusher<S> {
@@ -131,6 +150,7 @@ impl<S: Store> Flusher<S> {
                     self.dones.extend(done);
                     self.guard(|store| store.add(write));
                 }
+                (Op::CheckFiles(done), None) => done(self.store.check_files()),
                 (op, Some(why)) => op.fail(why),
             }
             let full = self.failed.is_none() && self.store.is_full();

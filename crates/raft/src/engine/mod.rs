@@ -161,6 +161,16 @@ pub trait Engine: Send + Sync + 'static {
 
     fn save_identity(&self, identity: Identity, done: Done);
 
+    /// Flushes the log although nothing has changed, to test the disk. The log doesn't grow by that.
+    fn flush_again(&self, done: Done) {
+        done(Ok(()));
+    }
+
+    /// Checks that a restart would find the files that this engine writes to. An error names a file, and doesn't stop the engine.
+    fn check_files(&self, done: Done) {
+        done(Ok(()));
+    }
+
     /// Reads durable entries from the start of `range`, up to a total size of `bytes_max`. The first entry is returned
     /// even if it is larger. Fails if the first entry isn't in the log. This can block.
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>>;
@@ -185,12 +195,14 @@ pub trait Engine: Send + Sync + 'static {
 
 /// Saves `identity` and waits until it is durable.
 pub async fn save_identity(engine: &Arc<dyn Engine>, identity: Identity) -> io::Result<()> {
+    result_of(|done| engine.save_identity(identity, done)).await
+}
+
+/// Starts an operation of an engine, and waits for its result.
+pub(crate) async fn result_of(start: impl FnOnce(Done)) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
-    let done = move |result| {
-        // This fails if the caller no longer waits.
-        let _ = sender.send(result);
-    };
-    engine.save_identity(identity, Box::new(done));
+    // Sending fails if the caller no longer waits.
+    start(Box::new(move |result| drop(sender.send(result))));
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the storage was closed")))
 }
 

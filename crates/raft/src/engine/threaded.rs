@@ -106,8 +106,12 @@ pub(super) fn start<S: Store, R: Reader>(
 impl<R> Threaded<R> {
     fn send(&self, write: Write, done: Option<Done>) {
         self.send_committed();
+        self.send_op(Op::Write(write, done));
+    }
+
+    fn send_op(&self, op: Op) {
         // Sending fails only after `close`.
-        if let Err(unsent) = self.ops.send(Op::Write(write, done)) {
+        if let Err(unsent) = self.ops.send(op) {
             unsent.0.fail("the log was closed");
         }
         self.wake_task();
@@ -177,6 +181,14 @@ impl<R: Reader> Engine for Threaded<R> {
     fn save_identity(&self, identity: Identity, done: Done) {
         *self.identity.lock() = Some(identity.clone());
         self.send(Write::Identity(Box::new(identity)), Some(done));
+    }
+
+    fn flush_again(&self, done: Done) {
+        self.send(Write::Nothing, Some(done));
+    }
+
+    fn check_files(&self, done: Done) {
+        self.send_op(Op::CheckFiles(done));
     }
 
     fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Record>> {

@@ -17,6 +17,7 @@ mod leader_contact;
 pub(crate) mod members;
 mod quorum;
 mod start;
+mod storage;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -41,7 +42,6 @@ use crate::codec::log::{COMMAND_BYTES_MAX, encode_command};
 use crate::elections::Elections;
 use crate::engine::Engine;
 use crate::error::{BootstrapError, ProposeError, ReplicaFailure, StartError, Stopped};
-use crate::flush_meter::FlushTimes;
 use crate::network::credentials::Credentials;
 use crate::replica::{
     Committed, Introduction, Leadership, LoadLevel, Observer, Outcome, PeerNode, Proposal, RaftStatus,
@@ -207,36 +207,6 @@ impl Replica {
             snapshot: index(&metrics.snapshot),
             leader_committed: index(&metrics.cluster_committed),
         }
-    }
-
-    /// Returns how long the running flush of the log has taken so far, or zero if none runs.
-    pub fn flush_pending_for(&self) -> Duration {
-        self.inner.engine.flushes().pending_for()
-    }
-
-    /// Returns how long the latest flush of the log took, if it ended within the last `age`.
-    pub fn latest_flush_within(&self, age: Duration) -> Option<Duration> {
-        self.inner.engine.flushes().latest_within(age)
-    }
-
-    /// Returns the free disk space below which the log can't grow.
-    pub fn free_bytes_min(&self) -> u64 {
-        self.inner.engine.free_bytes_min()
-    }
-
-    /// Returns whether the log waits because the disk is full.
-    pub fn is_disk_full(&self) -> bool {
-        self.inner.engine.flushes().waits_for_room()
-    }
-
-    /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …".
-    pub fn snapshot_problem(&self) -> Option<String> {
-        self.inner.shared.snapshots.problem()
-    }
-
-    /// Returns how long the latest flushes of the log took.
-    pub fn flush_times(&self) -> FlushTimes {
-        self.inner.engine.flushes().times()
     }
 
     /// Creates a cluster of `members`, which must include this node. Call it on one node only, and only if all nodes

@@ -68,6 +68,11 @@ impl Replica {
         Some(metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed()))
     }
 
+    /// Returns whether this node leads, and a majority has responded to it within an election timeout.
+    pub fn leads_majority(&self) -> bool {
+        self.quorum_age().is_some_and(|age| age <= self.inner.timeouts.election_max * 2)
+    }
+
     /// Waits until the next response of a majority, if the leader's lease has ended.
     ///
     /// openraft refuses commands without the lease, and sends a heartbeat only after the response to the one before. So with a

@@ -218,7 +218,9 @@ pub(crate) fn error_format(request: &Request) -> fn(v1::Error) -> Response {
 async fn health(State(api): State<Api>) -> Response {
     let ready = api.readiness().is_ok();
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    document(status, JSON, &json!({ "ready": ready, "leader": api.router.leader().name }))
+    let leader =
+        if api.router.reaches_leader(&api.coordinator) { api.router.leader().name } else { String::new() };
+    document(status, JSON, &json!({ "ready": ready, "leader": leader }))
 }
 
 async fn readyz(State(api): State<Api>) -> Response {

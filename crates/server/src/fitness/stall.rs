@@ -36,8 +36,7 @@ impl Wait {
     }
 }
 
-/// Measures for how long each flush has been slow. A time without flushes doesn't count, but doesn't reset the measurement either.
-/// Otherwise a follower with a slow disk would seem healthy after each snapshot that it has needed to catch up.
+/// Measures for how long each flush has been slow. A time without flushes changes nothing: only a fast flush ends a bad result.
 #[derive(Default)]
 struct Slowness(Duration);
 
@@ -47,7 +46,7 @@ impl Slowness {
         match is_slow {
             Some(true) => self.0 += TICK,
             Some(false) => self.0 = Duration::ZERO,
-            None => return false,
+            None => {}
         }
         self.0 >= WAIT_MAX
     }
@@ -68,7 +67,8 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
         let election_min = coordinator.config.timing.election_min;
         let flush_max = election_min - vitals.links.lock().longest_round_trip().min(election_min / 2);
         let is_too_slow = slowness.tick(latest_flush.map(|took| took >= flush_max));
-        *vitals.slow_flush.lock() = latest_flush.filter(|_| is_too_slow);
+        let earlier_flush = *vitals.slow_flush.lock();
+        *vitals.slow_flush.lock() = latest_flush.or(earlier_flush).filter(|_| is_too_slow);
 
         let status = replica.status();
         if std::mem::replace(&mut term, status.term) != status.term {
@@ -80,9 +80,7 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
         vitals.is_behind.set(is_behind);
 
         // Any commit is progress, so a busy leader isn't stalled. A leader without a majority has another problem.
-        let has_majority =
-            replica.quorum_age().is_some_and(|age| age <= coordinator.config.timing.election_timeout());
-        let is_pending = has_majority && status.last_log > status.committed;
+        let is_pending = replica.leads_majority() && status.last_log > status.committed;
         let next = LogIndex(status.committed.0 + u64::from(is_pending));
         let is_stalled = commit.tick(status.committed, next) >= wait_max;
         if !vitals.is_stalled.set(is_stalled) && is_stalled {
@@ -92,7 +90,9 @@ pub(super) async fn run(coordinator: &Coordinator, handovers: &Handovers) {
             coordinator.fail_open_requests();
         }
 
-        let waits_for_disk = leads && replica.flush_pending_for() >= wait_max;
+        // An idle leader renews leases without its disk. The others may have the same fault, and could then elect nobody.
+        let is_idle = vitals.storage.lock().is_only_probing(stored);
+        let waits_for_disk = leads && !is_idle && replica.flush_pending_for() >= wait_max;
         if is_stalled || waits_for_disk {
             handovers.hand_over(coordinator, Unfit::Stuck { term, waits_for_disk }).await;
         }
@@ -118,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_shows_at_once_after_a_time_without_flushes() {
+    fn a_slow_disk_stays_slow_until_a_flush_is_fast() {
         let mut slowness = Slowness::default();
         let mut last_of = |ticks, is_slow| (0..ticks).fold(None, |_, _| Some(slowness.tick(is_slow)));
         assert_eq!(last_of(8, Some(true)), Some(false), "one slow flush");
         assert_eq!(last_of(4, Some(true)), Some(true));
-        assert_eq!(last_of(20, None), Some(false));
+        assert_eq!(last_of(20, None), Some(true));
         assert_eq!(last_of(1, Some(true)), Some(true));
         assert_eq!(last_of(1, Some(false)), Some(false));
         assert_eq!(last_of(1, Some(true)), Some(false));

@@ -1,43 +1,25 @@
-//! Finds what could keep the voters from continuing under a new leader, although each of them is ready now.
+//! Finds what could keep the voters from continuing under a new leader, or from electing one.
 
 use palisade_proto::v1::Problem;
 
 use super::machines::{disk_space, snapshot_failed};
-use super::{Code, Member, Survey, join_names};
+use super::{Code, Member, Survey};
 
-/// The others may not have tested their links to a node yet that has run for fewer seconds.
-const UPTIME_MIN_S: u64 = 3;
 /// Earlier releases don't report how much free disk space their log needs. This is the value of their default engine.
 const UNREPORTED_FREE_BYTES_MIN: u64 = 8 << 20;
 
 impl Survey {
     pub(super) fn election_problems(&self) -> Vec<Problem> {
-        if self.is_local || !self.is_serving() {
+        if self.is_local {
             return Vec::new();
         }
-        let checks =
-            |voter| [self.broken_links(voter), self.disk_too_slow(voter), self.runs_out_of_room(voter)];
-        let problems = self.voting().filter(|voter| voter.node.ready).flat_map(checks);
+        let links = self.voting().map(|voter| self.broken_links(voter));
+        if !self.is_serving() {
+            return links.flatten().collect();
+        }
+        let checks = |voter| [self.disk_too_slow(voter), self.runs_out_of_room(voter)];
+        let problems = links.chain(self.voting().filter(|voter| voter.node.ready).flat_map(checks));
         problems.chain([self.slow_link()]).flatten().collect()
-    }
-
-    /// A voter that isn't ready has its own problem, so the links to it aren't reported.
-    fn broken_links(&self, from: &Member) -> Option<Problem> {
-        let is_broken = |to: &&Member| {
-            to.node.ready && to.node.uptime_s >= UPTIME_MIN_S && from.report.unreached.contains(&to.node.id)
-        };
-        let names = join_names(self.voting().filter(is_broken));
-        (!names.is_empty()).then(|| {
-            let text = format!(
-                "{} can't send large messages to {names}. If a voter fails, the cluster may stop.",
-                from.node.name
-            );
-            Code::LinkBroken.of_member(
-                from,
-                text,
-                "Check the firewall, the MTU and the bandwidth between their peer ports.",
-            )
-        })
     }
 
     /// A single voter waits for no vote.

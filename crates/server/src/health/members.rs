@@ -2,6 +2,7 @@
 
 use palisade_proto::v1::Problem;
 
+use super::links::CHECK_LINKS;
 use super::{Code, Member, Survey, format_seconds, join_names};
 
 const CATCH_UP_ADVICE: &str = "If this lasts, check its log, its disk and its connection to the leader.";
@@ -34,13 +35,15 @@ impl Survey {
     fn outage(&self) -> Problem {
         let own = &self.own_name;
         if self.voters == 0 {
-            let fix = "A new cluster needs all nodes of --members, and joining needs a leader. The node's log says what it waits for.";
-            return Code::Starting.of_cluster(format!("{own} is not a member of a cluster yet."), fix);
+            return self.not_a_member();
         }
         let seconds = self.since_quorum.map(|time| time.as_secs()).filter(|seconds| *seconds > 0);
         let since = seconds
             .map(|seconds| format!(" The last quorum was {} ago.", format_seconds(seconds)))
             .unwrap_or_default();
+        if self.lacks_disks() {
+            return self.waiting_disks();
+        }
         if let Some(leader) = self.stalled_leader() {
             let text = format!("{} {}. Nothing is committed.", leader.node.name, leader.report.not_ready);
             let fix = "Start the voters that are down. Check the disks, and that large packets pass between the peer ports (MTU).";
@@ -51,8 +54,9 @@ impl Survey {
         }
         if !self.lacks_majority() {
             let fix = "An election takes about a second. If this lasts, check that the nodes run and reach each other's peer ports.";
+            let doubt = self.other_opinion().unwrap_or_default();
             return Code::NoLeader
-                .of_cluster(format!("{own} reaches no leader with a majority.{since}"), fix);
+                .of_cluster(format!("{own} reaches no leader with a majority.{since}{doubt}"), fix);
         }
         let missing = join_names(self.voting().filter(|voter| !voter.is_reachable()));
         Code::NoQuorum.of_cluster(
@@ -60,6 +64,32 @@ impl Survey {
             "If these nodes run, check the network. Otherwise start them with their old disks: nothing is lost, and holders that \
              return in time keep their locks. If the disks are gone for good: palisade help lost-quorum",
         )
+    }
+
+    fn waiting_disks(&self) -> Problem {
+        let waiting = self.voting().filter(|voter| voter.waits_for_disk());
+        let reasons: String =
+            waiting.map(|voter| format!("{} {}. ", voter.node.name, voter.report.not_ready)).collect();
+        let text = format!("{reasons}No majority can store a grant.");
+        let fix = "Check these disks, and start the voters that are down. The nodes continue by themselves.";
+        Code::NoQuorum.of_cluster(text, fix)
+    }
+
+    /// Returns a sentence if other members reach a leader that this node can't ask. Only that one knows whether it has a majority.
+    fn other_opinion(&self) -> Option<String> {
+        let names = join_names(self.reachable().filter(|member| member.node.ready));
+        (self.leader().is_none() && !names.is_empty())
+            .then(|| format!(" A leader is still reached by {names}, so other nodes may be granting locks."))
+    }
+
+    fn not_a_member(&self) -> Problem {
+        let text = format!("{} is not a member of a cluster yet.", self.own_name);
+        match &self.obstacle {
+            Some(obstacle) => {
+                Code::Starting.of_cluster(format!("{text} It is {}.", obstacle.wait), obstacle.fix)
+            }
+            None => Code::Starting.of_cluster(text, "Wait a few seconds."),
+        }
     }
 
     /// Returns a sentence that says how many more voters may fail.
@@ -78,6 +108,10 @@ impl Survey {
                 format!("{name} {}.", voter.report.not_ready),
                 CATCH_UP_ADVICE,
             );
+        }
+        if self.is_only_cut_off(voter) {
+            let text = format!("{name} runs, but {} doesn't reach it.", self.own_name);
+            return Code::VoterUnreachable.of_member(voter, text, CHECK_LINKS);
         }
         let text = match self.silence(voter) {
             None | Some(0) => format!("{name} is unreachable."),
@@ -99,7 +133,7 @@ impl Survey {
         let mut pairs = missing.zip(learners().filter(|learner| learner.node.ready));
         let Some((_, learner)) = pairs.find(|(other, _)| other.node.id == voter.node.id) else {
             return format!(
-                "Start {name} again. If its data is lost, start it with an empty data directory."
+                "Start {name} again. If it runs already, palisade doctor names its cut links. If its data is lost, start it with an empty data directory."
             );
         };
         let when = match self.leader().zip(self.silence(voter)) {

@@ -5,9 +5,12 @@
 //! [`Survey::problems`]. `docs/operate/doctor.md` has a row for each [`Code`].
 
 mod elections;
+mod leader;
 pub(crate) mod limits;
+mod links;
 mod machines;
 mod members;
+mod missing_data;
 pub(crate) mod timing;
 mod versions;
 
@@ -20,9 +23,13 @@ use palisade_proto::v1::problem::{Severity, Topic};
 use palisade_proto::v1::{self, Problem};
 
 use crate::timing::Timing;
+use crate::vitals::Obstacle;
 
 /// Why a node isn't ready if it has no leader, or is a leader without a majority. Nodes of all releases send this text.
 pub(crate) const WITHOUT_QUORUM: &str = "reaches no leader with a quorum";
+/// Why a node isn't ready if it stores no entries. Nodes of earlier releases send the same texts.
+pub(crate) const WAITS_FOR_DISK: &str = "waits for its disk";
+pub(crate) const WAITS_FOR_ROOM: &str = "waits for room on its full disk";
 
 /// Declares each kind of problem: its stable name, its topic and its severity.
 macro_rules! codes {
@@ -54,6 +61,7 @@ codes! {
     VersionsDiffer: "versions_differ", Versions, Warning;
     UpgradeBlocked: "upgrade_blocked", Versions, Warning;
     UpgradePending: "upgrade_pending", Versions, Warning;
+    DataMissing: "data_missing", Storage, Failure;
     SlowDisk: "slow_disk", Storage, Failure;
     DiskSpace: "disk_space", Storage, Failure;
     DiskFull: "disk_full", Storage, Failure;
@@ -107,6 +115,8 @@ pub(crate) struct Survey {
     pub(crate) is_insecure: bool,
     /// The timeouts of this node.
     pub(crate) timing: Timing,
+    /// What this node waits for before it can join or create its cluster.
+    pub(crate) obstacle: Option<Obstacle>,
 }
 
 /// The response of one member. If it is unreachable, only its name, ID and addresses are known, and whether it is a voter.
@@ -124,6 +134,15 @@ impl Member {
     fn is_reachable(&self) -> bool {
         self.node.role() != Role::Unreachable
     }
+
+    fn waits_for_disk(&self) -> bool {
+        [WAITS_FOR_DISK, WAITS_FOR_ROOM].contains(&self.report.not_ready.as_str())
+    }
+
+    /// A follower can reach a leader that has lost its majority, so only the leader's own word counts for that.
+    fn lacks_quorum(&self) -> bool {
+        self.report.lacks_quorum || self.report.not_ready == WITHOUT_QUORUM
+    }
 }
 
 impl Survey {
@@ -131,19 +150,14 @@ impl Survey {
     pub(crate) fn is_serving(&self) -> bool {
         self.reaches_leader
             && !self.lacks_majority()
+            && !self.lacks_disks()
             && self.stalled_leader().is_none()
-            && !self.leaders_lack_quorum()
-    }
-
-    /// A follower can reach a leader that has lost its majority. A former leader that is cut off doesn't hide the new one.
-    fn leaders_lack_quorum(&self) -> bool {
-        let mut leaders = self.members.iter().filter(|member| member.node.role() == Role::Leader).peekable();
-        leaders.peek().is_some() && leaders.all(|leader| leader.report.not_ready == WITHOUT_QUORUM)
+            && !self.leader().is_some_and(Member::lacks_quorum)
     }
 
     /// Returns the leader if it commits no entries.
     fn stalled_leader(&self) -> Option<&Member> {
-        self.members.iter().find(|member| member.report.is_stalled)
+        self.leader().filter(|leader| leader.report.is_stalled)
     }
 
     pub(crate) fn state(&self) -> State {
@@ -152,9 +166,11 @@ impl Survey {
             State::Starting
         } else if !self.is_serving() {
             State::NoQuorum
-        } else if self.is_local {
-            if self.members.iter().all(|own| own.node.ready) { State::Healthy } else { State::Starting }
-        } else if self.voting().all(is_stable) && self.election_problems().is_empty() {
+        } else if self.is_local && !self.members.iter().all(|own| own.node.ready) {
+            State::Starting
+        } else if self.voting().any(|voter| !voter.report.missing_data.is_empty()) {
+            State::Degraded
+        } else if self.is_local || (self.voting().all(is_stable) && self.election_problems().is_empty()) {
             State::Healthy
         } else {
             State::Degraded
@@ -164,6 +180,7 @@ impl Survey {
     /// Returns all problems. Unless the cluster is healthy, the first one is the reason.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.member_problems();
+        problems.extend(self.missing_data());
         problems.extend(self.election_problems());
         problems.extend(self.version_problem());
         for problem in self.machine_problems() {
@@ -181,6 +198,12 @@ impl Survey {
 
     fn lacks_majority(&self) -> bool {
         !self.is_local && self.voting().filter(|voter| voter.is_reachable()).count() < self.majority()
+    }
+
+    /// Returns whether a majority responds, but can't store an entry. Heartbeats need no disk, so an idle leader doesn't notice that.
+    fn lacks_disks(&self) -> bool {
+        let storing = self.voting().filter(|voter| voter.is_reachable() && !voter.waits_for_disk());
+        !self.is_local && !self.lacks_majority() && storing.count() < self.majority()
     }
 
     fn voting(&self) -> impl Iterator<Item = &Member> {

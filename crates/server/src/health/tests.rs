@@ -30,7 +30,7 @@ fn cluster(voters: usize, learners: usize) -> Survey {
 /// Makes a member unreachable. `at` counts from 0, so 1 is n2.
 fn kill(survey: &mut Survey, at: usize) {
     let node = &mut survey.members[at].node;
-    (node.role, node.ready, node.newest_version) = (Role::Unreachable.into(), false, 0);
+    (node.role, node.ready, node.newest_version, node.uptime_s) = (Role::Unreachable.into(), false, 0, 0);
 }
 
 /// Asserts the state and the problems. Each problem is written as its code, followed by its node if it has one.
@@ -65,6 +65,7 @@ fn follower_of_a_leader_without_quorum_reports_an_outage() {
     survey.members[0].report.not_ready = WITHOUT_QUORUM.to_owned();
     expect(&survey, State::NoQuorum, &["no_leader"]);
     survey.members[1].node.role = Role::Leader.into();
+    survey.depose_former_leaders();
     expect(&survey, State::Degraded, &["voter_behind n1"]);
 }
 
@@ -220,4 +221,82 @@ fn the_engine_decides_how_much_room_a_voter_needs() {
         survey.members[2].report.disk_free_bytes_min = Some(needed_mib << 20);
         expect(&survey, state, &["disk_space n3"]);
     }
+}
+
+/// Returns the name of the leader, and the names of the nodes that have this role.
+fn leaders(mut survey: Survey, routed: &v1::Leader) -> (String, Vec<String>) {
+    survey.depose_former_leaders();
+    let (leader, _) = survey.leader_and_term(routed);
+    let nodes = survey.into_nodes(&leader).into_iter().filter(|node| node.role() == Role::Leader);
+    (leader, nodes.map(|node| node.name).collect())
+}
+
+#[test]
+fn there_is_one_leader_or_none() {
+    let to_n1 = v1::Leader { node: 1, name: "n1".to_owned(), term: 3, ..v1::Leader::default() };
+    let mut replaced = cluster(3, 0);
+    replaced.members[0].report.term = 3;
+    replaced.members[2].report.term = 4;
+    replaced.members[2].node.role = Role::Leader.into();
+    assert_eq!(leaders(replaced, &to_n1), ("n3".to_owned(), vec!["n3".to_owned()]));
+
+    let mut alone = cluster(3, 0);
+    (alone.members[0].report.term, alone.members[0].report.lacks_quorum) = (3, true);
+    assert_eq!(leaders(alone, &to_n1), (String::new(), vec![]));
+
+    for (latest_term, leader) in [(3, "n1"), (4, "")] {
+        let mut silent = cluster(3, 0);
+        kill(&mut silent, 0);
+        silent.members[1].report.term = latest_term;
+        assert_eq!(leaders(silent, &to_n1), (leader.to_owned(), vec![]));
+    }
+}
+
+#[test]
+fn cut_links_are_named_also_without_a_quorum() {
+    let mut survey = cluster(3, 0);
+    kill(&mut survey, 2);
+    survey.members[0].report.unreached = vec![3];
+    survey.members[1].report.reached = vec![1, 3];
+    expect(&survey, State::Degraded, &["voter_unreachable n3", "link_broken n1"]);
+    assert!(survey.problems()[0].text.starts_with("n3 runs, but"));
+    survey.reaches_leader = false;
+    expect(&survey, State::NoQuorum, &["no_leader", "link_broken n1"]);
+}
+
+#[test]
+fn missing_files_of_a_voter_degrade_any_cluster() {
+    for (voters, learners, state) in
+        [(3, 0, State::Degraded), (1, 0, State::Degraded), (3, 1, State::Healthy)]
+    {
+        let (mut survey, last) = (cluster(voters, learners), voters + learners);
+        survey.members[last - 1].report.missing_data = "log/flushed: No such file".to_owned();
+        expect(&survey, state, &[&format!("data_missing n{last}")]);
+    }
+}
+
+#[test]
+fn a_node_without_its_files_must_not_stop_while_another_voter_is_down() {
+    let mut survey = cluster(3, 0);
+    survey.members[0].report.missing_data = "log/flushed: No such file".to_owned();
+    assert!(survey.problems()[0].fix.contains("Otherwise restart n1"));
+    kill(&mut survey, 2);
+    assert!(
+        survey.problems()[1]
+            .fix
+            .contains("Don't stop n1 now, or the cluster may be lost. First get n3 ready")
+    );
+}
+
+#[test]
+fn a_majority_that_waits_for_its_disks_is_an_outage() {
+    let mut survey = cluster(3, 0);
+    for (at, reason, state, problem) in [
+        (1, WAITS_FOR_DISK, State::Degraded, "voter_behind n2"),
+        (2, WAITS_FOR_ROOM, State::NoQuorum, "no_quorum"),
+    ] {
+        (survey.members[at].node.ready, survey.members[at].report.not_ready) = (false, reason.to_owned());
+        expect(&survey, state, &[problem]);
+    }
+    assert!(survey.problems()[0].text.starts_with("n2 waits for its disk. n3 waits for room"));
 }

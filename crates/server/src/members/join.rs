@@ -14,15 +14,17 @@ use futures_util::future::try_join_all;
 use palisade_core::ids::NodeId;
 use palisade_proto::raft::v1::relay_client::RelayClient;
 use palisade_proto::raft::v1::{IdentifyResponse, JoinRequest, JoinResponse};
-use palisade_raft::{Introduction, Members, Replica};
+use palisade_raft::{Introduction, Replica};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status};
 
 use super::admit::{IDENTIFY_WAIT, admit};
 use super::error::JoinError;
+use super::state_log::StateLog;
 use super::{bootstrap, incarnations};
 use crate::config::ServerConfig;
 use crate::coordinator::Coordinator;
+use crate::vitals::Obstacle;
 
 /// After its start, a node waits at most this long for the responses of the others before it takes part in elections. The
 /// responses show whether its disk is an old copy, for example a restored VM snapshot. Such a node has forgotten entries that it
@@ -36,6 +38,16 @@ const NEW_NODE_RETRY: Duration = Duration::from_millis(200);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After this time without a message, a node has lost contact with the cluster, and a leader regards a follower as silent.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+const START_ALL: &str = "Start all nodes of --members, and check that they reach each other's peer ports.";
+const START_MAJORITY: &str = "Start a majority of the voters with their data, and check that they reach each other's peer ports. \
+    If that data is gone for good: palisade help lost-quorum";
+const START_WITHOUT_JOIN: &str = "If the cluster exists, start its nodes with their data. To create a new one, also for a restore, \
+    start all nodes once with --members and without --join (PALISADE_JOIN): palisade help lost-quorum";
+const JOIN_OR_RESTART: &str =
+    "If this lasts, start it with --join, or restart it if that cluster is gone for good.";
+const CHECK_LEADER: &str =
+    "If this lasts, check that the leader has a majority, and reaches this node's peer port.";
 
 /// Sets what the replica responds to `Identify`, and keeps a node with data out of elections for now (see `VOTING_PAUSE_MAX`).
 /// Call it before other nodes can connect.
@@ -73,7 +85,7 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
         replica.resume_voting();
         let obstacle =
             if is_in_contact(coordinator) { None } else { try_to_join(coordinator, &survey).await? };
-        log.note_obstacle(obstacle);
+        log.note_obstacle(coordinator, obstacle);
         loop {
             // Wait until there is a reason for another survey.
             sleep(if replica.is_pristine() { NEW_NODE_RETRY } else { CHECK_EVERY }).await;
@@ -81,7 +93,7 @@ async fn run(coordinator: &Coordinator) -> Result<Infallible, JoinError> {
             if !is_in_contact(coordinator) {
                 break;
             }
-            log.note_obstacle(None);
+            log.note_obstacle(coordinator, None);
             // A stranger or a silent follower may be part of another incarnation, which a survey finds out. The survey also tells a
             // follower that has lost its data where its cluster is.
             if replica.credentials().stranger().is_some_and(|stranger| stranger.address.is_some())
@@ -120,43 +132,62 @@ fn is_in_contact(coordinator: &Coordinator) -> bool {
 }
 
 /// Makes one attempt to join or to bootstrap the cluster. Returns what this node waits for, if anything.
-async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Option<String>, JoinError> {
+async fn try_to_join(coordinator: &Coordinator, survey: &Survey) -> Result<Option<Obstacle>, JoinError> {
     if let Some((address, leader)) = survey.leader() {
-        return match timeout(coordinator.replica.stretch(JOIN_WAIT), call_join(coordinator, address, leader))
-            .await
-        {
-            Ok(Ok(JoinResponse { refusal })) if refusal.is_empty() => {
-                coordinator.replica.credentials().record_join();
-                Ok(None)
-            }
-            Ok(Ok(JoinResponse { refusal })) => Err(JoinError::Refused(refusal)),
-            Ok(Err(status)) => Ok(Some(format!("waiting to join: {}", status.message()))),
-            Err(_) => Ok(Some(format!("waiting to join: the leader at {address} doesn't respond"))),
-        };
+        return ask_to_join(coordinator, address, leader).await;
     }
+    let (wait, fix) = match reason_not_to_bootstrap(coordinator, survey) {
+        Some(reason) => reason,
+        None => {
+            bootstrap::attempt(coordinator, &survey.responses).await?;
+            ("all initial members".to_owned(), START_ALL)
+        }
+    };
     let errors: String = survey.errors.iter().flat_map(|error| ["; ", error]).collect();
-    if !coordinator.replica.is_pristine() || bootstrap::list(&coordinator.config).is_empty() {
-        return Ok(Some(format!("waiting for a leader{errors}")));
+    Ok(Some(Obstacle { wait: format!("waiting for {wait}{errors}"), fix }))
+}
+
+async fn ask_to_join(
+    coordinator: &Coordinator,
+    address: &str,
+    leader: &IdentifyResponse,
+) -> Result<Option<Obstacle>, JoinError> {
+    let call = call_join(coordinator, address, leader);
+    let why = match timeout(coordinator.replica.stretch(JOIN_WAIT), call).await {
+        Ok(Ok(JoinResponse { refusal })) if refusal.is_empty() => {
+            coordinator.replica.credentials().record_join();
+            return Ok(None);
+        }
+        Ok(Ok(JoinResponse { refusal })) => return Err(JoinError::Refused(refusal)),
+        Ok(Err(status)) => status.message().to_owned(),
+        Err(_) => format!("the leader at {address} doesn't respond"),
+    };
+    Ok(Some(Obstacle { wait: format!("waiting to join: {why}"), fix: CHECK_LEADER }))
+}
+
+/// Returns what this node waits for instead of creating a cluster, and what the admin can do. No node that it knows leads.
+fn reason_not_to_bootstrap(coordinator: &Coordinator, survey: &Survey) -> Option<(String, &'static str)> {
+    let (config, credentials) = (&coordinator.config, coordinator.replica.credentials());
+    if !coordinator.replica.is_pristine() {
+        return Some(("a leader".to_owned(), START_MAJORITY));
     }
     if let Some(node) = survey.responses.values().find(|node| !node.pristine) {
-        let name = &node.node_name;
-        return Ok(Some(format!(
-            "waiting for a leader, because {name} has the data of an existing cluster{errors}"
-        )));
+        let wait = format!("a leader, because {} has the data of an existing cluster", node.node_name);
+        return Some((wait, START_MAJORITY));
+    }
+    if !config.join.is_empty() {
+        let wait =
+            "a leader: it has --join, so it creates no cluster, and no node that it reaches has any data";
+        return Some((wait.to_owned(), START_WITHOUT_JOIN));
+    }
+    if bootstrap::list(config).is_empty() {
+        return Some(("a leader: --members doesn't list it, so it creates no cluster".to_owned(), START_ALL));
     }
     // A stranger may be a listed node whose data an admin has deleted since. But if this node lists only itself, the stranger's
     // cluster may still run, however long it has been silent.
-    let credentials = coordinator.replica.credentials();
-    if credentials.stranger().is_some()
-        || (coordinator.config.members.len() == 1 && credentials.has_met_stranger())
-    {
-        return Ok(Some(format!(
-            "waiting to join, because an existing cluster calls this node; if this lasts, start it with --join, or restart it \
-             if that cluster is gone for good{errors}"
-        )));
-    }
-    bootstrap::attempt(coordinator, &survey.responses).await?;
-    Ok(Some(format!("waiting for all initial members{errors}")))
+    let is_called =
+        credentials.stranger().is_some() || (config.members.len() == 1 && credentials.has_met_stranger());
+    is_called.then(|| ("a leader, because an existing cluster calls this node".to_owned(), JOIN_OR_RESTART))
 }
 
 async fn call_join(
@@ -290,60 +321,4 @@ fn is_same_cluster(
         return Err(JoinError::OldDisk { end, confirmed: other.confirmed });
     }
     Ok(true)
-}
-
-/// Logs each change of this node's state once.
-#[derive(Default)]
-struct StateLog {
-    /// The log message that says why this node can't join yet. `None` if nothing is in the way.
-    obstacle: Option<String>,
-    /// When the obstacle appeared. `None` once it is logged.
-    since: Option<Instant>,
-    /// Whether this node was a voter at the last check. `None` until it is a member.
-    votes: Option<bool>,
-    has_warned_of_list: bool,
-}
-
-impl StateLog {
-    /// Logs why this node can't join, once the same reason has lasted for a second. Short waits are normal at every start.
-    fn note_obstacle(&mut self, obstacle: Option<String>) {
-        if self.obstacle != obstacle {
-            (self.obstacle, self.since) = (obstacle, Some(Instant::now()));
-        } else if let Some(text) = obstacle
-            && self.since.take_if(|since| since.elapsed() >= CHECK_EVERY).is_some()
-        {
-            tracing::info!("{text}");
-        }
-    }
-
-    /// Logs when this node becomes a learner or a voter. Also warns once if `--members` is outdated.
-    fn note_role(&mut self, coordinator: &Coordinator) {
-        let (members, node) = (coordinator.replica.membership(), &coordinator.config.name);
-        if members.nodes.get(&coordinator.node).is_none_or(|member| member.is_leaving) {
-            return;
-        }
-        let votes = members.voters.contains(&coordinator.node);
-        match (self.votes.replace(votes), votes) {
-            (Some(false), true) => tracing::info!(%node, "this node votes now"),
-            (None | Some(true), false) => {
-                tracing::info!(%node, "this node is a learner: it copies the log, but has no vote")
-            }
-            (None | Some(true), true) | (Some(false), false) => {}
-        }
-        if !self.has_warned_of_list && has_outgrown_list(&coordinator.config, &members) {
-            self.has_warned_of_list = true;
-            tracing::warn!(
-                "most voters are missing in --members, so the listed nodes would create a second cluster if they all lost their \
-                 data; restart this node with --join"
-            );
-        }
-    }
-}
-
-/// Returns whether this node is configured to bootstrap from `--members`, although most voters aren't in that list.
-fn has_outgrown_list(config: &ServerConfig, members: &Members) -> bool {
-    let voters = members.voters.iter().filter_map(|id| members.nodes.get(id));
-    let unlisted =
-        voters.filter(|voter| config.members.iter().all(|listed| listed.name.as_str() != voter.name));
-    unlisted.count() * 2 > members.voters.len() && !bootstrap::list(config).is_empty()
 }

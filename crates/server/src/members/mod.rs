@@ -16,6 +16,7 @@ mod incarnations;
 mod join;
 mod policy;
 mod progress;
+mod state_log;
 #[cfg(test)]
 mod tests;
 mod voters;

@@ -16,7 +16,7 @@ use palisade_core::ids::WallTime;
 use palisade_core::rejections::Reason;
 use palisade_core::rights::Rights;
 use palisade_proto::v1;
-use palisade_raft::{Replica, Role};
+use palisade_raft::Replica;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge;
@@ -135,7 +135,7 @@ metrics! {
         => problems: Labeled<Gauge> = Labeled::new("code", Code::NAMES.iter().copied());
     "palisade_raft_term", "Raft term"
         => term: Gauge;
-    "palisade_raft_is_leader", "1 if this node leads, otherwise 0; the sum should be 1"
+    "palisade_raft_is_leader", "1 if this node leads a majority, otherwise 0; the sum should be 1"
         => is_leader: Gauge;
     "palisade_raft_committed_index", "Index of the last log entry known to be committed"
         => committed: Gauge;
@@ -223,7 +223,7 @@ impl Metrics {
     ) -> String {
         let (status, flush) = (replica.status(), replica.flush_times());
         self.pending_bytes.set(replica.pending_bytes() as u64);
-        self.is_leader.set((status.role == Role::Leader).into());
+        self.is_leader.set(replica.leads_majority().into());
         self.term.set(status.term.0);
         self.committed.set(status.committed.0);
         self.applied_index.set(status.applied.0);

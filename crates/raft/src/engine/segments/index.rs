@@ -117,6 +117,11 @@ impl Index {
         self.chunks.front().map(|chunk| chunk.segment).or(newest)
     }
 
+    /// Returns the files that a restart needs.
+    pub(super) fn files(&self) -> Vec<Arc<SegmentFile>> {
+        self.segments.iter().map(|(_, file)| file.clone()).collect()
+    }
+
     /// Removes and returns the files that are no longer needed.
     pub(super) fn release(&mut self) -> Vec<Arc<SegmentFile>> {
         let Some(oldest) = self.oldest() else { return Vec::new() };

@@ -119,6 +119,7 @@ pub fn open_segments_on(
         sequence,
         buffer,
         base,
+        must_write: false,
         frame_start: None,
         last: recovery.last,
         nonce: crate::runtime::next_number() as u32,

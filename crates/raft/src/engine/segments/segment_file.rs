@@ -105,6 +105,15 @@ impl SegmentFile {
         Self::open(disk, path)
     }
 
+    /// Fails if the file is no longer at its path, or was cut short.
+    pub(super) fn check(&self) -> io::Result<()> {
+        self.handle.check_is_at(&self.path)?;
+        match self.handle.size()? {
+            size if size < self.bytes => Err(io::Error::other(format!("it has shrunk to {size} bytes"))),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads the header.
     pub(super) fn head(&self) -> Result<HeadStatus, OpenError> {
         let mut head = [0; HEAD];

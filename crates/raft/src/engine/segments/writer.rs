@@ -25,7 +25,7 @@ use super::supply::Supply;
 use super::{BLOCK, FRAME_BYTES, GROUP_BYTES};
 use crate::engine::Record;
 use crate::engine::flushed::Flushed;
-use crate::engine::flusher::{Store, Write};
+use crate::engine::flusher::{Store, Write, naming};
 use crate::engine::room::Room;
 use crate::flush_meter::FlushMeter;
 
@@ -42,6 +42,8 @@ pub(super) struct Writer {
     pub(super) aligned: AlignedBuffer,
     /// The number of bytes at the start of `buffer` that are already durable.
     pub(super) durable: usize,
+    /// Whether the next commit writes the last block again, even if nothing was added to it.
+    pub(super) must_write: bool,
     /// The position in `buffer` of the current frame, to which items are added. `None` between two frames.
     pub(super) frame_start: Option<usize>,
     /// The last complete frame.
@@ -92,7 +94,18 @@ impl Store for Writer {
                 self.state.identity = Some((*identity).clone());
                 self.put(&Item::Identity(identity))
             }
+            Write::Nothing => {
+                self.must_write = true;
+                Ok(())
+            }
         }
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        // Readers must not wait for the file system, so the index is unlocked first.
+        let files = self.index.lock().files();
+        files.iter().try_for_each(|file| file.check().map_err(naming(&file.path)))?;
+        self.flushed.check_file()
     }
 
     fn is_full(&self) -> bool {
@@ -102,8 +115,8 @@ impl Store for Writer {
     fn commit(&mut self) -> io::Result<()> {
         self.end_frame();
         let end = self.buffer.len();
-        if end > self.durable {
-            self.buffer.resize(end.next_multiple_of(BLOCK), 0);
+        if std::mem::take(&mut self.must_write) || end > self.durable {
+            self.buffer.resize(end.next_multiple_of(BLOCK).max(BLOCK), 0);
             self.flushes.begin();
             // The file is preallocated, but a file system that copies on write needs room all the same.
             let took = self.room.wait(|| {

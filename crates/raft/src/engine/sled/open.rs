@@ -4,11 +4,11 @@
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use palisade_host::SystemDisk;
+use palisade_host::{Disk, DiskFile, SystemDisk};
 
 use super::{
     CACHE_BYTES, COMMITTED, FLUSHED, IDENTITY, PURGED, ROW_PREFIX, RowSpan, SEGMENT_BYTES, VOTE, row_key,
@@ -29,6 +29,8 @@ pub(super) struct OpenedDb {
     pub(super) tree: sled::Tree,
     /// Another handle of sled's file, for `fdatasync`.
     pub(super) file: File,
+    pub(super) named_file: Box<dyn DiskFile>,
+    pub(super) dir: PathBuf,
     pub(super) flushed: Flushed,
     /// All rows in the store, also purged ones that are still there after a crash.
     pub(super) rows: VecDeque<RowSpan>,
@@ -55,7 +57,8 @@ pub(super) fn open(dir: &Path) -> Result<OpenedDb, OpenError> {
     }));
     let (flushed, (recovered, rows, identity)) =
         read.unwrap_or_else(|_| Err(OpenError::damaged(dir.join("db"), "sled could not read it")))?;
-    Ok(OpenedDb { db, tree, file, flushed, rows, recovered, identity })
+    let named_file = SystemDisk.open(&dir.join("db")).map_err(|source| OpenError::io(dir, source))?;
+    Ok(OpenedDb { db, tree, file, named_file, dir: dir.to_owned(), flushed, rows, recovered, identity })
 }
 
 /// Opens the store. If the file is locked, it waits: when a store is closed, sled's threads keep the lock a little

@@ -2,17 +2,20 @@
 //! *group*, and then commits them with one fsync. Consecutive entries are stored together as one value, a *row*.
 
 use std::collections::VecDeque;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
+
+use palisade_host::DiskFile;
 
 use super::open::OpenedDb;
 use super::{COMMITTED, FLUSHED, IDENTITY, PURGED, RowSpan, SEGMENT_BYTES, VOTE, row_key};
 use crate::codec::log::{decode_row, encode_row};
 use crate::codec::seal;
 use crate::engine::flushed::Flushed;
-use crate::engine::flusher::{Store, Write};
+use crate::engine::flusher::{Store, Write, naming};
 use crate::engine::room::Room;
 use crate::engine::{LogPoint, Record};
 use crate::flush_meter::FlushMeter;
@@ -31,6 +34,9 @@ pub(super) struct SledStore {
     tree: sled::Tree,
     /// A handle of sled's file `db`, for `fdatasync`.
     file: File,
+    /// Another handle of that file, to check that it is still in `dir`.
+    named_file: Box<dyn DiskFile>,
+    dir: PathBuf,
     flushed: Flushed,
     /// All rows in the tree, oldest first.
     rows: VecDeque<RowSpan>,
@@ -57,8 +63,8 @@ impl Store for SledStore {
     const FREE_BYTES_MIN: u64 = FREE_BYTES_MIN;
 
     fn add(&mut self, write: Write) -> io::Result<()> {
-        // These two kinds stay in `group` until the commit.
-        if !matches!(write, Write::Append { .. } | Write::Committed(_)) {
+        // These kinds write nothing before the commit.
+        if !matches!(write, Write::Append { .. } | Write::Committed(_) | Write::Nothing) {
             self.room.wait(|| check_free_space(&self.file))?;
         }
         match write {
@@ -90,7 +96,16 @@ impl Store for SledStore {
                 self.write_entries()?;
                 self.put(IDENTITY, seal(&*identity))
             }
+            // Each commit writes the number of its fsync.
+            Write::Nothing => Ok(()),
         }
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        let (db, conf) = (self.dir.join("db"), self.dir.join("conf"));
+        self.named_file.check_is_at(&db).map_err(naming(&db))?;
+        fs::metadata(&conf).map_err(naming(&conf))?;
+        self.flushed.check_file()
     }
 
     fn is_full(&self) -> bool {
@@ -129,8 +144,8 @@ impl Store for SledStore {
 
 impl SledStore {
     pub(super) fn new(found: OpenedDb, flushes: Arc<FlushMeter>, room: Room) -> Self {
-        let OpenedDb { db, tree, file, flushed, rows, .. } = found;
-        Self { db, tree, file, flushed, rows, flushes, room, group: Group::default() }
+        let OpenedDb { db, tree, file, named_file, dir, flushed, rows, .. } = found;
+        Self { db, tree, file, named_file, dir, flushed, rows, flushes, room, group: Group::default() }
     }
 
     fn put(&mut self, key: &[u8], value: Vec<u8>) -> io::Result<()> {

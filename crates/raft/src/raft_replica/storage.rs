@@ -1,0 +1,53 @@
+//! Tests the disk of a replica, and reports how it works.
+
+use std::io;
+use std::time::Duration;
+
+use palisade_host::BoxFuture;
+
+use super::Replica;
+use crate::engine::result_of;
+use crate::flush_meter::FlushTimes;
+
+impl Replica {
+    /// Fails if a restart wouldn't find a file of the log. The replica continues all the same.
+    pub fn check_files(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(result_of(|done| self.inner.engine.check_files(done)))
+    }
+
+    /// Flushes the log although nothing has changed. This counts like any other flush: a failure stops the replica, and a full disk
+    /// makes it wait.
+    pub fn flush_again(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(result_of(|done| self.inner.engine.flush_again(done)))
+    }
+
+    /// Returns how long the running flush of the log has taken so far, or zero if none runs.
+    pub fn flush_pending_for(&self) -> Duration {
+        self.inner.engine.flushes().pending_for()
+    }
+
+    /// Returns how long the latest flush of the log took, if it ended within the last `age`.
+    pub fn latest_flush_within(&self, age: Duration) -> Option<Duration> {
+        self.inner.engine.flushes().latest_within(age)
+    }
+
+    /// Returns the free disk space below which the log can't grow.
+    pub fn free_bytes_min(&self) -> u64 {
+        self.inner.engine.free_bytes_min()
+    }
+
+    /// Returns whether the log waits because the disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.inner.engine.flushes().waits_for_room()
+    }
+
+    /// Returns why this node has no good newest snapshot, if that is so. The text continues the sentence "this node …".
+    pub fn snapshot_problem(&self) -> Option<String> {
+        self.inner.shared.snapshots.problem()
+    }
+
+    /// Returns how long the latest flushes of the log took.
+    pub fn flush_times(&self) -> FlushTimes {
+        self.inner.engine.flushes().times()
+    }
+}

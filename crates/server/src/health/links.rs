@@ -1,0 +1,38 @@
+//! Names the links that are cut between voters that run.
+
+use palisade_proto::v1::Problem;
+
+use super::{Code, Member, Survey, join_names};
+
+/// The others may not have tested their links to a node yet that has run for fewer seconds.
+const UPTIME_MIN_S: u64 = 3;
+
+pub(super) const CHECK_LINKS: &str =
+    "Check the firewall, the MTU and the bandwidth between their peer ports.";
+
+impl Survey {
+    /// A voter that is down has its own problem, so the links to it aren't reported.
+    pub(super) fn broken_links(&self, from: &Member) -> Option<Problem> {
+        let runs = |to: &Member| to.node.uptime_s >= UPTIME_MIN_S || self.is_only_cut_off(to);
+        let is_broken = |to: &&Member| from.report.unreached.contains(&to.node.id) && runs(to);
+        let names = join_names(self.voting().filter(is_broken));
+        (!names.is_empty()).then(|| {
+            let risk = if self.is_serving() { " If a voter fails, the cluster may stop." } else { "" };
+            let text = format!(
+                "{} gets no response from {names} to its test messages of 10 kB.{risk}",
+                from.node.name
+            );
+            Code::LinkBroken.of_member(from, text, CHECK_LINKS)
+        })
+    }
+
+    /// Returns whether a member hasn't responded to this node for seconds, but does respond to another one.
+    ///
+    /// A node that has just ended still counts as reached for a moment. But by the time one voter has given up on it, all have.
+    pub(super) fn is_only_cut_off(&self, member: &Member) -> bool {
+        let id = &member.node.id;
+        !member.is_reachable()
+            && self.voting().any(|voter| voter.report.reached.contains(id))
+            && self.voting().any(|voter| voter.report.unreached.contains(id))
+    }
+}

@@ -1,0 +1,69 @@
+//! Tells the admin what this node waits for, and when it becomes a learner or a voter.
+
+use std::time::Duration;
+
+use palisade_raft::Members;
+use tokio::time::Instant;
+
+use super::bootstrap;
+use crate::config::ServerConfig;
+use crate::coordinator::Coordinator;
+use crate::vitals::Obstacle;
+
+/// A shorter wait isn't logged, because it is normal at every start.
+const WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// Logs each change of this node's state once.
+#[derive(Default)]
+pub(super) struct StateLog {
+    /// When the obstacle appeared. `None` once it is logged.
+    since: Option<Instant>,
+    /// Whether this node was a voter at the last check. `None` until it is a member.
+    votes: Option<bool>,
+    has_warned_of_list: bool,
+}
+
+impl StateLog {
+    /// Publishes why this node can't join, and logs it once the same reason has lasted. `None` means that nothing is in the way.
+    pub(super) fn note_obstacle(&mut self, coordinator: &Coordinator, obstacle: Option<Obstacle>) {
+        let before = std::mem::replace(&mut *coordinator.vitals.obstacle.lock(), obstacle.clone());
+        if before != obstacle {
+            self.since = Some(Instant::now());
+        } else if let Some(Obstacle { wait, fix }) = obstacle
+            && self.since.take_if(|since| since.elapsed() >= WAIT_MIN).is_some()
+        {
+            tracing::info!("{wait}. {fix}");
+        }
+    }
+
+    /// Logs when this node becomes a learner or a voter. Also warns once if `--members` is outdated.
+    pub(super) fn note_role(&mut self, coordinator: &Coordinator) {
+        let (members, node) = (coordinator.replica.membership(), &coordinator.config.name);
+        if members.nodes.get(&coordinator.node).is_none_or(|member| member.is_leaving) {
+            return;
+        }
+        let votes = members.voters.contains(&coordinator.node);
+        match (self.votes.replace(votes), votes) {
+            (Some(false), true) => tracing::info!(%node, "this node votes now"),
+            (None | Some(true), false) => {
+                tracing::info!(%node, "this node is a learner: it copies the log, but has no vote")
+            }
+            (None | Some(true), true) | (Some(false), false) => {}
+        }
+        if !self.has_warned_of_list && has_outgrown_list(&coordinator.config, &members) {
+            self.has_warned_of_list = true;
+            tracing::warn!(
+                "most voters are missing in --members, so the listed nodes would create a second cluster if they all lost their \
+                 data; restart this node with --join"
+            );
+        }
+    }
+}
+
+/// Returns whether this node is configured to bootstrap from `--members`, although most voters aren't in that list.
+fn has_outgrown_list(config: &ServerConfig, members: &Members) -> bool {
+    let voters = members.voters.iter().filter_map(|id| members.nodes.get(id));
+    let unlisted =
+        voters.filter(|voter| config.members.iter().all(|listed| listed.name.as_str() != voter.name));
+    unlisted.count() * 2 > members.voters.len() && !bootstrap::list(config).is_empty()
+}

@@ -24,7 +24,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use palisade_testkit::sim::{Report, SLOW_CASES, Scenario, crash_storage, now, run};
+use palisade_testkit::sim::{Cuts, Report, SLOW_CASES, Scenario, crash_storage, now, run};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tracing_subscriber::fmt::format::Writer;
@@ -192,6 +192,18 @@ fn a_slow_cluster_loses_no_lock_in_a_failover() {
         seeds = (0..SLOW_CASES).collect();
     }
     check_all("a_slow_cluster_loses_no_lock_in_a_failover", Scenario::slow, &seeds, &["told: renewed"]);
+}
+
+/// Plays each pattern at least once. Further seeds repeat the patterns with other timings.
+#[test]
+fn a_connected_majority_grants_in_every_pattern_of_cut_links() {
+    let mut seeds = seeds(&[]);
+    if number_from_env("PALISADE_SIM_SEED").is_none() {
+        let patterns = Cuts::all().len() as u64;
+        seeds.retain(|seed| *seed >= patterns);
+        seeds.extend(0..patterns);
+    }
+    check_all("a_connected_majority_grants_in_every_pattern_of_cut_links", Scenario::partition, &seeds, &[]);
 }
 
 #[test]

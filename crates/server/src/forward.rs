@@ -1,5 +1,5 @@
 //! Forwards the requests of a follower's clients to the leader, and the responses and later events back. The frames (batches of
-//! requests) of all these clients share one gRPC stream on the peer port: the *relay*. `follow` is the follower's side. At the
+//! requests) of all these clients share one gRPC stream on the peer port: the *relay*. `follow.rs` is the follower's side. At the
 //! leader, a `Link` reads the relay, and a `RelayQueue` collects the messages for the follower.
 //!
 //! A new leader *serves*, that is, accepts requests, only after it has applied its own `LeaderReady` entry.
@@ -13,110 +13,35 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use palisade_core::access::Caller;
-use palisade_core::ids::{NodeId, Principal};
-use palisade_proto::raft::v1::relay_client::RelayClient;
+use palisade_core::ids::Principal;
 use palisade_proto::raft::v1::relay_frame::What;
 use palisade_proto::raft::v1::relay_server;
 use palisade_proto::raft::v1::{
     JoinRequest, JoinResponse, NodeStatusRequest, NodeStatusResponse, Padding, RelayFrame,
 };
 use palisade_proto::v1;
-use palisade_raft::PeerNode;
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::coordinator::{ClientStream, Coordinator};
 use crate::members;
 use crate::shares::{Buffered, Share};
 use crate::status;
-use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Route, Router, StreamKind, refuse_without_room};
+use crate::stream::{Deliver, FRAME_BYTES, LARGE_BYTES, Router, StreamKind, refuse_without_room};
 
-/// Frames of clients that can wait to be sent to the leader.
-const RELAY_QUEUE: usize = 1_024;
 /// Maximum number of items (responses and events) in one relayed frame.
 const FRAME_ITEMS_MAX: usize = 1_024;
 /// Items that a follower may leave unread before the leader closes its relay.
 const UNREAD_MAX: usize = 1 << 20;
-/// A follower waits at most this long for the leader to serve.
-const LEADING_WAIT: Duration = Duration::from_secs(2);
-/// A node that doesn't serve yet returns an error to the follower after this time. It must be shorter than `LEADING_WAIT`, so
+/// A node that doesn't serve yet returns an error to the follower after this time. It must be shorter than `follow::LEADING_WAIT`, so
 /// that the follower still receives the error.
 const SERVING_WAIT: Duration = Duration::from_secs(1);
-/// Pause between two attempts to reach the leader.
-const RETRY: Duration = Duration::from_millis(50);
-/// The interval of the pings on the connection. A dead connection is detected within twice this time.
-const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Maximum size of a relayed message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Maximum size of an item (a response or an event). A larger one could exceed `MESSAGE_BYTES_MAX` together with the other
 /// items of its frame, which would end the relay for all clients.
 const ITEM_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 2 * FRAME_BYTES;
-
-/// Relays frames to `leader`, and connects again after each failure. The caller drops this future when the leader changes.
-pub(crate) async fn follow(coordinator: &Arc<Coordinator>, router: &Arc<Router>, leader: NodeId) {
-    loop {
-        let peer = coordinator.member(leader);
-        if !peer.peer_address.is_empty() {
-            if let Err(why) = relay(coordinator, router, leader, peer).await {
-                tracing::debug!(%why, leader = leader.0, "the relay to the leader ended");
-            }
-            router.set(coordinator, Route::NoLeader, v1::Leader::default());
-            // If the leader's process has ended, this starts an election immediately.
-            coordinator.replica.leader_lost(leader).await;
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-async fn relay(
-    coordinator: &Arc<Coordinator>,
-    router: &Arc<Router>,
-    leader: NodeId,
-    peer: PeerNode,
-) -> Result<(), Status> {
-    let replica = &coordinator.replica;
-    let net = replica.net_to(Some(&peer.name));
-    let channel = palisade_host::channel(net, &peer.peer_address, replica.stretch(KEEPALIVE))
-        .map_err(|why| Status::internal(why.to_string()))?;
-    let mut client = RelayClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let (frames, queue) = mpsc::channel(RELAY_QUEUE);
-    let mut request = Request::new(ReceiverStream::new(queue));
-    replica.credentials().stamp(request.metadata_mut(), leader);
-    let opened = async {
-        let (headers, mut answers, _) = client.link(request).await?.into_parts();
-        match answers.next().await.transpose()?.and_then(|frame| frame.what) {
-            Some(What::LeadingTerm(term)) => Ok((answers, term, palisade_proto::token_base_of(&headers))),
-            _ => Err(Status::unavailable("the node doesn't lead")),
-        }
-    };
-    let opened = tokio::time::timeout(replica.stretch(LEADING_WAIT), opened).await;
-    let (mut answers, term, token_base) =
-        opened.map_err(|_| Status::deadline_exceeded("the leader doesn't serve yet"))??;
-    let leader = v1::Leader {
-        node: leader.0,
-        name: peer.name,
-        client_address: peer.client_address,
-        term,
-        token_base,
-        ..v1::Leader::default()
-    };
-    router.set(coordinator, Route::Remote(frames), leader);
-    while let Some(frame) = answers.next().await {
-        let frame = frame?;
-        match frame.what {
-            Some(What::Server(server)) => router.deliver(frame.stream, server),
-            Some(What::NotLeading(_)) => return Err(Status::unavailable("the leader stepped down")),
-            Some(What::Closed(_)) => router.end_overflowed(frame.stream),
-            Some(What::Client(_) | What::LeadingTerm(_)) | None => {}
-        }
-    }
-    Ok(())
-}
 
 /// The leader's side of the relay.
 pub(crate) struct RelayService {

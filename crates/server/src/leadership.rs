@@ -2,7 +2,7 @@
 //!
 //! A node that wins an election bootstraps the cluster if it is new, and proposes a `LeaderReady` entry. It *serves*, that is,
 //! accepts requests, once that entry is applied. It leads until another node does, or until it is unfit
-//! (`fitness`). A follower forwards the requests of its clients to the leader (`forward`).
+//! (`fitness`). A follower forwards the requests of its clients to the leader (`follow`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::coordinator::Coordinator;
-use crate::forward;
+use crate::follow;
 use crate::leadership_checks::NotConfirmed;
 use crate::stream::{Route, Router};
 use crate::upgrade;
@@ -44,7 +44,7 @@ pub(crate) async fn run(coordinator: Arc<Coordinator>, router: Arc<Router>) {
             if leadership.leads {
                 lead(&coordinator, &router, leadership.term).await;
             } else if let Some(leader) = leadership.leader {
-                forward::follow(&coordinator, &router, leader).await;
+                follow::follow(&coordinator, &router, leader).await;
             }
             // Wait for the next change.
             std::future::pending::<()>().await;

@@ -24,6 +24,7 @@ mod error;
 mod event_routes;
 mod failure;
 mod fitness;
+mod follow;
 mod forward;
 mod health;
 mod keyring;

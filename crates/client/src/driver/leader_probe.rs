@@ -2,8 +2,8 @@
 //!
 //! A connection to a stopped or isolated node looks intact for a long time. So if a request has no response for
 //! [`RESPONSE_DELAY_MAX`], the client opens a stream to another node. That node names the leader immediately, and again after
-//! each change. The client moves to that node if the term is later than that of the leader that the client knows.
-//! Otherwise the client stays, so that a slow leader keeps its clients. Only one other node is asked at a time.
+//! each change. The client moves to that node if the term is later than that of the leader that the client knows, or if
+//! its own node has lost that leader. Otherwise the client stays, so that a slow leader keeps its clients. Only one other node is asked at a time.
 //!
 //! A request in the queue of a lock already has a response, which says that it is queued. So while the client waits for a lock,
 //! `timers` sends pings to the node. A ping without a response counts like any other request.
@@ -39,6 +39,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 const TIME_PER_NODE_MIN: Duration = Duration::from_secs(2);
 /// The limit of that doubling.
 const TIME_PER_NODE_MAX: Duration = Duration::from_secs(8);
+/// Replaces the time for each node while the client's own node responds with `NO_QUORUM`. The other one may be cut off, too.
+const HURRIED_TIME_PER_NODE: Duration = Duration::from_millis(400);
+/// Only this many nodes are left in a hurry, so that an outage causes few handshakes. A minority has at most two voters.
+const HURRIED_NODES_MAX: u32 = 3;
 /// The stream stays open for this time after the last missing response, so that frequent short delays don't open a connection
 /// each.
 const KEEP_OPEN: Duration = Duration::from_secs(10);
@@ -63,6 +67,10 @@ pub(super) struct LeaderProbe {
     next_node_at: Instant,
     /// How long the client waits for a node to name a newer leader, once the stream to that node is open.
     time_per_node: Duration,
+    /// When to leave the current node in a hurry. `None` while there is no reason to.
+    hurry_at: Option<Instant>,
+    /// The nodes that were left in a hurry since responses began to be missing.
+    hurried_nodes: u32,
     /// When a response was last missing.
     last_needed: Instant,
 }
@@ -95,6 +103,8 @@ impl LeaderProbe {
             number,
             next_node_at: now,
             time_per_node: TIME_PER_NODE_MIN,
+            hurry_at: None,
+            hurried_nodes: 0,
             last_needed: now,
         }
     }
@@ -162,6 +172,7 @@ impl LeaderProbe {
     fn begin(&mut self, now: Instant, address: String, link: Link) {
         self.link = Some(link);
         self.address = address;
+        self.hurry_at = None;
         self.next_node_at =
             now + PROBE_TIMEOUT.mul_f64(self.time_per_node.div_duration_f64(TIME_PER_NODE_MIN));
     }
@@ -177,6 +188,7 @@ impl LeaderProbe {
     /// Called while no response is missing. Closes the stream after [`KEEP_OPEN`].
     fn handle_idle(&mut self, now: Instant) {
         self.time_per_node = TIME_PER_NODE_MIN;
+        (self.hurry_at, self.hurried_nodes) = (None, 0);
         if now >= self.last_needed + KEEP_OPEN {
             self.link = None;
             self.stream = None;
@@ -184,6 +196,17 @@ impl LeaderProbe {
         } else if self.stream.is_some() {
             // The time with this node only counts while a response is missing.
             self.next_node_at = now + self.time_per_node;
+        }
+    }
+
+    /// Called while the client's own node responds with `NO_QUORUM`. Leaves a node that has named no newer leader.
+    fn hurry(&mut self, now: Instant) {
+        if !self.is_open() || self.hurried_nodes >= HURRIED_NODES_MAX {
+            return;
+        }
+        if now >= *self.hurry_at.get_or_insert(now + HURRIED_TIME_PER_NODE) {
+            self.hurried_nodes += 1;
+            self.close();
         }
     }
 
@@ -235,6 +258,9 @@ impl Driver {
             self.begin_probe(probe, now);
         }
         self.move_to_newer_leader(probe, link, outbound);
+        if self.lacks_quorum(now) {
+            probe.hurry(now);
+        }
     }
 
     pub(super) fn begin_probe(&self, probe: &mut LeaderProbe, now: Instant) {
@@ -275,18 +301,24 @@ impl Driver {
     fn is_response_late(&self, now: Instant, is_up: bool) -> bool {
         let delay = if is_up && !self.standby.is_in_use() { RESPONSE_DELAY_MAX } else { OPENING_DELAY_MAX };
         let limit = delay.mul_f64(1.0 + self.jitter / 2.0);
-        self.unanswered_since.is_some_and(|since| now >= since + limit)
-            || self.no_quorum_at.is_some_and(|at| now < at + NO_QUORUM_COUNTS_FOR)
+        self.unanswered_since.is_some_and(|since| now >= since + limit) || self.lacks_quorum(now)
+    }
+
+    fn lacks_quorum(&self, now: Instant) -> bool {
+        self.no_quorum_at.is_some_and(|at| now < at + NO_QUORUM_COUNTS_FOR)
     }
 
     /// Returns whether to move to this leader. `is_up` says whether the client has a stream of its own.
     ///
     /// The leader's term must be later than that of the current leader. Comparing terms is enough, because nodes
     /// only name a leader that serves requests, and each term has at most one leader. Without a stream, any leader will do,
-    /// once the client has tried for too long to open one.
+    /// once the client has tried for too long to open one. If the client's own node knows no leader, the same term is enough:
+    /// that node may only be cut off from the leader.
     fn is_newer(&self, leader: &v1::Leader, now: Instant, is_up: bool) -> bool {
         // Terms start again when the cluster is bootstrapped again. The token base is then higher, so it is compared first.
-        let is_later = (leader.token_base, leader.term) > (self.token_base, self.leader_term);
+        let (named, known) = ((leader.token_base, leader.term), (self.token_base, self.leader_term));
+        let is_later = named > known
+            || (named == known && self.route.is_leaderless() && self.is_response_late(now, is_up));
         let is_current = self.settings.nodes.check_incarnation(leader.token_base).is_ok();
         is_known(leader) && is_current && (is_later || !is_up && self.is_response_late(now, is_up))
     }

@@ -218,6 +218,10 @@ impl Route {
         self.leaderless_since = if is_known { None } else { self.leaderless_since.or(Some(now)) };
     }
 
+    pub(super) fn is_leaderless(&self) -> bool {
+        self.leaderless_since.is_some()
+    }
+
     /// Returns whether to try another node, because the current one has known no leader for too long.
     pub(super) fn is_leaderless_too_long(&self, now: Instant, random: f64) -> bool {
         let limit = LEADERLESS_MAX.mul_f64(1.0 + random);

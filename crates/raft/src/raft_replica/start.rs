@@ -132,6 +132,9 @@ fn raft_config(config: &ReplicaConfig) -> Result<Config, StartError> {
         // its disk is an old copy (`pause_voting`).
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
+        // A leader without a majority may still reach a follower, and its messages would keep that one from voting. So it is silent
+        // for a whole election timeout, then tries again for as long, and so on.
+        quorum_loss_probe_interval: Some(millis(config.election_max * 2)),
         ..Config::default()
     };
     raft.validate().map_err(|why| StartError::Config(why.to_string()))

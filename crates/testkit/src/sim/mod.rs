@@ -6,9 +6,11 @@
 //! [`History`](crate::history::History) is checked. Start with [`run`].
 //!
 //! In a [`Scenario::lasting`], faults overlap, and some never end. The run then also checks that the cluster makes
-//! progress. In a [`Scenario::slow`], it checks that slow links and disks cost no lock in a failover.
+//! progress. In a [`Scenario::slow`], it checks that slow links and disks cost no lock in a failover. A
+//! [`Scenario::partition`] has no random faults, but one pattern of cut links.
 
 mod admin;
+mod cuts;
 mod dice;
 mod faults;
 mod lasting;
@@ -16,6 +18,7 @@ mod lasting_fault;
 mod machine;
 mod node;
 mod nodes;
+mod partition;
 mod progress;
 mod scenario;
 mod storage;
@@ -31,6 +34,7 @@ use self::machine::Sim;
 use self::nodes::Nodes;
 use self::world::World;
 
+pub use self::cuts::Cuts;
 pub use self::machine::now;
 pub use self::scenario::{SLOW_CASES, Scenario, Slowness};
 pub use self::storage::crash_storage;
@@ -63,12 +67,16 @@ pub fn run(scenario: Scenario) -> Report {
     if scenario.changes_members {
         admin::start(&mut sim, &world, &nodes);
     }
-    let clients = workload::start(&mut sim, &world, &nodes);
-    let outcome = if scenario.faults_last {
+    let outcome = if let Some(cuts) = scenario.cuts {
+        partition::start(&mut sim, &world, &nodes, cuts);
+        run_to_end(&mut sim, &nodes, scenario, |_| {})
+    } else if scenario.faults_last {
+        let clients = workload::start(&mut sim, &world, &nodes);
         progress::start(&mut sim, &world, &nodes);
         let mut schedule = LastingSchedule::new(&world, clients);
         run_to_end(&mut sim, &nodes, scenario, |sim| schedule.tick(sim, &nodes))
     } else {
+        let clients = workload::start(&mut sim, &world, &nodes);
         let mut schedule = Schedule::new(&world, clients);
         run_to_end(&mut sim, &nodes, scenario, |sim| schedule.tick(sim, &nodes))
     };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use palisade_server::Timing;
 
+use super::cuts::Cuts;
 use super::dice::Dice;
 
 /// The speeds of the slowest and the fastest clock. They differ by just under 1 %, which the specification allows.
@@ -67,6 +68,8 @@ pub struct Scenario {
     pub slowness: Slowness,
     /// Whether the only fault is one failure of the leader, which must cost no lock.
     pub only_fails_over: bool,
+    /// The links that are cut. The run then has no other fault.
+    pub cuts: Option<Cuts>,
     /// The number of clients that compete for locks with the client library.
     pub clients: usize,
     /// Faults are injected for this time.
@@ -91,6 +94,7 @@ impl Scenario {
             timing: Timing::default(),
             slowness: Slowness::default(),
             only_fails_over: false,
+            cuts: None,
             clients: if is_long { 1 } else { 4 },
             fault_time: Duration::from_secs(if is_long { 220 } else { 25 }),
             recovery_time: Duration::from_secs(10),
@@ -138,6 +142,22 @@ impl Scenario {
             clients: 1,
             fault_time: Duration::from_secs(15),
             recovery_time: Duration::from_secs(10),
+            ..Self::new(seed)
+        }
+    }
+
+    /// Returns a cluster in which some links are cut. Consecutive seeds go through [`Cuts::all`], and then begin again.
+    pub fn partition(seed: u64) -> Self {
+        let all = Cuts::all();
+        let cuts = all[(seed % all.len() as u64) as usize];
+        Self {
+            nodes: cuts.voters,
+            changes_members: false,
+            is_long: false,
+            cuts: Some(cuts),
+            clients: 2,
+            fault_time: Duration::ZERO,
+            recovery_time: Duration::from_secs(6),
             ..Self::new(seed)
         }
     }

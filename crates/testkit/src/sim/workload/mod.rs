@@ -24,12 +24,16 @@ const DELAYED: &str = "delayed";
 const SHARED: &str = "shared";
 const SEMAPHORE: &str = "semaphore";
 
+/// Starts only the clients that compete for locks with the client library. Returns their machines.
+pub(crate) fn start_holders(sim: &mut Sim, world: &World) -> Vec<String> {
+    (0..world.scenario.clients)
+        .map(|number| Actor::start(sim, world, &format!("c{number}"), holder::run))
+        .collect()
+}
+
 /// Starts the clients. Returns the machines of those that hold locks.
 pub(crate) fn start(sim: &mut Sim, world: &World, nodes: &Nodes) -> Vec<String> {
-    let mut holders: Vec<String> = Vec::new();
-    for number in 0..world.scenario.clients {
-        holders.push(Actor::start(sim, world, &format!("c{number}"), holder::run));
-    }
+    let mut holders = start_holders(sim, world);
     holders.push(Actor::start(sim, world, "script", |actor| http::run(actor, nodes.clone())));
     Actor::start(sim, world, "reader", |actor| reader::run(actor, nodes.clone()));
     Actor::start(sim, world, "watcher", watcher::run);

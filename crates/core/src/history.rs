@@ -181,7 +181,7 @@ impl History {
     /// Returns how far the latest holds that ended normally can grow before they are cut back to their limit.
     fn latest_others_max(&self) -> u32 {
         let max = self.sizes.others_max;
-        if self.lasting.is_some() && max >= MOVED_TOGETHER { max + MOVED_TOGETHER } else { max }
+        if self.lasting.is_some() && max >= MOVED_TOGETHER { max.saturating_add(MOVED_TOGETHER) } else { max }
     }
 
     pub(crate) fn next_number(&self) -> u64 {

@@ -7,7 +7,7 @@ use palisade_proto::v1;
 use palisade_proto::v1::lock_service_client::LockServiceClient;
 use palisade_proto::v1::request::Op;
 use palisade_testkit::live::{
-    Caller, Live, Received, TRY, acknowledges, acquire, error_name, eventually, open_session, soon,
+    Caller, Live, Received, TRY, acknowledges, acquire, error_name, eventually, insist, open_session, soon,
     status_name,
 };
 
@@ -67,7 +67,6 @@ async fn an_isolated_leader_acknowledges_nothing() {
         live.cluster.wake(follower);
     }
     live.ready().await;
-    let mut raw = live.raw(leader).await;
     let renewed = eventually("the session is renewed again", async || {
         let bound = Op::Bind(v1::BindRequest { key: session.key.clone() });
         // The leader may change once more.
@@ -83,9 +82,9 @@ async fn an_isolated_leader_acknowledges_nothing() {
     assert_eq!(renewed.error, None);
     // The acquire request from the time of the isolation may or may not have been committed. In both cases, all repetitions of
     // it must return the same grant.
-    raw.bind(&session).await;
-    let first = raw.granted(session.id, acquire(1, "orders", TRY)).await;
-    let again = raw.granted(session.id, acquire(1, "orders", TRY)).await;
+    let grant = async || Caller::new(live.channel(leader), &session).acquire(acquire(1, "orders", TRY)).await;
+    let first = insist("the request is repeated", grant).await.unwrap();
+    let again = insist("the request is repeated once more", grant).await.unwrap();
     assert_eq!(first, again);
 }
 

@@ -16,6 +16,7 @@ mod leader_change;
 mod leader_contact;
 pub(crate) mod members;
 mod quorum;
+mod silence;
 mod start;
 mod storage;
 mod watch;
@@ -85,6 +86,8 @@ struct Inner {
     pristine: AtomicBool,
     /// False between `pause_voting` and `resume_voting`.
     may_vote: AtomicBool,
+    /// True while this leader has no majority, and sends no heartbeats (`silence.rs`).
+    is_silent: Arc<AtomicBool>,
     /// The tasks of the modules `watch` and `snapshot_repair`.
     tasks: Vec<JoinHandle<()>>,
 }

@@ -1,5 +1,6 @@
 //! Finds out whether a majority still follows this leader.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Replica;
 use crate::error::{ConfirmError, Stopped};
+use crate::state_machine::Raft;
 
 /// `confirm_leadership` first waits for a majority, and then for the apply loop. The second timeout is this many times
 /// as long as the first, because a long queue of commands doesn't mean that the quorum is lost.
@@ -26,6 +28,9 @@ impl Replica {
     /// timeout for the majority. Returns the read index: all entries up to it are applied.
     pub fn confirm_leadership(&self, wait: Duration) -> BoxFuture<'_, Result<LogIndex, ConfirmError>> {
         Box::pin(async move {
+            if self.inner.is_silent.load(Ordering::Relaxed) {
+                return Err(ConfirmError::NoQuorum);
+            }
             let until = Instant::now() + wait;
             let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(wait);
             let confirmed = tokio::time::timeout_at(until, self.inner.raft.get_read_linearizer(option)).await;
@@ -56,16 +61,7 @@ impl Replica {
     /// Returns the age of the last message that a majority has acknowledged, or `None` if this node doesn't lead. The
     /// age is [`Duration::MAX`] if there is no such message yet.
     pub fn quorum_age(&self) -> Option<Duration> {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if !metrics.state.is_leader() {
-            return None;
-        }
-        // A single voter is a majority, and sends no messages.
-        if metrics.membership_config.voter_ids().eq([self.inner.node.0]) {
-            return Some(Duration::ZERO);
-        }
-        Some(metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed()))
+        quorum_age(&self.inner.raft)
     }
 
     /// Returns whether this node leads, and a majority has responded to it within an election timeout.
@@ -88,4 +84,18 @@ impl Replica {
             }
         }
     }
+}
+
+/// See [`Replica::quorum_age`].
+pub(super) fn quorum_age(raft: &Raft) -> Option<Duration> {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    if !metrics.state.is_leader() {
+        return None;
+    }
+    // A single voter is a majority, and sends no messages.
+    if metrics.membership_config.voter_ids().eq([metrics.id]) {
+        return Some(Duration::ZERO);
+    }
+    Some(metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |acked| acked.elapsed()))
 }

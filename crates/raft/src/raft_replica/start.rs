@@ -13,6 +13,7 @@ use palisade_host::Host;
 use parking_lot::Mutex;
 
 use super::admission::{Admission, SLOW_COMMIT};
+use super::silence::Silence;
 use super::watch::watch;
 use super::{Inner, Replica};
 use crate::elections::Elections;
@@ -89,6 +90,9 @@ pub(super) async fn start(
     raft.with_raft_state(|_| ()).await.map_err(not_started)?;
     let (leadership, failed, watcher) = watch(&raft, engine.failed(), shared.too_old.subscribe());
     let repair = tokio::spawn(shared.snapshots.clone().repair(raft.clone()));
+    let is_silent = Arc::<AtomicBool>::default();
+    let silence = Silence { raft: raft.clone(), timeouts, is_silent: is_silent.clone() };
+    let silence = tokio::spawn(silence.run(leadership.clone()));
     let inner = Inner {
         raft,
         shared,
@@ -106,7 +110,8 @@ pub(super) async fn start(
         leader_contact: Arc::default(),
         pristine: AtomicBool::new(pristine),
         may_vote: AtomicBool::new(true),
-        tasks: vec![watcher, repair],
+        is_silent,
+        tasks: vec![watcher, repair, silence],
     };
     Ok(Replica { inner: Arc::new(inner) })
 }
@@ -132,9 +137,6 @@ fn raft_config(config: &ReplicaConfig) -> Result<Config, StartError> {
         // its disk is an old copy (`pause_voting`).
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // A leader without a majority may still reach a follower, and its messages would keep that one from voting. So it is silent
-        // for a whole election timeout, then tries again for as long, and so on.
-        quorum_loss_probe_interval: Some(millis(config.election_max * 2)),
         ..Config::default()
     };
     raft.validate().map_err(|why| StartError::Config(why.to_string()))

@@ -78,7 +78,9 @@ async fn daemons_end_before_the_lock_is_released() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemon_gets_sigterm_first() {
     let live = Live::start(1).await;
-    let script = r#"{ setsid sh -c 'trap "echo saved >&3; exit" TERM; echo ready; sleep 1000 & wait' & } 3>&4 | read ready"#;
+    // The last process says "ready". One that starts after the SIGTERM counts as cleanup, and would get all of `--kill-after`.
+    let daemon = r#"trap "echo saved >&3; exit" TERM; sh -c "echo ready; exec sleep 1000" & wait"#;
+    let script = format!("{{ setsid sh -c '{daemon}' & }} 3>&4 | read ready");
     let script = format!("exec 4>&1; {script}; kill $PPID; exec sleep 1000");
     let mut wrapper = Wrapper::start(&live, &["jobs", "--kill-after", "600s", "-c", &script]);
     assert_eq!(wrapper.line().await.as_deref(), Some("saved"));

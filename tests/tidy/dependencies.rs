@@ -9,10 +9,11 @@ use super::{assert_none, manifests, root, texts};
 
 /// Each crate of this workspace, and the crates that it may depend on outside of its tests. The second list omits the prefix
 /// `palisade-`.
-const ALLOWED: [(&str, &[&str]); 10] = [
+const ALLOWED: [(&str, &[&str]); 11] = [
     ("palisade-migrate", &["server", "raft", "proto", "host", "core"]),
     ("palisade", &["server", "client", "fence", "proto", "host", "core"]),
     ("palisade-testkit", &["server", "client", "fence", "raft", "proto", "host", "core"]),
+    ("palisade-search", &["host", "core"]),
     ("palisade-server", &["raft", "proto", "host", "core"]),
     ("palisade-client", &["proto", "host", "core"]),
     ("palisade-raft", &["proto", "host", "core"]),

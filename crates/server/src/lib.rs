@@ -10,7 +10,7 @@
 //!
 //! Other important modules:
 //!
-//! - `lease` measures time on the leader, and proposes the end of sessions and lock-delays.
+//! - `lease` measures time on the leader, and `lease_proposer` proposes the end of sessions and lock-delays.
 //! - `leadership_checks` confirms with a majority that this node still leads.
 //! - `fitness` notices that this node is unfit to lead, and hands over.
 //! - `watches` reports what happens to locks. It runs on every node.
@@ -32,6 +32,7 @@ mod keys;
 mod leadership;
 mod leadership_checks;
 mod lease;
+mod lease_proposer;
 mod links;
 mod lock_view;
 mod members;

@@ -27,7 +27,7 @@ use crate::fitness;
 use crate::forward::RelayService;
 use crate::keyring::Keyring;
 use crate::leadership;
-use crate::lease::proposer;
+use crate::lease_proposer;
 use crate::links;
 use crate::members;
 use crate::observer::ApplyObserver;
@@ -251,7 +251,7 @@ impl Node {
         let coordinator = &self.coordinator;
         self.tasks.spawn(leadership::run_checks(coordinator.clone()));
         self.tasks.spawn(coordinator.keyring.clone().follow_files(coordinator.host.clock.clone()));
-        self.tasks.spawn(proposer::run(coordinator.clone()));
+        self.tasks.spawn(lease_proposer::run(coordinator.clone()));
         self.tasks.spawn(fitness::run(coordinator.clone()));
         self.tasks.spawn(links::run(coordinator.clone()));
         self.tasks.spawn(storage_checks::run(coordinator.clone()));

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 use super::{ClientStream, Coordinator, backup};
 use crate::error;
 use crate::event_routes::EventRoutes;
-use crate::lease::LeaseClock;
+use crate::lease::{LeaseClock, Untold};
 use crate::members::Progress;
 use crate::process_health::ProcessHealth;
 use crate::rejections::{RejectionLimits, Rejections};
@@ -106,11 +106,11 @@ impl Coordinator {
         table: &LockTable,
         session: SessionId,
     ) -> Result<(), v1::Error> {
-        if !self.leads(table) {
-            return Err(error::not_leader());
-        }
-        // `overloaded` makes the client retry. Once the expiry is applied, the retry gets the real reason.
-        if self.leader.clock.lock().notify(session) { Ok(()) } else { Err(error::overloaded()) }
+        self.leader.clock.lock().notify(session, table).map_err(|why| match why {
+            Untold::NotLeader => error::not_leader(),
+            // `overloaded` makes the client retry. Once the expiry is applied, the retry gets the real reason.
+            Untold::Expiring => error::overloaded(),
+        })
     }
 
     /// Waits until this node serves.

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use super::reads::millis;
 use super::{Call, ClientStream, Coordinator, Serving};
 use crate::error;
-use crate::lease::PendingActivity;
+use crate::lease::{PendingActivity, Proof};
 use crate::process_health::SessionReport;
 
 /// Maximum number of sessions in one keepalive.
@@ -229,29 +229,30 @@ impl Coordinator {
         received: Moment,
     ) -> (Renewals, Renewals) {
         let mut clock = self.leader.clock.lock();
-        let sessions = renew.sessions.iter().map(|id| SessionId(*id));
-        let renewals = sessions.map(|session| {
-            let known = stream.is_bound_to(session) && clock.deadline(session).is_some();
-            let activity = if known { clock.begin_activity(session, received) } else { None };
-            (activity.is_some() && clock.is_kept_in_log(session), (session, activity))
-        });
-        let (long, short): (Vec<_>, Vec<_>) = renewals.partition(|(in_log, _)| *in_log);
-        let renewals = |part: Vec<(bool, _)>| part.into_iter().map(|(_, renewal)| renewal).collect();
-        (renewals(short), renewals(long))
+        let (mut short, mut long) = (Renewals::new(), Renewals::new());
+        for session in renew.sessions.iter().map(|id| SessionId(*id)) {
+            let begun = stream.is_bound_to(session).then(|| clock.begin_keepalive(session, received));
+            match begun.flatten() {
+                Some((activity, Proof::Leadership)) => short.push((session, Some(activity))),
+                Some((activity, Proof::LogEntry)) => long.push((session, Some(activity))),
+                None => short.push((session, None)),
+            }
+        }
+        (short, long)
     }
 
-    /// Ends the pending activities. Returns the sessions that were not renewed.
-    fn end_renewals(&self, renewals: Renewals, renewed: bool) -> Vec<SessionId> {
+    /// Ends the pending activities. If they have their proof, it returns the sessions that were not renewed all the same.
+    fn end_renewals(&self, renewals: Renewals, has_proof: bool) -> Vec<SessionId> {
         let mut clock = self.leader.clock.lock();
         let mut not_renewed = Vec::new();
         for (session, activity) in renewals {
             match activity {
-                // The session may have ended meanwhile, or its expiry may have been proposed.
-                Some(activity) if !clock.can_confirm(session) => {
-                    clock.end_activity(activity, false);
-                    not_renewed.push(session);
+                Some(activity) if has_proof => {
+                    if !clock.confirm_keepalive(activity) {
+                        not_renewed.push(session);
+                    }
                 }
-                Some(activity) => clock.end_activity(activity, renewed),
+                Some(activity) => clock.end_activity(activity),
                 None => not_renewed.push(session),
             }
         }

@@ -230,13 +230,8 @@ impl Call<'_> {
             Ok(command) => command,
             Err(bad) => return self.fail(bad),
         };
-        let activity = {
-            let mut clock = self.coordinator.leader.clock.lock();
-            match &command {
-                Command::ReportProgress(report) => clock.begin_report(report.acquisition, self.received),
-                _ => clock.begin_activity(self.session, self.received),
-            }
-        };
+        let activity =
+            self.coordinator.leader.clock.lock().begin_request(self.session, &command, self.received);
         match activity {
             Some(activity) => Some(self.propose(command, respond, want_sequencer, Some(activity))),
             None => self.fail(self.expiry_error(&command)),
@@ -269,14 +264,11 @@ impl Call<'_> {
         let (coordinator, stream) = (self.coordinator.clone(), self.stream.clone());
         let sink = Sink::new(move |outcome| {
             if let Some(activity) = activity {
-                let renewed =
-                    matches!(&outcome, Outcome::Committed(committed) if committed.renewed.is_some());
-                let mut clock = coordinator.leader.clock.lock();
-                if let Outcome::Committed(committed) = &outcome {
-                    // This has an effect only if the command is a progress report.
-                    clock.report_committed(&activity, committed.index);
-                }
-                clock.end_activity(activity, renewed);
+                let entry = match &outcome {
+                    Outcome::Committed(committed) => Some(committed.index),
+                    Outcome::NotAppended { .. } | Outcome::Unknown => None,
+                };
+                coordinator.leader.clock.lock().end_request(activity, entry);
             }
             match outcome {
                 Outcome::Committed(Committed { reply: Reply::Refused(Refusal::Unauthenticated), .. }) => {

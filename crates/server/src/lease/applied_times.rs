@@ -17,7 +17,7 @@ const PRECISION: Duration = Duration::from_millis(100);
 const SAMPLES_MAX: usize = 4_096;
 
 /// Pairs of a log index and a time by which this node had applied it, from the oldest to the newest.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AppliedTimes {
     samples: VecDeque<(LogIndex, Moment)>,
 }

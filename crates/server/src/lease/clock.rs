@@ -3,7 +3,7 @@
 //! Three kinds of input drive it:
 //!
 //! - `applied` starts and stops timers for each applied log entry.
-//! - `begin_activity` and `end_activity` surround each request and keepalive of a session, and renew its lease.
+//! - The functions in `requests.rs` surround each request and keepalive of a session.
 //! - `due` returns a command for each timer that has run out. The command takes effect only once it is committed. `committed` and
 //!   `failed` report the result of the proposal.
 //!
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use palisade_core::command::{Command, EndLockDelay, EndWait, ExpireSessions, ExpireUnnotified, Wait};
 use palisade_core::event::{ClusterEvent, Event, LockEvent, SessionEvent};
-use palisade_core::ids::{AcquisitionId, LockName, LogIndex, SessionId, Slot};
+use palisade_core::ids::{LockName, LogIndex, SessionId, Slot};
 use palisade_core::limits::{EXPIRE_BATCH_MAX, FIRST_LEASE_MAX};
-use palisade_core::reply::{Applied, EntryMeta, Reply};
+use palisade_core::reply::{Applied, EntryMeta};
 use palisade_core::table::LockTable;
 use palisade_host::Moment;
 
@@ -27,16 +27,13 @@ use super::timers::{Key, Timers};
 const COMMANDS_MAX: usize = 1_024;
 /// A command that wasn't committed is due again after this time.
 pub(super) const RETRY_FAILED: Duration = Duration::from_millis(50);
-/// A pending request or keepalive delays the expiry of its session for at most this time. Afterwards, the expiry is proposed
-/// anyway. If the request still gets into the log before the expiry, the lock table ignores the expiry.
-pub(super) const PENDING_MAX: Duration = Duration::from_secs(10);
 /// A proposed command that has neither been committed nor failed is due again after this time. Repeating is safe, because each
 /// command identifies exactly what it ends. For example, `EndLockDelay` names the entry that began the delay, so a second copy
 /// can't end a later delay of the same lock.
 const RETRY_PENDING: Duration = Duration::from_secs(5);
 
 /// The leader's timers for sessions, lock-delays, waits with a timeout, and deadlines that holders set themselves.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaseClock {
     /// The lease epoch: the log index of this leader's `LeaderReady`. `None` while this node doesn't lead.
     pub(super) epoch: Option<LogIndex>,
@@ -45,20 +42,6 @@ pub(crate) struct LeaseClock {
     pub(super) applied_times: AppliedTimes,
     /// The schedule of the `Tick` entries that the leader writes every minute. `None` while this node doesn't lead.
     pub(super) minutes: Option<Minutes>,
-}
-
-/// A request or keepalive that the leader has received, but not yet committed or confirmed. It delays the expiry of its session
-/// until `end_activity`.
-#[derive(Debug)]
-#[must_use = "the session expires late if end_activity is never called"]
-pub(crate) struct PendingActivity {
-    session: SessionId,
-    pub(super) received: Moment,
-    /// The lease epoch in which the activity began. If this node is elected again, it creates new timers, whose counts of pending
-    /// activity don't include this one. `end_activity` must not decrement them then.
-    epoch: Option<LogIndex>,
-    /// If the request is a progress report: the acquisition that it is for.
-    pub(super) report_for: Option<AcquisitionId>,
 }
 
 impl LeaseClock {
@@ -96,6 +79,8 @@ impl LeaseClock {
                     // The client may have died while it opened the session. With a TTL of 24 h, the session would then stay for a
                     // day. So the lease is at most a minute until the first renewal.
                     self.start_session(*session, now, *ttl, (*ttl).min(FIRST_LEASE_MAX), at.index);
+                    // The silence that an expiry reports counts from here.
+                    self.timers.sessions.entry(*session).and_modify(|lease| lease.last_renewal = Some(now));
                 }
                 Event::Session(SessionEvent::Ended { session, .. }) => self.timers.forget_session(*session),
                 Event::Lock(LockEvent::Queued { acquisition, wait: Wait::Timeout(timeout), .. }) => {
@@ -125,7 +110,7 @@ impl LeaseClock {
                     self.timers.forget_delay(lock, *slot)
                 }
                 Event::Session(SessionEvent::KeepaliveRecorded { session }) => {
-                    self.command_applied(now, *session, at.index, false)
+                    self.command_applied(now, *session, at.index)
                 }
                 Event::Cluster(ClusterEvent::Ticked) => self.tick_applied(now, at.index),
                 Event::Cluster(ClusterEvent::VersionSet { .. }) => self.start_minutes(now, table),
@@ -148,66 +133,22 @@ impl LeaseClock {
                 ) => {}
             }
         }
-        if let Some(session) = applied.renewed {
-            let is_repeated_open = matches!(applied.reply, Reply::SessionOpened { .. }) && !created_session;
-            self.command_applied(now, session, at.index, is_repeated_open);
+        if let Some(session) = applied.renewed.filter(|_| !created_session) {
+            self.command_applied(now, session, at.index);
         }
     }
 
-    /// Notes that a command of a session was applied, or one of its keepalives that went through the log.
+    /// Renews a session, because one of its commands was applied, or one of its keepalives that went through the log.
     ///
-    /// Normally `end_activity` renews the lease, from the time at which the request was received. In two cases, this function
-    /// renews it from now instead. That makes the lease a little too long, which is always safe.
-    ///
-    /// - The client has repeated its request to open the session. That request has no session ID, so it had no `PendingActivity`.
-    /// - The session's expiry has been proposed, but this command came first in the log. The expiry then has no effect.
-    fn command_applied(&mut self, now: Moment, session: SessionId, index: LogIndex, is_repeated_open: bool) {
+    /// The lease counts from now, which is a little too long and so always safe. The renewal can't wait for `end_request`: if
+    /// `due` came first, it would expire a session whose client is about to hear that it is renewed.
+    fn command_applied(&mut self, now: Moment, session: SessionId, index: LogIndex) {
         let Some(lease) = self.timers.sessions.get_mut(&session) else { return };
         lease.last_command = index;
-        // Count the opening of a session as its first renewal. That request has no `PendingActivity`, so nothing else records it.
-        lease.last_renewal.get_or_insert(now);
         // `unnotified` lists the grants that could not be sent to the client, which therefore need no lock-delay. The reply to
         // this command can tell the client which locks it holds, so all its grants need their lock-delay from now on.
         lease.unnotified.clear();
-        if is_repeated_open || lease.expiring.is_some() {
-            lease.renew(now);
-        }
-    }
-
-    /// Delays the expiry of a session while a request or keepalive of it is pending, for at most [`PENDING_MAX`]. Returns
-    /// `None` if the expiry has been proposed already. The request must not be proposed or acknowledged then.
-    pub(crate) fn begin_activity(&mut self, session: SessionId, received: Moment) -> Option<PendingActivity> {
-        if let Some(lease) = self.timers.sessions.get_mut(&session) {
-            if lease.expiring.is_some() {
-                return None;
-            }
-            // The client is alive and may know its grants, so they need their lock-delay.
-            lease.unnotified.clear();
-            lease.pending.add(received + PENDING_MAX);
-        }
-        Some(PendingActivity { session, received, epoch: self.epoch, report_for: None })
-    }
-
-    /// Notes that a request or keepalive is no longer pending. If it `renewed` the session, the new lease counts from the time at
-    /// which it was received.
-    pub(crate) fn end_activity(&mut self, activity: PendingActivity, renewed: bool) {
-        if let Some(acquisition) = activity.report_for.filter(|_| activity.epoch == self.epoch) {
-            self.end_report(acquisition);
-        }
-        let Some(lease) = self.timers.sessions.get_mut(&activity.session) else { return };
-        if renewed {
-            lease.renew(activity.received);
-        }
-        if activity.epoch != self.epoch {
-            return;
-        }
-        lease.pending.remove();
-        // If the deadline passed while activity was pending, `due` has postponed the session's timer by up to `PENDING_MAX`.
-        // Nothing is pending any more, so move the timer back to the deadline.
-        if lease.pending.is_zero() && lease.expiring.is_none() && lease.check_at > lease.deadline.at {
-            let deadline = lease.deadline.at;
-            self.timers.move_to(Key::Session(activity.session), deadline);
-        }
+        lease.renew(now);
     }
 
     /// Returns the commands that are due, at most [`COMMANDS_MAX`]. The sessions that they expire can't renew from now on. A
@@ -273,15 +214,6 @@ impl LeaseClock {
     /// Returns when the session's lease ends.
     pub(crate) fn deadline(&self, session: SessionId) -> Option<Moment> {
         self.timers.sessions.get(&session).map(|lease| lease.deadline.at)
-    }
-
-    /// Returns whether a pending keepalive of the session may still be confirmed. It delays the expiry for at most `PENDING_MAX`,
-    /// so a slow one can outlast the proposal of the expiry. For a lease that is kept in the log, the order of the entries decides.
-    pub(crate) fn can_confirm(&self, session: SessionId) -> bool {
-        self.timers
-            .sessions
-            .get(&session)
-            .is_some_and(|lease| lease.expiring.is_none() || self.is_kept_in_log(session))
     }
 
     /// Returns how much later than scheduled a keepalive arrives `now`, as a fraction of the TTL. Only a metric uses this.

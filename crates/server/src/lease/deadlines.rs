@@ -19,12 +19,12 @@ use palisade_core::session::{AcquisitionState, ProgressReports};
 use palisade_core::table::LockTable;
 use palisade_host::Moment;
 
-use super::clock::PENDING_MAX;
+use super::requests::PENDING_MAX;
 use super::timers::{Deadline, Key, PendingCount};
 use super::{LeaseClock, PendingActivity};
 
 /// The timers of an acquisition that holds locks and has a `hold_max`, a progress timeout, or both.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Holder {
     /// The log entry that granted the acquisition.
     pub(super) grant: LogIndex,
@@ -130,7 +130,7 @@ impl LeaseClock {
     }
 
     /// Like `begin_activity`, for a progress report. It also delays the deadline of the holder's next report.
-    pub(crate) fn begin_report(&mut self, id: AcquisitionId, received: Moment) -> Option<PendingActivity> {
+    pub(super) fn begin_report(&mut self, id: AcquisitionId, received: Moment) -> Option<PendingActivity> {
         let mut activity = self.begin_activity(id.session, received)?;
         if let Some(holder) = self.timers.holders.get_mut(&id) {
             holder.pending.add(received + PENDING_MAX);
@@ -141,7 +141,7 @@ impl LeaseClock {
 
     /// Corrects the holder's deadlines after its report was committed as the entry `index`, so that they count from the receipt
     /// of the report. Does nothing if `activity` isn't a progress report, or if that entry isn't the holder's last report.
-    pub(crate) fn report_committed(&mut self, activity: &PendingActivity, index: LogIndex) {
+    pub(super) fn report_committed(&mut self, activity: &PendingActivity, index: LogIndex) {
         let (Some(id), received) = (activity.report_for, activity.received) else { return };
         let Some(holder) = self.timers.holders.get_mut(&id) else { return };
         if holder.reports.last != Some(index) {

@@ -16,7 +16,7 @@ use super::LeaseClock;
 pub(super) const MINUTE: Millis = Millis(60_000);
 
 /// The schedule of the current leader's ticks.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Minutes {
     /// The log index of the current leader's last tick. `None` before its first one.
     last: Option<LogIndex>,

@@ -2,19 +2,24 @@
 //! 3).
 //!
 //! The lock table has no clock, so that all nodes compute the same state. Instead, the leader keeps timers in a [`LeaseClock`],
-//! and proposes a command when one runs out. Read `clock` first. `timers` has the data structures, and `proposer` is the task
-//! that asks the clock what is due. The other modules mostly add methods to `LeaseClock`.
+//! and proposes a command when one runs out. Read `clock` first. `timers` has the data structures. The other modules mostly
+//! add methods to `LeaseClock`.
+//!
+//! Nothing in this folder does I/O or uses the rest of the server, because `tests/search` compiles it too. The task that asks
+//! the clock what is due is `lease_proposer`.
 
 mod applied_times;
 mod clock;
 mod deadlines;
 mod leader_minutes;
 mod proposal_results;
-pub(crate) mod proposer;
+mod requests;
 mod start_timers;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod unnotified;
 
-pub(crate) use self::clock::{LeaseClock, PendingActivity};
+pub(crate) use self::clock::LeaseClock;
+pub(crate) use self::requests::{PendingActivity, Proof};
+pub(crate) use self::unnotified::Untold;

@@ -27,7 +27,7 @@ pub(super) enum Key {
 }
 
 /// A deadline that moves with each renewal.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Deadline {
     /// The time from a renewal to the deadline, including the maximum clock drift.
     pub(super) length: Duration,
@@ -38,14 +38,14 @@ pub(super) struct Deadline {
 
 /// Counts the requests that were received, but have no result yet. While there are any, the expiry of their session or hold is
 /// postponed, at most to the time `until`.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PendingCount {
     count: u32,
     until: Moment,
 }
 
 /// The timer of a session.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) deadline: Deadline,
     /// The log index of the session's last applied command. An expiry names it, and the lock table ignores the expiry if the
@@ -65,7 +65,7 @@ pub(super) struct Lease {
     pub(super) check_at: Moment,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DelayTimer {
     /// The log entry that started the lock-delay.
     pub(super) began: LogIndex,
@@ -74,7 +74,7 @@ pub(super) struct DelayTimer {
     pub(super) check_at: Moment,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timers {
     pub(super) sessions: HashMap<SessionId, Lease>,
     pub(super) delays: HashMap<(LockName, Slot), DelayTimer>,

@@ -7,8 +7,18 @@
 //! Only the leader that applied the grant knows this. After a change of leader, such a lock gets its normal lock-delay.
 
 use palisade_core::ids::{AcquisitionId, SessionId};
+use palisade_core::table::LockTable;
 
 use super::LeaseClock;
+
+/// Why a client must not be told which locks its session holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Untold {
+    /// The table has entries of another leader, which may count one of its grants as unsent.
+    NotLeader,
+    /// This leader has proposed to end some of the holds without a lock-delay.
+    Expiring,
+}
 
 impl LeaseClock {
     /// Records a grant that was sent to nobody, because its session has neither a stream nor a waiting call.
@@ -19,15 +29,17 @@ impl LeaseClock {
     }
 
     /// Records that the client is about to learn which locks its session holds. From then on, these locks get their normal
-    /// lock-delay. Returns false if the client must not be told, because the leader has already proposed to end some of the
-    /// holds without a lock-delay.
+    /// lock-delay.
     ///
     /// Keep the lock table from changing between this call and reading the holds. Otherwise a grant could come in between.
-    pub(crate) fn notify(&mut self, session: SessionId) -> bool {
-        let Some(lease) = self.timers.sessions.get_mut(&session) else { return true };
+    pub(crate) fn notify(&mut self, session: SessionId, table: &LockTable) -> Result<(), Untold> {
+        if table.header().lease.is_none_or(|lease| Some(lease.epoch) != self.epoch) {
+            return Err(Untold::NotLeader);
+        }
+        let Some(lease) = self.timers.sessions.get_mut(&session) else { return Ok(()) };
         if lease.expiring.is_none() {
             lease.unnotified.clear();
         }
-        lease.unnotified.is_empty()
+        if lease.unnotified.is_empty() { Ok(()) } else { Err(Untold::Expiring) }
     }
 }

@@ -79,8 +79,7 @@ impl Leader {
         let (acquisition, token) = (holder.id, holder.token);
         let applied = self.apply(Command::ReportProgress(ReportProgress { acquisition, token, number }));
         let index = self.table.header().applied;
-        self.clock.report_committed(&activity, index);
-        self.clock.end_activity(activity, applied.renewed.is_some());
+        self.clock.end_request(activity, Some(index));
         applied
     }
 
@@ -180,7 +179,7 @@ fn a_pending_report_delays_the_end_of_the_hold() {
     leader.advance(3 * SECOND);
     assert_eq!(leader.overdue(), []);
     // The report wasn't committed.
-    leader.clock.end_activity(activity, false);
+    leader.clock.end_activity(activity);
     let due = leader.overdue();
     assert_eq!(due.len(), 1);
     // The `EndOverdue` command is proposed now. A report that comes before it in the log cancels it, and starts the timeout

@@ -181,9 +181,9 @@ fn activity_of_an_earlier_epoch_has_no_effect() {
     leader.advance(LEASE - MILLISECOND);
     let new = leader.clock.begin_activity(session, leader.now).expect("the session is not expiring");
     leader.advance(MILLISECOND);
-    leader.clock.end_activity(old, false);
+    leader.clock.end_activity(old);
     assert_eq!(leader.due(), []);
-    leader.clock.end_activity(new, false);
+    leader.clock.end_activity(new);
     assert_eq!(expired(&leader.due()), [session]);
 }
 

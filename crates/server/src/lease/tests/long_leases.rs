@@ -22,9 +22,10 @@ fn with_drift(time: Duration) -> Duration {
 impl Leader {
     /// Receives a keepalive of a long lease, and commits it to the log.
     fn log_keepalive(&mut self, session: SessionId) {
-        let activity = self.clock.begin_activity(session, self.now).expect("the session is not expiring");
+        let (activity, _) =
+            self.clock.begin_keepalive(session, self.now).expect("the session is not expiring");
         self.apply(Command::RecordKeepalives(RecordKeepalives { sessions: vec![session] }));
-        self.clock.end_activity(activity, true);
+        assert!(self.clock.confirm_keepalive(activity));
     }
 
     /// Lets this number of minutes pass, with a tick for each.

@@ -93,8 +93,8 @@ impl Leader {
     /// Receives a command of a session, and commits it immediately.
     fn command(&mut self, session: SessionId, number: u64) {
         let activity = self.clock.begin_activity(session, self.now).expect("the session is not expiring");
-        let applied = self.apply(cancel(session, number));
-        self.clock.end_activity(activity, applied.renewed == Some(session));
+        self.apply(cancel(session, number));
+        self.clock.end_request(activity, Some(self.table.header().applied));
     }
 
     /// Requests `lock()` exclusively. `number` is the request number, and `delay` is the lock-delay in milliseconds.
@@ -123,8 +123,8 @@ impl Leader {
 
     /// Receives a keepalive, and confirms it immediately. Returns false if the session's expiry has been proposed.
     fn renew(&mut self, session: SessionId, received: Moment) -> bool {
-        let activity = self.clock.begin_activity(session, received);
-        activity.map(|activity| self.clock.end_activity(activity, true)).is_some()
+        let begun = self.clock.begin_keepalive(session, received);
+        begun.is_some_and(|(activity, _)| self.clock.confirm_keepalive(activity))
     }
 
     fn can_renew(&self, session: SessionId) -> bool {

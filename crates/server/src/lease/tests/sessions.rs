@@ -94,11 +94,11 @@ fn a_repeated_open_renews_the_lease() {
 fn keepalive_that_outlasts_the_expiry_is_not_confirmed() {
     let mut leader = Leader::ready();
     let session = leader.open();
-    let _pending = leader.clock.begin_activity(session, leader.now);
-    assert!(leader.clock.can_confirm(session));
+    let [fast, slow] = [(); 2].map(|()| leader.clock.begin_keepalive(session, leader.now).unwrap().0);
+    assert!(leader.clock.confirm_keepalive(fast));
     leader.advance(2 * LEASE);
     assert_eq!(expired(&leader.due()), [session]);
-    assert!(!leader.clock.can_confirm(session));
+    assert!(!leader.clock.confirm_keepalive(slow));
 }
 
 #[test]
@@ -125,26 +125,27 @@ fn pending_commands_delay_the_expiry() {
     let second = leader.clock.begin_activity(session, received).expect("the session is not expiring");
     leader.advance(Duration::from_secs(3));
     assert_eq!(leader.due(), []);
-    leader.clock.end_activity(first, false);
+    leader.clock.end_activity(first);
     assert_eq!(leader.due(), []);
-    leader.clock.end_activity(second, false);
+    leader.clock.end_activity(second);
     assert!(leader.clock.timers.next().is_some_and(|due| due <= leader.now));
     assert_eq!(expired(&leader.due()), [session]);
 }
 
 #[test]
-fn a_slow_command_renews_from_its_receipt() {
+fn a_slow_command_renews_as_soon_as_it_is_applied() {
     let mut leader = Leader::ready();
     let session = leader.open();
     leader.advance(LEASE - MILLISECOND);
     let received = leader.now;
     let activity = leader.clock.begin_activity(session, received).expect("the session is not expiring");
-    leader.advance(Duration::from_secs(3));
-    assert_eq!(leader.due(), []);
+    leader.advance(Duration::from_secs(10));
     leader.apply(cancel(session, 1));
-    leader.clock.end_activity(activity, true);
-    assert_eq!(leader.clock.deadline(session), Some(received + LEASE));
-    leader.now = received + LEASE;
+    // The request no longer delays the expiry, and another thread could ask the clock before the request is ended.
+    assert_eq!(leader.due(), []);
+    leader.clock.end_request(activity, Some(leader.table.header().applied));
+    assert_eq!(leader.clock.deadline(session), Some(leader.now + LEASE));
+    leader.advance(LEASE);
     assert_eq!(expired(&leader.due()), [session]);
 }
 

@@ -3,6 +3,7 @@
 use palisade_core::command::{Command, Wait};
 use palisade_core::ids::{AcquisitionId, RequestNumber, SessionId};
 
+use super::super::Untold;
 use super::{LEASE, Leader, MILLISECOND, cancel, expired};
 
 /// Returns the session of a waiter that was granted the lock after its client had died. So the grant was sent to nobody.
@@ -36,7 +37,7 @@ fn a_holder_that_was_never_notified_leaves_no_delay() {
 #[test]
 fn any_contact_with_the_client_keeps_the_delay() {
     let contacts: [fn(&mut Leader, SessionId); 4] = [
-        |leader, waiter| assert!(leader.clock.notify(waiter)),
+        |leader, waiter| assert_eq!(leader.clock.notify(waiter, &leader.table), Ok(())),
         |leader, waiter| assert!(leader.renew(waiter, leader.now)),
         |leader, waiter| _ = leader.apply(cancel(waiter, 9)),
         // A new leader doesn't know whether its predecessor notified the client.
@@ -60,7 +61,7 @@ fn a_client_learns_nothing_while_its_session_expires() {
     let expires_waiter = |command: &Command| matches!(command, Command::ExpireUnnotified(expire) if expire.expiry.session == waiter);
     assert!(due.iter().any(expires_waiter), "{due:?}");
     assert!(!expired(&due).contains(&waiter));
-    assert!(!leader.clock.notify(waiter));
+    assert_eq!(leader.clock.notify(waiter, &leader.table), Err(Untold::Expiring));
     // The command is repeated if it fails.
     for command in &due {
         leader.clock.failed(leader.now, command);

@@ -1,4 +1,4 @@
-//! The task that drives the lease clock (`clock.rs`), which has the leader's timers for leases and lock-delays. The task
+//! The task that drives the lease clock (`lease/clock.rs`), which has the leader's timers for leases and lock-delays. The task
 //! regularly asks the clock which commands are due, for example to expire a session, and proposes them to Raft.
 //!
 //! The task also notices pauses of this process, because it then wakes up late. It extends the leases after a pause, so that

@@ -63,7 +63,13 @@ fn lock_delay() {
 #[test]
 fn unsent_grants() {
     let small = Budgets { time_steps: 3, releases: 1, keepalives: 1, ..NONE };
-    check(THREE, small, Budgets { time_steps: 4, elections: 1, ..small });
+    check(THREE, small, Budgets { time_steps: 4, keepalives: 2, ..small });
+}
+
+#[test]
+fn former_leader() {
+    let small = Budgets { time_steps: 2, releases: 1, keepalives: 2, elections: 1, ..NONE };
+    check(Scenario { flights_max: 2, ..THREE }, small, Budgets { time_steps: 3, ..small });
 }
 
 #[test]
@@ -82,8 +88,8 @@ fn shared_holds() {
 
 #[test]
 fn semaphore() {
-    let small = Budgets { time_steps: 3, keepalives: 1, releases: 1, ..NONE };
-    check(Scenario { capacity: 2, ..THREE }, small, Budgets { time_steps: 4, keepalives: 2, ..small });
+    let small = Budgets { time_steps: 4, keepalives: 2, ..NONE };
+    check(Scenario { capacity: 2, flights_max: 2, ..THREE }, small, Budgets { releases: 1, ..small });
 }
 
 #[test]
@@ -94,7 +100,8 @@ fn broken_lock() {
 
 #[test]
 fn long_lease() {
-    let scenario = Scenario { clients: &[EXCLUSIVE], ttl_ms: 120_050, step_ms: 60_000, ..TWO };
+    let scenario =
+        Scenario { clients: &[EXCLUSIVE], ttl_ms: 120_050, step_ms: 60_000, flights_max: 2, ..TWO };
     let small = Budgets { time_steps: 3, keepalives: 1, elections: 1, ..NONE };
     check(scenario, small, Budgets { time_steps: 4, unknowns: 1, ..small });
 }

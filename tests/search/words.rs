@@ -13,10 +13,8 @@ pub(crate) fn schedule(world: &mut World<'_>, steps: &[Step]) -> String {
     let scenario = world.scenario;
     let start = effects(&Default::default(), &state.clients);
     let mut text = format!(
-        "The TTL is {} ms, and the lock-delay {} ms. Node 0 leads, and {} clients have asked for the lock.{start}\n",
-        scenario.ttl_ms,
-        scenario.lock_delay_ms,
-        scenario.clients.len()
+        "The TTL is {} ms, and the lock-delay {} ms. Node 0 leads, and each client has asked for the lock.{start}\n",
+        scenario.ttl_ms, scenario.lock_delay_ms,
     );
     for step in steps {
         let before = state.clone();
@@ -76,18 +74,19 @@ fn flight(world: &World<'_>, flight: Flight) -> String {
     match flight.owner {
         Owner::Client(call) => {
             let seconds = u32::from(call.sent) * world.scenario.step_ms / 1_000;
-            format!("{what} that {} sent to node {} at {seconds} s", name(call.client), call.node)
+            format!("{what} of {}, sent to node {} at {seconds} s", name(call.client), call.node)
         }
-        Owner::Clock { .. } | Owner::Nobody => what,
+        Owner::Nobody => format!("{what}, for which nobody waits"),
+        Owner::Clock { .. } => what,
     }
 }
 
 fn command(command: &Command) -> String {
     let of = |session: SessionId| name(client_of(session)).to_string();
     match command {
-        Command::Acquire(acquire) => format!("the request of {}", of(acquire.session)),
-        Command::Release(release) => format!("the release of {}", of(release.acquisition.session)),
-        Command::RecordKeepalives(record) => format!("the keepalive of {}", of(record.sessions[0])),
+        Command::Acquire(_) => "the request".to_owned(),
+        Command::Release(_) => "the release".to_owned(),
+        Command::RecordKeepalives(_) => "the keepalive".to_owned(),
         Command::ExpireSessions(expire) => {
             let names: Vec<String> = expire.sessions.iter().map(|expiry| of(expiry.session)).collect();
             format!("the expiry of {} (epoch {})", names.join(" and "), expire.epoch.0)

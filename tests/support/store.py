@@ -35,7 +35,7 @@ VARIABLES = {
 S3_SCRIPT = f"""#!/bin/sh
 [ "$1" != put ] || upload='-X PUT --data-binary @-'
 exec curl -sSf $upload --aws-sigv4 aws:amz:us-east-1:s3 --user {KEY}:{SECRET} \\
-    -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'Content-Type: text/plain' "http://{ADDRESS}/${{2#s3://}}"
+    -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'Content-Type: text/plain' "ENDPOINT/${{2#s3://}}"
 """
 
 
@@ -43,14 +43,14 @@ def is_about_network(variable):
     return variable.startswith("AWS_") or variable.lower().endswith("_proxy")
 
 
-def environment(inherited, home):
+def environment(inherited, home, endpoint=f"http://{ADDRESS}"):
     """Returns the variables of a program that uses only this store. It finds the command `s3` in the folder `bin` of its home."""
     script = home / "bin/s3"
     script.parent.mkdir(exist_ok=True)
-    script.write_text(S3_SCRIPT)
+    script.write_text(S3_SCRIPT.replace("ENDPOINT", endpoint))
     script.chmod(0o755)
     kept = {name: value for name, value in inherited.items() if not is_about_network(name)}
-    return kept | VARIABLES | {"PATH": f"{script.parent}:{inherited['PATH']}", "HOME": str(home)}
+    return kept | VARIABLES | {"AWS_ENDPOINT_URL": endpoint, "PATH": f"{script.parent}:{inherited['PATH']}", "HOME": str(home)}
 
 
 def server_command(folder):
@@ -155,6 +155,16 @@ def signed_again(request):
     S3SigV4Auth(Credentials(KEY, SECRET), "s3", "us-east-1").add_auth(signed)
     request.headers = signed.headers
     return request.forward()
+
+
+def send(method, key, text=""):
+    """Returns the text of the response, or `None` after an error. With SeaweedFS, boto3 needs ten times as long."""
+    request = AWSRequest(method, f"http://{ADDRESS}/{BUCKET}/{key}", data=text.encode())
+    S3SigV4Auth(Credentials(KEY, SECRET), "s3", "us-east-1").add_auth(request)
+    with contextlib.closing(http.client.HTTPConnection(ADDRESS, timeout=60)) as connection:
+        connection.request(method, f"/{BUCKET}/{key}", request.data, dict(request.headers))
+        response = connection.getresponse()
+        return response.read().decode() if response.status < 300 else None
 
 
 def refusal(status, code, more=""):

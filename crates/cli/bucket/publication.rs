@@ -67,7 +67,15 @@ impl<'a> Publication<'a> {
         if let Err(error) = claiming.await {
             return Err(publication.explain(&error).await);
         }
-        ensure_current(&publication.store, input).await?;
+        if let Err(gone) = ensure_current(&publication.store, input).await {
+            // If a cleaning has removed the input after a newer run, nothing is damaged, and the pointer rejects this holder.
+            if publication.is_overtaken().await?
+                && let Err(error) = publication.change(|_| Ok(())).await
+            {
+                return Err(publication.explain(&error).await);
+            }
+            return Err(gone);
+        }
         publication.input = input;
         Ok(publication)
     }
@@ -84,6 +92,12 @@ impl<'a> Publication<'a> {
 
     pub(crate) async fn content(&self) -> Result<Content, BucketError> {
         content_of(&self.store, self.holder.token.get()).await
+    }
+
+    /// Returns whether a newer run is current. A cleaning may then have removed the input and the output of this one.
+    pub(crate) async fn is_overtaken(&self) -> Result<bool, BucketError> {
+        let current = self.store.read().await?.and_then(|pointer| pointer.current);
+        Ok(current > Some(self.holder.token.get()))
     }
 
     /// Makes this run the current one. After a temporary error, the outcome is unknown, and the call can be repeated.

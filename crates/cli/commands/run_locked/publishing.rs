@@ -89,7 +89,11 @@ fn flaw(ended: &Ended) -> Option<&'static str> {
 }
 
 async fn attempt(publication: &Publication<'_>) -> Result<Content, BucketError> {
-    let content = publication.content().await?;
+    let content = match publication.content().await? {
+        // The output may have been cleaned away, so only the pointer can say how this run has ended.
+        Content::Nothing if publication.is_overtaken().await? => Content::Folder,
+        content => content,
+    };
     // A job that writes to another path by mistake must not take the data away from its readers.
     if content != Content::Nothing {
         publication.publish().await?;

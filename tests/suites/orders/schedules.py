@@ -70,8 +70,6 @@ class Play:
         holder = self.holders["ABC".index(name)]
         holder.actions = holder.actions or list(holder.steps.pop(0))
         self.path += name
-        for other in self.holders:
-            other.is_busy = False
         words = ", ".join(WORDS[action] for action in holder.actions)
         self.lines.append(f"{name} {words}")
         holder.running = self.store.worker(name).submit(self.act, holder)
@@ -103,10 +101,14 @@ class Play:
 
     def finish(self, holder):
         future, holder.running = holder.running, None
+        if isinstance(future.exception(), BusyError):
+            holder.is_busy = True
+            return
+        # This step may have freed the lock for which the others wait.
+        for other in self.holders:
+            other.is_busy = False
         try:
             self.note(holder, future.result())
-        except BusyError:
-            holder.is_busy = True
         except (StaleError, ConflictError) as error:
             holder.outcome = "rejected" if isinstance(error, StaleError) else "failed"
             holder.is_in_transaction = False

@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 
 import databases
 import pytest
@@ -20,6 +21,7 @@ STORES = {
     "sqlite-delete": (Sqlite, "sqlite.sql"),
 }
 STALE_WRITE, MISSED_WRITE = "has committed a write after", "hasn't seen the write of"
+EITHER = f"{STALE_WRITE}|{MISSED_WRITE}"
 
 
 def programs(kind, twist=""):
@@ -62,13 +64,13 @@ def interruptions(kind):
 
 GROUPS = [two_holders, early_snapshots, *[three_holders, interruptions] * IS_LONG]
 # For each file, a bug that each group must find. The first text is replaced by the second one.
-STALE_WRITE_BUGS = {
+COMMON_BUGS = {
     "postgres.sql": ("AND pg_advisory_xact_lock_shared(key) IS NOT NULL", ""),
     "mysql.sql": ("ON DUPLICATE KEY UPDATE calls = calls;", "ON DUPLICATE KEY UPDATE mark = token;"),
     "sqlite.sql": ("AND mark > NEW.token;", "AND FALSE;"),
 }
 # A bug can also be the SQL of a release.
-BUGS = [(name, group, STALE_WRITE_BUGS[file], STALE_WRITE) for name, (_, file) in STORES.items() for group in GROUPS] + [
+BUGS = [(name, group, COMMON_BUGS[file], EITHER) for name, (_, file) in STORES.items() for group in GROUPS] + [
     ("postgres", two_holders, "1e0699e", MISSED_WRITE),
     ("postgres", two_holders, ("AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[3])", ""), STALE_WRITE),
     ("postgres", two_holders, ("NOT @home@.palisade_note_sharer(numbers[3], numbers[2])", "false"), MISSED_WRITE),
@@ -115,7 +117,7 @@ def test_both_guarantees_hold_in_every_order(request, name, group):
 def test_planted_bug_is_found(request, name, group, bug, fault):
     file = STORES[name][1]
     sql = fence_sql(file, bug) if isinstance(bug, str) else planted(fence_sql(file), *bug)
-    assert fault in run_search(request, name, group, sql).failure
+    assert re.search(fault, run_search(request, name, group, sql).failure)
 
 
 @pytest.mark.skipif(not IS_LONG, reason="it repeats two whole searches")

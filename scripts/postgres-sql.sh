@@ -8,8 +8,7 @@ assemble() {
     local line
     while IFS= read -r line; do
         if [[ $line == '-- include '* ]]; then
-            # The file must fit into one argument of a command, so it leaves out the comments inside the functions.
-            grep -v '^  *-- ' "$SOURCE/${line#-- include }"
+            cat "$SOURCE/${line#-- include }"
             echo
         else
             printf '%s\n' "$line"

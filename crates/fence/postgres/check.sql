@@ -7,7 +7,7 @@
 -- path of their own use that of the function which calls them. But the first call of a session fixes the types of their variables,
 -- so these must be qualified.
 
--- Returns the lowest accepted token. If it equals the token, it stays so until the end of this transaction.
+-- Returns the mark. If it equals the token, it stays so until the end of this transaction.
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -26,13 +26,6 @@ BEGIN
             SELECT mark INTO known FROM @home@.palisade_marks
                 WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
         END IF;
-        IF current_setting('palisade.behind', true) <> '' THEN
-            PERFORM @home@.palisade_check_snapshot();
-        END IF;
-    END IF;
-    IF known = token AND current_setting('transaction_read_only') = 'off'
-        AND (pg_sequence_last_value(@home@.palisade_sharers(key)) >= txid_current()) IS NOT TRUE THEN
-        RETURN CASE WHEN @home@.palisade_note_sharer(key, token) THEN known ELSE token + 1 END;
     END IF;
     RETURN known;
 END
@@ -43,8 +36,11 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    known bigint := CASE WHEN token BETWEEN 1 AND 9007199254740991 THEN @home@.palisade_hold_mark(cluster, lock, slot, token) END;
+    known bigint;
 BEGIN
+    IF token BETWEEN 1 AND 9007199254740991 THEN
+        known := @home@.palisade_hold_mark(cluster, lock, slot, token);
+    END IF;
     IF token = known AND (floor IS NULL OR floor BETWEEN 0 AND token) THEN
         RETURN @home@.palisade_remember(cluster, lock, slot, token);
     END IF;

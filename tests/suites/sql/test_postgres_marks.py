@@ -16,18 +16,14 @@ def frozen_holders(connect):
     return first, later, wrapped
 
 
-def test_check_changes_no_row_and_reads_the_mark_once(connect):
+def test_check_writes_nothing_and_reads_the_mark_once(connect):
     admin, job = set_up(connect), connect("app", hold=hold(OLD))
     scans = "SELECT seq_scan + idx_scan FROM pg_stat_xact_user_tables WHERE relname = 'palisade_marks'"
-    versions = "SELECT xmin::text, xmax::text FROM palisade.palisade_marks"
-    unchanged = admin.execute(versions).fetchall()
     for db, check in [(job, ""), (job, ""), (admin, call("palisade_share", OLD))]:
         with db.transaction():
             before = value(db, scans)
             db.execute(f"{check}; " + "DELETE FROM orders WHERE false;" * 3)
-            assert value(db, scans) - before == 1
-            # A write or a row lock would leave its transaction in the row.
-            assert admin.execute(versions).fetchall() == unchanged
+            assert (value(db, "SELECT pg_current_xact_id_if_assigned()"), value(db, scans) - before) == (None, 1)
 
 
 @pytest.mark.parametrize(

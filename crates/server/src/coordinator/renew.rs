@@ -241,7 +241,7 @@ impl Coordinator {
         (short, long)
     }
 
-    /// Ends the pending activities. If they have their proof, it returns the sessions that were not renewed all the same.
+    /// Ends the pending activities, and returns the sessions that were not renewed. Without a proof, the caller ignores that list.
     fn end_renewals(&self, renewals: Renewals, has_proof: bool) -> Vec<SessionId> {
         let mut clock = self.leader.clock.lock();
         let mut not_renewed = Vec::new();

@@ -43,7 +43,7 @@ fn too_wide(text: &str) -> impl Iterator<Item = &str> {
 fn call(example: &str) -> Vec<String> {
     let from_program = &example[example.find("palisade").unwrap()..];
     let text = if example.contains("<(") { from_program.split(')').next().unwrap() } else { from_program };
-    let words = shlex::split(&text.replace("\\\n", "")).unwrap();
+    let words = shell_words::split(&text.replace("\\\n", "")).unwrap();
     words.into_iter().take_while(|word| word != "|" && word != ">").collect()
 }
 

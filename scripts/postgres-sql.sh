@@ -8,7 +8,8 @@ assemble() {
     local line
     while IFS= read -r line; do
         if [[ $line == '-- include '* ]]; then
-            cat "$SOURCE/${line#-- include }"
+            # The file must fit into one argument of a command, so it leaves out the comments inside the functions.
+            grep -v '^  *-- ' "$SOURCE/${line#-- include }"
             echo
         else
             printf '%s\n' "$line"

@@ -6,15 +6,15 @@ use super::{DatabaseError, SCHEMA};
 use crate::exit::Exit;
 
 /// The result of `palisade_version` in [`SCHEMA`].
-const VERSION: i32 = 4;
+const VERSION: i32 = 5;
 
 /// The functions and marks of a database.
 pub(crate) struct Functions {
     /// Their schema, with its quotes.
     pub(crate) home: String,
     pub(crate) version: i32,
-    /// Running [`SCHEMA`] would change them. This is also true if a program has run an older file after this one.
-    pub(crate) is_outdated: bool,
+    /// They are those of version 3 or earlier, or a program has run such a file after a later one.
+    is_replaced: bool,
     /// The event triggers exist.
     pub(crate) is_ddl_fenced: bool,
     pub(crate) owner: String,
@@ -28,11 +28,10 @@ impl Functions {
         let Some(row) = db.query_typed_opt(include_str!("functions.sql"), &[]).await? else {
             return Ok(None);
         };
-        let version = row.try_get("version")?;
         Ok(Some(Self {
             home: row.try_get("home")?,
-            version,
-            is_outdated: version < VERSION || row.try_get("is_replaced")?,
+            version: row.try_get("version")?,
+            is_replaced: row.try_get("is_replaced")?,
             is_ddl_fenced: row.try_get("is_ddl_fenced")?,
             owner: row.try_get("owner")?,
             is_own: row.try_get("is_own")?,
@@ -49,6 +48,16 @@ impl Functions {
         })?;
         let missing = || DatabaseError::new(Exit::NO, "the functions aren't in the search path");
         Self::find(db).await?.ok_or_else(missing)
+    }
+
+    /// Returns whether running [`SCHEMA`] as their owner would change them.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.version < VERSION || self.is_replaced
+    }
+
+    /// Returns whether they are those of one release, with which this program works.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.version == 3 || (self.has_rules() && !self.is_replaced)
     }
 
     /// Returns whether they store their rules by the names of the tables.

@@ -7,7 +7,7 @@
 -- path of their own use that of the function which calls them. But the first call of a session fixes the types of their variables,
 -- so these must be qualified.
 
--- Returns the mark. If it equals the token, it stays so until the end of this transaction.
+-- Returns the lowest accepted token. If it equals the token, it stays so until the end of this transaction.
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -15,17 +15,32 @@ DECLARE
     -- The queue of this lock is fair, so busy stale writers can't delay a claim.
     is_locked boolean := @home@.palisade_show_token(key, token) AND pg_advisory_xact_lock_shared(key) IS NOT NULL;
     known bigint;
+    trace pg_catalog.text;
 BEGIN
     SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot;
     IF NOT (is_locked AND @home@.palisade_is_superuser(current_user)) THEN
         PERFORM @home@.palisade_limit_idle_time(of_lock, is_locked) WHERE known = token;
     END IF;
     -- In READ COMMITTED, the read has seen each change before the lock. With an older snapshot, FOR SHARE fails after a change.
-    IF NOT (is_locked AND current_setting('transaction_isolation') = 'read committed') THEN
+    IF is_locked AND current_setting('transaction_isolation') = 'read committed' THEN
+        IF pg_sequence_last_value(@home@.palisade_sharers('by_token', key)) >= token THEN
+            RETURN known;
+        END IF;
+        trace := 'by_token';
+    ELSE
         IF known = token THEN
             SELECT mark INTO known FROM @home@.palisade_marks
                 WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
         END IF;
+        IF current_setting('palisade.behind', true) <> '' THEN
+            PERFORM @home@.palisade_check_snapshot();
+        ELSIF pg_sequence_last_value(@home@.palisade_sharers('by_id', key)) >= txid_current_if_assigned() THEN
+            RETURN known;
+        END IF;
+        trace := 'by_id';
+    END IF;
+    IF known = token AND current_setting('transaction_read_only') = 'off' THEN
+        RETURN CASE WHEN @home@.palisade_note_sharer(trace, key, token) THEN known ELSE token + 1 END;
     END IF;
     RETURN known;
 END
@@ -36,11 +51,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    known bigint;
+    known bigint := CASE WHEN token BETWEEN 1 AND 9007199254740991 THEN @home@.palisade_hold_mark(cluster, lock, slot, token) END;
 BEGIN
-    IF token BETWEEN 1 AND 9007199254740991 THEN
-        known := @home@.palisade_hold_mark(cluster, lock, slot, token);
-    END IF;
     IF token = known AND (floor IS NULL OR floor BETWEEN 0 AND token) THEN
         RETURN @home@.palisade_remember(cluster, lock, slot, token);
     END IF;

@@ -14,15 +14,26 @@ CREATE OR REPLACE FUNCTION @home@.palisade_raise(
 ) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
+    key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
 BEGIN
     PERFORM @home@.palisade_check_tokens(token, floor);
     -- A server for tests often has no durable commits.
     PERFORM @home@.palisade_check_settings() WHERE @home@.palisade_is_private(of_cluster) IS NOT TRUE;
-    IF token >= greatest(known, floor, 1) THEN
-        PERFORM @home@.palisade_limit_idle_time(of_lock,
-            @home@.palisade_show_token(@home@.palisade_key(of_cluster, of_lock, of_slot), token));
+    IF known = token AND @home@.palisade_is_closed(key, token) THEN
+        known := token + 1;
+    ELSIF token >= greatest(known, floor, 1) THEN
+        PERFORM @home@.palisade_limit_idle_time(of_lock, @home@.palisade_show_token(key, token));
         IF known IS DISTINCT FROM token THEN
             PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
+        END IF;
+        -- A claim with an old snapshot is right as long as its transaction does nothing else.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+            IF known < token AND (current_setting('palisade.behind', true) <> '') IS NOT TRUE
+                AND @home@.palisade_may_miss_writes(key, known) THEN
+                PERFORM set_config('palisade.behind', ARRAY[key, known, @home@.palisade_count_scans()]::text, true);
+            END IF;
+            -- After SET CONSTRAINTS ALL IMMEDIATE, nothing would check the claim at its commit.
+            PERFORM @home@.palisade_check_snapshot() WHERE writes OR current_setting('palisade.is_immediate', true) = 'on';
         END IF;
         IF NOT writes AND @home@.palisade_has_claimed(of_cluster, of_lock, of_slot, token) THEN
             RETURN token;
@@ -94,17 +105,31 @@ BEGIN
             PERFORM @home@.palisade_insist(target.cluster, target.lock, target.slot, NEW.mark, false);
         END IF;
         PERFORM set_config('palisade.locked', (locked + 1)::text, true) WHERE TG_OP <> 'INSERT';
+        IF TG_OP = 'DELETE' THEN
+            PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark);
+        END IF;
     END IF;
     RETURN coalesce(NEW, OLD);
 END
 $$;
 
 -- Makes the commit of a changed mark wait for the disk and for the synchronous standbys. Otherwise a crash or a failover could undo
--- it. This trigger runs at the commit, so it also covers a setting that was changed after the check.
+-- it. This trigger runs at the commit, so it also covers a setting that was changed after the check. It also refuses a claim whose
+-- transaction has then read a user's table with a snapshot that is too old.
 CREATE OR REPLACE FUNCTION @home@.palisade_commit_durably() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
         PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    IF current_setting('palisade.behind', true) <> '' THEN
+        -- Only the text of the query shows that this trigger runs before the commit.
+        PERFORM @home@.palisade_check_snapshot() WHERE current_query() ~* 'SET[[:space:]]+CONSTRAINTS'
+            OR (@home@.palisade_count_scans() = (current_setting('palisade.behind')::bigint[])[3]) IS NOT TRUE;
+    END IF;
+    -- Before the commit, another of the transaction's locks could still make it fail.
+    IF NEW.mark <> OLD.mark THEN
+        PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark),
+            set_config('palisade.is_immediate', 'on', true);
     END IF;
     RETURN NULL;
 END

@@ -29,7 +29,8 @@ BEGIN
                 WHERE cluster OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.cluster')
                     AND lock OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.lock')
                     AND slot OPERATOR(pg_catalog.=) numbers[1];
-            EXIT shortcut WHEN pg_catalog.int8eq(known, numbers[2]) IS NOT TRUE;
+            EXIT shortcut WHEN (pg_catalog.int8eq(known, numbers[2]) AND pg_catalog.int8ge(
+                pg_catalog.pg_sequence_last_value(@home@.palisade_sharers('by_token', numbers[3])), known)) IS NOT TRUE;
         ELSE
             -- This is palisade_is_exempt, without a query and without a right on our schema.
             EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.textne(pg_catalog.set_config('palisade.hold', NULL, true), '');
@@ -106,6 +107,7 @@ BEGIN
         FROM set_config('palisade.hold', NULL, true) AS holds, @home@.palisade_holds(holds), @home@.palisade_key(cluster, lock, slot) AS key
         WHERE strpos(holds, ',') = 0 AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock)
             AND has_table_privilege('public', '@home@.palisade_marks', 'SELECT')
+            AND has_sequence_privilege('public', @home@.palisade_sharers('by_token', key), 'SELECT')
             AND (@home@.palisade_may_end_session(current_user) OR NOT @home@.palisade_has_rivals(lock));
 END
 $$;

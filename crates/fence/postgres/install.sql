@@ -23,7 +23,7 @@
 -- keeps the marks. The file is one statement, so writers see either all old functions or all new ones.
 DO $install$
 DECLARE
-    version CONSTANT int := 4;
+    version CONSTANT int := 5;
     callers_path text := current_setting('search_path');
     callers_body_check text := current_setting('check_function_bodies');
     callers_schema regnamespace := quote_ident(current_schema());
@@ -53,17 +53,21 @@ PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
 -- include place.sql
 IF installed > version THEN
     RAISE NOTICE 'palisade: the functions of the database have version %, which is newer than this file; they stay', installed;
-ELSIF installed = version AND NOT pg_has_role(owner, 'USAGE') THEN
+ELSIF installed >= 4 AND NOT pg_has_role(owner, 'USAGE') THEN
+    IF installed < version THEN
+        RAISE WARNING 'palisade: the functions stay at version %, because only the role % can upgrade them', installed, owner;
+    END IF;
     EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING front;
 ELSE
 source := $functions$
 
 -- Returns the version of these functions. The versions 1 and 2 don't have this function. Installers read its text, without a call.
-CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 4 /* in @home@ */ $$;
+CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 5 /* in @home@ */ $$;
 
 -- include tables.sql
 -- include rights.sql
 -- include sessions.sql
+-- include snapshots.sql
 -- include claim.sql
 -- include check.sql
 -- include guards.sql

@@ -49,7 +49,7 @@ owner := coalesce(owner,
     (SELECT relowner::regrole FROM pg_class WHERE oid = to_regclass(coalesce(home, front) || '.palisade_marks')),
     (SELECT nspowner::regrole FROM pg_namespace WHERE oid = home AND home <> front),
     quote_ident(current_user)::regrole);
-IF installed < version AND NOT pg_has_role(owner, 'USAGE') THEN
+IF installed < 4 AND NOT pg_has_role(owner, 'USAGE') THEN
     RAISE insufficient_privilege USING MESSAGE = format('palisade: only the role %s can upgrade the functions', owner);
 END IF;
 

@@ -71,6 +71,11 @@ def slow_disk(trial, fault, node):
 
 
 def fill_disk(trial, fault, node):
+    with trial.nodes.short_of_space(node):
+        return take_free_space(trial, fault, node)
+
+
+def take_free_space(trial, fault, node):
     """Takes all free space of the node's disk, until the node has logged that a write has failed."""
     log, junk = trial.nodes.log_of(node), trial.nodes.disks[node].path / "junk"
     start = log.stat().st_size

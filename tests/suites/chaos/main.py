@@ -1,10 +1,11 @@
 """Plays the runs of the suite, and reports them. Start it with the script `run`, which provides the namespaces.
 
-    run [fenced] [control]      [default: both]
+    run [fenced] [sled] [control]      [default: all]
 
-`fenced` plays the runs whose shared set has a fence. `control` plays one short run without a fence, which must lose updates.
+`fenced` plays the runs whose shared set has a fence. `sled` plays every fourth of them again with the engine `sled`. `control`
+plays one short run without a fence, which must lose updates.
 
-    PALISADE_CHAOS_RUNS     the number of runs with a fence [default: 1]
+    PALISADE_CHAOS_RUNS     the number of runs of the kind `fenced` [default: 1]
     PALISADE_POWER_CUTS     the number of power failures of all nodes, which these runs share [default: 5]
     PALISADE_CHAOS_SEED     the seed of the first run; each further run adds 1 [default: random]
 
@@ -29,14 +30,16 @@ from trial import Trial
 
 # More power failures would make a history too long for the checker, so they go to further runs.
 CUTS_PER_RUN_MAX = 25
+KINDS = ["fenced", "sled", "control"]
 
 
 def play(actors, kind, seed, cuts, totals):
     """Plays one run, and returns whether it has passed. The folder of a failed run stays."""
-    rounds = schedule.draw(seed, cuts) if kind == "fenced" else schedule.draw_control(seed)
+    rounds = schedule.draw_control(seed) if kind == "control" else schedule.draw(seed, cuts)
+    engine = "sled" if kind == "sled" else "segments"
     # The folder is in memory, because on a busy disk one fsync can outlast a lease.
     with tempfile.TemporaryDirectory(prefix="palisade-chaos-", dir=memory_folder()) as temporary:
-        trial, start = Trial(Path(temporary), actors, seed, has_fence=kind == "fenced"), time.monotonic()
+        trial, start = Trial(Path(temporary), actors, seed, engine, has_fence=kind != "control"), time.monotonic()
         try:
             summary = trial.play(rounds)
         except Exception:
@@ -54,8 +57,8 @@ def play(actors, kind, seed, cuts, totals):
 
 
 def main():
-    actors, kinds = Path(sys.argv[1]), sys.argv[2:] or ["fenced", "control"]
-    if not set(kinds) <= {"fenced", "control"}:
+    actors, kinds = Path(sys.argv[1]), sys.argv[2:] or KINDS
+    if not set(kinds) <= set(KINDS):
         sys.exit(__doc__)
     # The packet filters and mounts must never reach the machine's own namespaces.
     if os.getpid() != 1:
@@ -67,7 +70,8 @@ def main():
     seed = int(os.environ.get("PALISADE_CHAOS_SEED") or random.randrange(10**6))
     cuts = int(os.environ.get("PALISADE_POWER_CUTS") or 5)
     count = max(int(os.environ.get("PALISADE_CHAOS_RUNS") or 1), math.ceil(cuts / CUTS_PER_RUN_MAX))
-    runs = [("fenced", seed + number, max(1, (cuts + number) // count)) for number in range(count)] + [("control", seed, 0)]
+    runs = [("fenced", seed + number, max(1, (cuts + number) // count)) for number in range(count)]
+    runs += [("sled", *run[1:]) for run in runs[::4]] + [("control", seed, 0)]
     totals = collections.Counter()
     passed = [play(actors, *run, totals) for run in runs if run[0] in kinds]
     print(f"{sum(passed)} of {len(passed)} runs passed. {totals.total()} faults struck:", dict(sorted(totals.items())))

@@ -27,8 +27,9 @@ def unmount(disk):
 class Nodes(Cluster):
     """Keeps its files in `folder`. Threads can act on different nodes at the same time."""
 
-    def __init__(self, folder):
-        super().__init__(*OPTIONS)
+    def __init__(self, folder, engine):
+        super().__init__(*OPTIONS, "--storage", engine)
+        self.engine, self._may_stop = engine, set()
         self.folder, self.key, self.context = folder, folder / "cluster.key", folder / "root.json"
         self.groups, self.disks = [network.new_group() for _ in NODES], []
         self._starts = [itertools.count(1) for _ in NODES]
@@ -86,6 +87,22 @@ class Nodes(Cluster):
             for process in processes:
                 process.wait()
 
+    @contextlib.contextmanager
+    def short_of_space(self, node):
+        """sled can't continue if the disk fills up during one of its writes. Such a node starts again after the block."""
+        if self.engine == "sled":
+            self._may_stop.add(node)
+        yield
+        if node in self._may_stop:
+            wait_until(lambda: self.has_exited(node) or self.request(node, "/health")[0] == 200, "the node continues or stops", 120)
+            if self.has_exited(node):
+                assert "No space left on device" in self.log_of(node).read_text()[-4000:], self.logs()
+                self.start(node)
+            self._may_stop.remove(node)
+
+    def has_exited(self, node):
+        return self._processes[node].poll() is not None
+
     def check_running(self):
         """Fails if a node has exited on its own."""
         with self._mutex:
@@ -93,7 +110,9 @@ class Nodes(Cluster):
 
     def _check_running(self):
         for node, process in list(self._processes.items()):
-            assert process.poll() is None, f"n{node + 1} has exited with code {process.returncode}:\n{self.logs()}"
+            assert process.poll() is None or node in self._may_stop, (
+                f"n{node + 1} has exited with code {process.returncode}:\n{self.logs()}"
+            )
 
     def check_logs(self):
         """Fails after a panic, even if the node has recovered from it."""
@@ -114,6 +133,11 @@ class Nodes(Cluster):
     def forget_segments(self, node):
         """Call this when a node's files are deleted, because new files can get their names and inodes."""
         self._segments[node].clear()
+
+    def check_engine(self):
+        for node in NODES:
+            has_segments = any(self.data_of(node).glob("log/segment-*"))
+            assert has_segments == (self.engine == "segments"), f"n{node + 1} doesn't use the engine {self.engine}"
 
     def have_reused_segments(self):
         """Reads the headers of the log files. Returns whether each node has had two different segments in one file so far."""

@@ -29,8 +29,9 @@ class Trial:
     `status` is that of the cluster at the start of the present round. `roles` has its leader, and then its followers.
     """
 
-    def __init__(self, folder, actors, seed, *, has_fence):
+    def __init__(self, folder, actors, seed, engine, *, has_fence):
         self.folder, self._actors, self._seed, self._has_fence = folder, actors, seed, has_fence
+        self._engine = engine
         self.struck, self.status, self.roles, self.clients = collections.Counter(), None, [], {}
         self._stopping, self._failures, self._threads = threading.Event(), [], []
 
@@ -39,13 +40,14 @@ class Trial:
         with contextlib.ExitStack() as stack:
             self._journal = stack.enter_context((self.folder / "faults.log").open("w", buffering=1))
             self._history = History(stack.enter_context((self.folder / "calls.jsonl").open("w")))
-            self.nodes = stack.enter_context(Nodes(self.folder))
+            self.nodes = stack.enter_context(Nodes(self.folder, self._engine))
             cluster_id = self.nodes.call("get_status")["cluster_id"]
             store = SharedSet(self.folder / "set.db", self._history, cluster_id, has_fence=self._has_fence)
             stack.callback(store.close)
             with self._working(store):
                 self._play_rounds(rounds)
             self._wait_until_applied()
+            self.nodes.check_engine()
             lost = store.find_lost()
         self.nodes.check_logs()
         summary = self._check_history()
@@ -128,7 +130,7 @@ class Trial:
         self._wait_for_each_client()
         for faults_of_round in rounds:
             # The last round is a power failure of all nodes, whose recovery then has to read reused files.
-            if self._has_fence and faults_of_round is rounds[-1]:
+            if self._has_fence and self._engine == "segments" and faults_of_round is rounds[-1]:
                 self.wait_until(self.nodes.have_reused_segments, "each node reuses a segment of its log")
             for missed in self._play_round(faults_of_round):
                 is_made_up = any(not self._play_round([missed]) for _ in range(1, ATTEMPTS_MAX))

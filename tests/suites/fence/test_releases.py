@@ -90,3 +90,13 @@ def test_stored_rules_of_a_release_still_apply(site, release, is_upgraded):
     site.assert_writes()
     with pytest.raises(psycopg.Error, match="stale token"):
         earlier.execute(WRITE)
+
+
+def test_another_role_keeps_using_the_functions_of_version_4(site):
+    site.sql(f"{SQL['1e0699e']}; GRANT SELECT, INSERT, UPDATE ON palisade.palisade_marks TO owner")
+    protected = site.protect(PGUSER="owner")
+    assert "stay at version 4, because only postgres may upgrade them" in protected.stderr
+    status = site.status()
+    assert (status["version"], status["problems"]) == (4, [])
+    assert "the functions are older than this program; run `palisade fence protect`" in status["notes"]
+    site.assert_writes()

@@ -15,6 +15,7 @@
 --     COMMIT;
 --
 -- If the token is stale, the procedures roll back and fail with SQLSTATE PF412. Then stop working and acquire the lock again.
+-- They fail with SQLSTATE 40001 if the transaction has read before its check, and an earlier holder has written since. Repeat it.
 --
 -- Run this file when you start to fence a database. Run it again, as the same user, after an upgrade of Palisade: it then replaces
 -- the procedures that have changed, and keeps the marks. MySQL has to drop a procedure to replace it, so a write at that moment fails.
@@ -48,6 +49,7 @@ CREATE TABLE IF NOT EXISTS palisade_marks (
 
 -- Has the last accepted check of each connection for each mark. A transaction that locks a mark also locks its row here, so the next
 -- holder can find it. Each connection has the lowest free number as its seat. So new connections reuse the rows of closed ones.
+-- The seat 4294967295 is no connection; see palisade_note_handover.
 CREATE TABLE IF NOT EXISTS palisade_seats (
     cluster varbinary(64) NOT NULL,
     lock_name varbinary(512) NOT NULL,
@@ -306,6 +308,68 @@ BEGIN
     SELECT mark INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
 END//
 
+-- Locks the row of the mark, and returns the mark. If there is none, the token becomes it. An existing row stays as it is, so a
+-- snapshot still shows its earlier version.
+CREATE PROCEDURE IF NOT EXISTS palisade_lock_mark(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint, OUT known bigint
+)
+BEGIN
+    INSERT INTO palisade_marks (cluster, lock_name, slot, mark) VALUES (of_cluster, of_lock, of_slot, token)
+        ON DUPLICATE KEY UPDATE calls = calls;
+    SELECT mark INTO known FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
+END//
+
+-- Each accepted check changes its seat or the row of its mark. This returns a checksum of these rows as the snapshot shows them.
+CREATE PROCEDURE IF NOT EXISTS palisade_sum_checks(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, OUT total bigint
+)
+BEGIN
+    SELECT coalesce(max(calls), 0) INTO total FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot;
+    SELECT total + coalesce(sum(crc32(concat_ws('/', seat, token, checked_at))), 0) INTO total FROM palisade_seats
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat < 4294967295 AND token > 0;
+END//
+
+-- Stores the present value of that checksum before the mark is raised, in the column session_id of the seat 4294967295. A snapshot
+-- with the same checksum has all transactions of the earlier holders. The caller must have locked the mark.
+CREATE PROCEDURE IF NOT EXISTS palisade_note_handover(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint
+)
+BEGIN
+    DECLARE total bigint;
+    DECLARE CONTINUE HANDLER FOR 1062 BEGIN END;
+    -- Reading the seats locks the gaps between them. Without a first and a last row, that would block the seats of other marks.
+    INSERT INTO palisade_seats VALUES (of_cluster, of_lock, of_slot, 0, 0, 0, NULL, FALSE, utc_timestamp(6));
+    INSERT INTO palisade_seats VALUES (of_cluster, of_lock, of_slot, 4294967295, 0, 0, NULL, FALSE, utc_timestamp(6));
+    SELECT calls INTO total FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot FOR UPDATE;
+    SELECT total + coalesce(sum(crc32(concat_ws('/', seat, token, checked_at))), 0) INTO total FROM palisade_seats FORCE INDEX (PRIMARY)
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat >= 0 AND seat < 4294967295 AND token > 0
+        LOCK IN SHARE MODE;
+    UPDATE palisade_seats SET session_id = total, token = presented
+        WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = 4294967295;
+END//
+
+-- Finds out whether the snapshot of this transaction lacks a transaction of an earlier holder. It takes a snapshot if there is none,
+-- so call it after the wait for the mark. @palisade_behind has the checksums of such snapshots in which this connection has claimed.
+CREATE PROCEDURE IF NOT EXISTS palisade_check_snapshot(
+    of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, presented bigint, OUT is_behind boolean
+)
+BEGIN
+    DECLARE seen_mark, seen, handed_over bigint;
+    SET is_behind = FALSE;
+    SELECT max(mark) INTO seen_mark FROM palisade_marks WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot;
+    IF NOT seen_mark <=> presented THEN
+        CALL palisade_sum_checks(of_cluster, of_lock, of_slot, seen);
+        -- The first holder has no handover.
+        SELECT coalesce(max(session_id), 0) INTO handed_over FROM palisade_seats
+            WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot AND seat = 4294967295 AND token = presented
+            LOCK IN SHARE MODE;
+        SET is_behind = seen <> handed_over;
+    ELSEIF @palisade_behind IS NOT NULL THEN
+        CALL palisade_sum_checks(of_cluster, of_lock, of_slot, seen);
+        SET is_behind = find_in_set(seen, @palisade_behind) > 0;
+    END IF;
+END//
+
 /*!80000 DROP PROCEDURE IF EXISTS palisade_take_over */ //
 
 -- Works like palisade_store for a claim, and ends the sessions of earlier holders that block it. It rolls back between its steps,
@@ -360,13 +424,33 @@ take_over: BEGIN
                 ROLLBACK AND NO CHAIN NO RELEASE;
                 CALL palisade_find_stale(of_cluster, of_lock, of_slot, token, TRUE, oldest);
             END;
-            CALL palisade_store(of_cluster, of_lock, of_slot, token, NULL, known);
+            START TRANSACTION;
+            CALL palisade_lock_mark(of_cluster, of_lock, of_slot, token, known);
         END;
     END WHILE;
     SET SESSION innodb_lock_wait_timeout = patience;
-    IF known = token THEN
+    IF known < token THEN
+        CALL palisade_note_handover(of_cluster, of_lock, of_slot, token);
+    END IF;
+    IF known <= token THEN
+        CALL palisade_store(of_cluster, of_lock, of_slot, token, NULL, known);
         CALL palisade_announce(of_cluster, of_lock, of_slot, token, 'claim');
     END IF;
+    IF @@autocommit THEN
+        COMMIT AND NO CHAIN NO RELEASE;
+    END IF;
+END//
+
+-- Rolls back a transaction whose snapshot is too old, and fails. Without the claim, a busy earlier holder would make each repetition
+-- fail too.
+CREATE PROCEDURE IF NOT EXISTS palisade_start_over(of_cluster varbinary(64), of_lock varbinary(512), of_slot int unsigned, token bigint)
+BEGIN
+    DECLARE known bigint;
+    CALL palisade_take_over(of_cluster, of_lock, of_slot, token, known);
+    COMMIT AND NO CHAIN NO RELEASE;
+    SET @palisade_behind = NULL;
+    SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213,
+        MESSAGE_TEXT = 'palisade: the snapshot of this transaction lacks the last write of an earlier holder; repeat the transaction';
 END//
 
 /*!80000 DROP PROCEDURE IF EXISTS palisade_check */ //
@@ -383,8 +467,11 @@ checking: BEGIN
     DECLARE cluster_bytes varbinary(64);
     DECLARE lock_bytes varbinary(512);
     DECLARE slot_number int unsigned;
-    DECLARE token, known bigint;
+    DECLARE token, known, total bigint;
     DECLARE checked varbinary(512);
+    -- @palisade_seen lists the last 200 holds whose claim this connection has made or seen. Its later snapshots have that claim.
+    DECLARE hold varbinary(17);
+    DECLARE is_seen, is_behind, is_raised boolean DEFAULT FALSE;
     DECLARE is_in_transaction boolean DEFAULT kind <> 'claim';
     DECLARE is_read_only boolean DEFAULT FALSE;
     DECLARE message varchar(128) CHARACTER SET utf8mb4;
@@ -407,7 +494,9 @@ checking: BEGIN
         SIGNAL SQLSTATE 'PF400' SET MYSQL_ERRNO = 30400,
             MESSAGE_TEXT = 'palisade: this needs a cluster ID, a lock name of up to 512 bytes, and the number of a slot';
     END IF;
-    SET cluster_bytes = of_cluster, lock_bytes = of_lock, slot_number = of_slot, checked = concat(token, '/', database());
+    SET cluster_bytes = of_cluster, lock_bytes = of_lock, slot_number = of_slot, checked = concat(token, '/', database()),
+        hold = concat(left(sha2(concat_ws('/', checked, cluster_bytes, slot_number, lock_bytes), 256), 16), ','),
+        is_seen = coalesce(locate(hold, @palisade_seen), 0) > 0;
     -- This bounds a frozen transaction that no claim ends. Only MariaDB has a timeout for exactly this.
     SET @palisade_writer = coalesce(@palisade_writer, uuid())
         /*M! , SESSION idle_write_transaction_timeout = CAST(IF(@@idle_write_transaction_timeout + @@idle_transaction_timeout = 0,
@@ -417,7 +506,9 @@ checking: BEGIN
             DECLARE EXIT HANDLER FOR 1568 SET is_in_transaction = TRUE;
             SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED;
         END;
-        CALL palisade_check_settings(NOT checked <=> @palisade_checked_for);
+        IF NOT is_in_transaction THEN
+            CALL palisade_check_settings(NOT checked <=> @palisade_checked_for);
+        END IF;
     ELSE
         -- Without a transaction, the row lock would end before the caller writes. A savepoint survives only inside a transaction.
         BEGIN
@@ -440,8 +531,30 @@ checking: BEGIN
         END IF;
         SELECT max(mark) INTO known FROM palisade_marks
             WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number LOCK IN SHARE MODE;
+        IF known = token AND NOT is_seen THEN
+            CALL palisade_check_snapshot(cluster_bytes, lock_bytes, slot_number, token, is_behind);
+        END IF;
     ELSEIF is_in_transaction THEN
-        CALL palisade_store(cluster_bytes, lock_bytes, slot_number, token, IF(kind = 'admit', @palisade_writer, NULL), known);
+        IF is_seen THEN
+            UPDATE palisade_marks SET writer = IF(kind = 'admit', @palisade_writer, writer), calls = calls + 1
+                WHERE cluster = cluster_bytes AND lock_name = lock_bytes AND slot = slot_number AND mark = token;
+            SET is_seen = row_count() = 1, known = token;
+        END IF;
+        IF NOT is_seen THEN
+            BEGIN
+                -- With innodb_snapshot_isolation, MariaDB itself refuses to lock a row that has changed since the snapshot.
+                DECLARE EXIT HANDLER FOR 1020 CALL palisade_start_over(cluster_bytes, lock_bytes, slot_number, token);
+                CALL palisade_lock_mark(cluster_bytes, lock_bytes, slot_number, token, known);
+                SET is_raised = known < token;
+                IF is_raised THEN
+                    CALL palisade_note_handover(cluster_bytes, lock_bytes, slot_number, token);
+                END IF;
+                IF known <= token THEN
+                    CALL palisade_check_snapshot(cluster_bytes, lock_bytes, slot_number, token, is_behind);
+                    CALL palisade_store(cluster_bytes, lock_bytes, slot_number, token, IF(kind = 'admit', @palisade_writer, NULL), known);
+                END IF;
+            END;
+        END IF;
     ELSE
         CALL palisade_take_over(cluster_bytes, lock_bytes, slot_number, token, known);
     END IF;
@@ -452,7 +565,7 @@ checking: BEGIN
         SIGNAL SQLSTATE 'PF428' SET MYSQL_ERRNO = 30428,
             MESSAGE_TEXT = 'palisade: this token has not claimed in this database; call palisade_claim and commit first';
     END IF;
-    IF kind <> 'claim' THEN
+    IF is_in_transaction THEN
         -- This can take the snapshot of the transaction, so it comes after the wait for the mark.
         CALL palisade_check_settings(NOT checked <=> @palisade_checked_for OR @palisade_gap IS NOT NULL AND kind = 'share');
     END IF;
@@ -462,10 +575,24 @@ checking: BEGIN
             'a shared lock does not reach the other primaries of Galera or Group Replication; use palisade_admit')), 128);
         SIGNAL SQLSTATE 'PF500' SET MYSQL_ERRNO = 30500, MESSAGE_TEXT = message;
     END IF;
+    IF is_behind AND kind <> 'claim' THEN
+        CALL palisade_start_over(cluster_bytes, lock_bytes, slot_number, token);
+    END IF;
     IF is_in_transaction THEN
         CALL palisade_announce(cluster_bytes, lock_bytes, slot_number, token, kind);
     END IF;
-    SET @palisade_shared_for = IF(kind = 'share',
+    IF NOT is_seen THEN
+        IF is_behind THEN
+            -- A claim with an old snapshot is right as long as its transaction does nothing else.
+            CALL palisade_sum_checks(cluster_bytes, lock_bytes, slot_number, total);
+            SET @palisade_behind = left(concat_ws(',', total, @palisade_behind), 3400);
+        END IF;
+        -- If a transaction has raised the mark, the next check may be in the same one, which can still roll back.
+        SET is_seen = NOT (is_raised OR (kind = 'claim' AND is_in_transaction) OR hold <=> @palisade_raised),
+            @palisade_raised = IF(is_raised, hold, NULL),
+            @palisade_seen = left(concat(IF(is_seen, hold, ''), coalesce(@palisade_seen, '')), 3400);
+    END IF;
+    SET @palisade_shared_for = IF(kind = 'share' AND is_seen,
         CAST(json_array(database(), of_cluster, of_lock, of_slot, presented) AS binary), NULL);
     IF kind <> 'claim' AND @palisade_warning IS NULL AND (@palisade_protected = 0 OR @palisade_gap IS NOT NULL) THEN
         SET message = left(concat('palisade: ', coalesce(@palisade_gap,
@@ -493,8 +620,8 @@ checking: BEGIN
         /*M! AND @@idle_write_transaction_timeout + @@idle_transaction_timeout > 0 */
     THEN
         BEGIN
-            -- No transaction is open, or it is read-only.
-            DECLARE EXIT HANDLER FOR 1305, 1792 BEGIN END;
+            -- The token isn't the mark, or no transaction is open, or it is read-only.
+            DECLARE EXIT HANDLER FOR 1048, 1305, 1792 BEGIN END;
             DECLARE EXIT HANDLER FOR SQLEXCEPTION
             BEGIN
                 SET @palisade_writer = NULL, @palisade_checked_for = NULL, @palisade_shared_for = NULL;
@@ -506,16 +633,15 @@ checking: BEGIN
                 RELEASE SAVEPOINT palisade_admit;
             END IF;
             -- A rollback may have removed the row. An UPDATE would then lock its gap, and block other seats.
+            -- The subquery locks the mark before the seat. The other order could deadlock with palisade_note_handover.
             INSERT INTO palisade_seats (cluster, lock_name, slot, seat, session_id, token, writer, is_shared, checked_at)
-                VALUES (of_cluster, of_lock, of_slot, @palisade_seat, connection_id(), presented, @palisade_writer, TRUE,
-                    utc_timestamp(6))
+                VALUES (of_cluster, of_lock, of_slot, @palisade_seat, connection_id(),
+                    (SELECT m.mark FROM palisade_marks AS m
+                        WHERE m.cluster = of_cluster AND m.lock_name = of_lock AND m.slot = of_slot AND m.mark = presented LOCK IN SHARE MODE),
+                    @palisade_writer, TRUE, utc_timestamp(6))
                 ON DUPLICATE KEY UPDATE session_id = connection_id(), token = presented, writer = @palisade_writer, is_shared = TRUE,
                     checked_at = utc_timestamp(6);
-            IF presented = (SELECT mark FROM palisade_marks
-                WHERE cluster = of_cluster AND lock_name = of_lock AND slot = of_slot LOCK IN SHARE MODE)
-            THEN
-                LEAVE checking;
-            END IF;
+            LEAVE checking;
         END;
     END IF;
     CALL palisade_check(of_cluster, of_lock, of_slot, presented, 'share');

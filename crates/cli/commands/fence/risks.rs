@@ -58,7 +58,7 @@ pub(super) async fn cascades(db: &Client, tables: &[String]) -> Result<Vec<Strin
 pub(super) fn limits(functions: &Functions) -> Vec<String> {
     let Functions { home, owner, .. } = functions;
     let mut limits = Vec::new();
-    if !functions.has_rules() {
+    if functions.is_outdated() && !functions.is_own {
         limits.push(format!(
             "the functions stay at version {}, because only {owner} may upgrade them",
             functions.version

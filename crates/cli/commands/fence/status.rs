@@ -142,9 +142,9 @@ impl Status {
     async fn add_functions(&mut self, db: &Client, functions: &Functions) {
         self.version = Some(functions.version);
         self.ddl_fenced = functions.is_ddl_fenced;
-        if functions.is_outdated {
-            // Version 3 still works, so a monitor must not fail when only this program is new.
-            let list = if functions.version == 3 { &mut self.notes } else { &mut self.problems };
+        if functions.is_outdated() {
+            // A monitor must not fail when only this program is new.
+            let list = if functions.is_usable() { &mut self.notes } else { &mut self.problems };
             list.push("the functions are older than this program; run `palisade fence protect`".to_owned());
         } else if !self.tables.is_empty() {
             self.notes.extend(risks::limits(functions));

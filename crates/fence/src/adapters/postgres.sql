@@ -23,7 +23,7 @@
 -- keeps the marks. The file is one statement, so writers see either all old functions or all new ones.
 DO $install$
 DECLARE
-    version CONSTANT int := 4;
+    version CONSTANT int := 5;
     callers_path text := current_setting('search_path');
     callers_body_check text := current_setting('check_function_bodies');
     callers_schema regnamespace := quote_ident(current_schema());
@@ -65,14 +65,12 @@ END IF;
 IF front IS NOT NULL THEN
     SELECT prosrc INTO label FROM pg_proc WHERE proname = 'palisade_version' AND pronamespace = front;
     installed := coalesce(substring(label, '[0-9]+')::int, 1);
-    -- The label can be outdated after a schema was renamed, or after the restore of an older backup.
     home := coalesce(
         CASE WHEN to_regclass(front || '.palisade_late_token_1') IS NOT NULL THEN front END,
         to_regnamespace(substring(label, '/[*] in (.*) [*]/')),
         (SELECT min(relnamespace)::regnamespace FROM pg_rewrite AS r JOIN pg_depend ON objid = r.oid JOIN pg_class AS c ON c.oid = refobjid
             WHERE ev_class = to_regclass(front || '.palisade_marks') AND relname = 'palisade_marks' AND relkind = 'r'));
 ELSE
-    -- Another search path must not lead to second marks. Only a role that may not use the first ones gets its own.
     SELECT pronamespace, substring(prosrc, '[0-9]+')::int INTO home, installed
         FROM pg_proc LEFT JOIN pg_class AS marks ON relnamespace = pronamespace AND relname = 'palisade_marks'
         WHERE proname = 'palisade_version' AND strpos(prosrc, format('/* in %s */', pronamespace::regnamespace)) > 0
@@ -80,12 +78,10 @@ ELSE
             AND (pg_has_role(proowner, 'USAGE') OR has_table_privilege(marks.oid, 'UPDATE'))
         ORDER BY pronamespace LIMIT 1;
     front := callers_schema;
-    -- `create` asks for new marks, as a test with a schema of its own does. It gets them, unless the first ones guard its tables.
     IF must_be_new AND home IS NOT NULL AND NOT EXISTS (
         SELECT FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid WHERE tgname ^@ 'palisade_' AND relnamespace = front
     ) THEN
         installed := NULL;
-        -- In a private schema, they are dropped together with it.
         home := (SELECT oid FROM pg_namespace WHERE oid = front AND pg_get_userbyid(nspowner) = current_user
             AND nspacl IS NULL AND nspname !~ unfit);
     END IF;
@@ -101,12 +97,11 @@ owner := coalesce(owner,
     (SELECT relowner::regrole FROM pg_class WHERE oid = to_regclass(coalesce(home, front) || '.palisade_marks')),
     (SELECT nspowner::regrole FROM pg_namespace WHERE oid = home AND home <> front),
     quote_ident(current_user)::regrole);
-IF installed < version AND NOT pg_has_role(owner, 'USAGE') THEN
+IF installed < 4 AND NOT pg_has_role(owner, 'USAGE') THEN
     RAISE insufficient_privilege USING MESSAGE = format('palisade: only the role %s can upgrade the functions', owner);
 END IF;
 
 IF home IS NULL AND coalesce(installed, 0) <= version THEN
-    -- A schema with the name of a role would come first in the search path of that role.
     SELECT name INTO free FROM generate_series(1, 10000) AS number, concat('palisade', '_' || nullif(number, 1)) AS name
         WHERE to_regrole(name) IS NULL AND NOT EXISTS (
             SELECT FROM pg_namespace AS n WHERE nspname = name AND (nspowner <> owner OR EXISTS (
@@ -123,29 +118,28 @@ END IF;
 
 IF installed > version THEN
     RAISE NOTICE 'palisade: the functions of the database have version %, which is newer than this file; they stay', installed;
-ELSIF installed = version AND NOT pg_has_role(owner, 'USAGE') THEN
+ELSIF installed >= 4 AND NOT pg_has_role(owner, 'USAGE') THEN
+    IF installed < version THEN
+        RAISE WARNING 'palisade: the functions stay at version %, because only the role % can upgrade them', installed, owner;
+    END IF;
     EXECUTE format('SELECT %s.palisade_add_aliases($1)', home) USING front;
 ELSE
 source := $functions$
 
 -- Returns the version of these functions. The versions 1 and 2 don't have this function. Installers read its text, without a call.
-CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 4 /* in @home@ */ $$;
+CREATE OR REPLACE FUNCTION @home@.palisade_version() RETURNS int LANGUAGE sql AS $$ SELECT 5 /* in @home@ */ $$;
 
 -- ## The tables of the marks and of the rules
 
 DO $$
 BEGIN
     IF to_regclass('@home@.palisade_rules') IS NULL THEN
-        -- A rule belongs to the name of a table, so it also covers a table that gets this name later.
         CREATE TABLE @home@.palisade_rules (
             schema_name name NOT NULL,
             table_name name NOT NULL,
             cluster text NOT NULL,
-            -- Names and patterns. One of these locks is enough.
             locks text[] NOT NULL,
-            -- The roles that need a token. If there are none, all do.
             roles text[] NOT NULL,
-            -- The database had the event triggers when the rule was made.
             is_ddl_fenced boolean NOT NULL,
             allows_fsync_off boolean NOT NULL,
             PRIMARY KEY (schema_name, table_name)
@@ -161,7 +155,6 @@ BEGIN
         lock text COLLATE "C" NOT NULL,
         slot bigint NOT NULL CHECK (slot >= 0),
         mark bigint NOT NULL CHECK (mark BETWEEN 1 AND 9007199254740991),
-        -- The last transaction that called palisade_admit.
         admitted xid8,
         PRIMARY KEY (cluster, lock, slot)
     );
@@ -184,7 +177,6 @@ DECLARE
     place text := marks;
     given record;
 BEGIN
-    -- A subscriber finds a table by its name, so then the table stays.
     IF @home@.palisade_is_replicated(marks) THEN
         EXECUTE format('CREATE VIEW @home@.palisade_marks AS TABLE %s', marks);
         PERFORM @home@.palisade_revoke_all('@home@.palisade_marks'::regclass);
@@ -234,7 +226,6 @@ BEGIN
         SELECT relation, name, definition, tgenabled FROM (VALUES
             (marks, 'palisade_changes', 'TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE ON %s
                 FOR EACH ROW EXECUTE FUNCTION @home@.palisade_lock_change()'),
-            -- From PostgreSQL 16 on, a deferred trigger can stop a subscriber. Its workers have no query.
             (marks, 'palisade_durable', 'CONSTRAINT TRIGGER %I AFTER INSERT OR UPDATE ON %s DEFERRABLE INITIALLY DEFERRED
                 FOR EACH ROW WHEN (current_query() IS NOT NULL) EXECUTE FUNCTION @home@.palisade_commit_durably()')
             UNION ALL SELECT * FROM unnest(ARRAY[marks, '@home@.palisade_rules']), (VALUES
@@ -280,7 +271,6 @@ BEGIN
     IF who = session_user AND has_table_privilege(who, marks, 'UPDATE') THEN
         RETURN marks;
     END IF;
-    -- A web API switches to the role of its anonymous users. GRANT ALL ON ALL TABLES must not let such a role claim.
     RETURN (SELECT c.oid FROM pg_class AS c, pg_roles AS r
         WHERE relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()) AND rolname = who
             AND has_any_column_privilege(who, c.oid, 'UPDATE') AND has_table_privilege(relowner, marks, 'UPDATE')
@@ -350,7 +340,6 @@ BEGIN
     FOR role IN SELECT DISTINCT grantee FROM pg_class, aclexplode(relacl) WHERE oid = target AND grantee <> ALL (kept || relowner) LOOP
         EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE', target, @home@.palisade_grantee(role));
     END LOOP;
-    -- A backup fails if it can't read one table or sequence.
     EXECUTE format('GRANT SELECT ON %s TO PUBLIC', target);
 END
 $$;
@@ -411,7 +400,6 @@ BEGIN
         OR (is_shown AND @home@.palisade_may_end_session(current_user)) THEN
         RETURN;
     END IF;
-    -- The session remembers the last answer, because its queries are slow.
     IF is_shown AND left(answer, -1) <> question THEN
         answer := set_config('palisade.has_rivals', concat(question, @home@.palisade_has_rivals(lock)), false);
     END IF;
@@ -467,7 +455,6 @@ DECLARE
     callers_timeout text := current_setting('lock_timeout');
     patience interval := nullif(callers_timeout::interval, '0');
     began timestamptz := clock_timestamp();
-    -- An earlier holder that is merely slow gets this time for its commit.
     wait interval := least('1 s', patience, nullif(current_setting('statement_timeout')::interval, '0') / 2);
     rounds int := 0;
     stale int;
@@ -495,12 +482,172 @@ BEGIN
                 RAISE;
             END IF;
         END;
-        -- The first waits are short, because other connections of the earlier holder can get in between two of them. But PostgreSQL
-        -- looks for a deadlock only in a wait that is longer than deadlock_timeout.
         rounds := rounds + 1;
         wait := CASE WHEN rounds <= 3 THEN '200 ms' ELSE current_setting('deadlock_timeout')::interval + '1 s' END;
         wait := least(wait, began + patience - clock_timestamp());
     END LOOP;
+END
+$$;
+
+-- ## Notices a snapshot that lacks the last write of an earlier holder
+--
+-- Above READ COMMITTED, a transaction takes its snapshot before it waits for the mark. A share changes no row, so PostgreSQL sees
+-- no conflict. Only sequences show what happens after a snapshot. Their names start with palisade_marks_:
+--
+-- by_id_N is at least the ID of each transaction that has shared one of its marks with a row lock. A key's last 4 bits choose N.
+-- by_token_N is at least each token that has been shared without a row lock. Such a transaction may get its ID much later. A check
+--   must not give it one, because the libraries take an ID for a write. So any later commit could be that of this sharer.
+-- closed_N names a token that is no longer accepted, in 31 bits, and the failed transaction that has decided so, in 32 bits.
+--   Otherwise a busy earlier holder would make each repetition fail too. Its two bounds are then negative, so that checks look.
+-- pace has the second in which a bound of IDs last moved, and in its last 8 bits how often that has happened without a pause.
+
+DO $$
+DECLARE
+    name text;
+    version int := current_setting('server_version_num');
+BEGIN
+    FOR name IN SELECT '@home@.palisade_marks_pace' UNION ALL SELECT format('@home@.palisade_marks_%s_%s', kind, place)
+        FROM unnest('{by_id, by_token, closed}'::text[]) AS kind, generate_series(0, 15) AS place
+    LOOP
+        IF to_regclass(name) IS NULL THEN
+            EXECUTE format('CREATE %s SEQUENCE %s MINVALUE -9223372036854775807',
+                CASE WHEN version >= 150007 AND version NOT BETWEEN 160000 AND 160002 THEN 'UNLOGGED' END, name);
+        END IF;
+    END LOOP;
+END
+$$;
+
+-- A plan keeps this result, so a check looks up no name.
+CREATE OR REPLACE FUNCTION @home@.palisade_sequences(kind text) RETURNS regclass[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ('[0:15]=' || array_agg(format('@home@.palisade_marks_%s_%s', kind, place))::text)::regclass[] FROM generate_series(0, 15) AS place
+$$;
+
+-- palisade_guard calls this with the writer's search path.
+CREATE OR REPLACE FUNCTION @home@.palisade_sharers(kind text, key bigint) RETURNS regclass LANGUAGE sql IMMUTABLE AS
+$$ SELECT (@home@.palisade_sequences(kind))[key OPERATOR(pg_catalog.&) 15] $$;
+
+-- Names a token of a mark, and keeps the last 4 bits of the key.
+CREATE OR REPLACE FUNCTION @home@.palisade_tag(key bigint, token bigint) RETURNS bigint LANGUAGE sql IMMUTABLE AS
+$$ SELECT (key # (token << 4)) & 2147483647 $$;
+
+-- Lists the places for closed tokens. A free one has no tag. The age counts transactions.
+CREATE OR REPLACE FUNCTION @home@.palisade_closed() RETURNS TABLE (place regclass, tag bigint, closer bigint, age bigint) LANGUAGE sql AS $$
+    SELECT place, closed >> 32, now - age, age
+        FROM unnest(@home@.palisade_sequences('closed')) AS place, nullif(pg_sequence_last_value(place), 0) AS closed,
+            txid_snapshot_xmax(txid_current_snapshot()) AS now, int8shr((now - closed) << 32, 32) AS age
+$$;
+
+CREATE OR REPLACE FUNCTION @home@.palisade_is_closed(key bigint, token bigint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF pg_sequence_last_value(@home@.palisade_sharers('by_token', key)) < 0 THEN
+        RETURN EXISTS (SELECT FROM @home@.palisade_closed() WHERE tag = @home@.palisade_tag(key, token));
+    END IF;
+    RETURN false;
+END
+$$;
+
+-- Returns a bound that covers the ID of this transaction. An exact one spares the next holder needless failures. But if it moves all
+-- the time, it jumps ahead, so that most checks only read it.
+CREATE OR REPLACE FUNCTION @home@.palisade_next_bound() RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    second bigint := extract(epoch FROM clock_timestamp());
+    pace bigint := pg_sequence_last_value('@home@.palisade_marks_pace');
+    moves bigint := CASE WHEN second - (pace >> 8) <= 1 THEN least((pace & 255) + 1, 64) ELSE 0 END;
+BEGIN
+    PERFORM setval('@home@.palisade_marks_pace', (second << 8) + moves);
+    RETURN txid_current() + CASE WHEN moves = 64 THEN 256 ELSE 0 END;
+END
+$$;
+
+-- Makes a bound cover this transaction, and returns whether the token is still accepted.
+CREATE OR REPLACE FUNCTION @home@.palisade_note_sharer(kind text, key bigint, token bigint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    sharers regclass := @home@.palisade_sharers(kind, key);
+    bound bigint;
+    has_closed boolean;
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtextextended('palisade_sharers', 0));
+    bound := pg_sequence_last_value(sharers);
+    IF bound < 0 THEN
+        PERFORM setval(place, 0) FROM @home@.palisade_closed() WHERE abs(age) > 1000000;
+        has_closed := EXISTS (SELECT FROM @home@.palisade_closed() WHERE tag & 15 = key & 15);
+    END IF;
+    bound := greatest(abs(bound), CASE kind WHEN 'by_id' THEN @home@.palisade_next_bound() ELSE token END);
+    PERFORM setval(sharers, CASE WHEN has_closed THEN -bound ELSE bound END);
+    RAISE SQLSTATE 'PF200';
+EXCEPTION WHEN SQLSTATE 'PF200' THEN
+    RETURN NOT @home@.palisade_is_closed(key, token);
+END
+$$;
+
+-- Stops a token, although its mark stays. The caller must have the exclusive lock of the mark.
+CREATE OR REPLACE FUNCTION @home@.palisade_close(key bigint, token bigint) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF @home@.palisade_marks_of(@home@.palisade_caller()) IS NOT NULL THEN
+        PERFORM pg_advisory_xact_lock(hashtextextended('palisade_sharers', 0));
+        IF NOT @home@.palisade_is_closed(key, token) THEN
+            PERFORM setval(sharers, -greatest(abs(pg_sequence_last_value(sharers)), 1))
+                FROM unnest('{by_id, by_token}'::text[]) AS kind, @home@.palisade_sharers(kind, key) AS sharers;
+            PERFORM setval(place, (@home@.palisade_tag(key, token) << 32) + (txid_current() & 4294967295))
+                FROM (SELECT place FROM @home@.palisade_closed() ORDER BY closer NULLS FIRST LIMIT 1) AS oldest;
+        END IF;
+    END IF;
+    RAISE SQLSTATE 'PF200';
+EXCEPTION WHEN SQLSTATE 'PF200' THEN
+END
+$$;
+
+-- Undoes palisade_close when the token is no longer the mark. That can only cause another failure, so it needs no right.
+CREATE OR REPLACE FUNCTION @home@.palisade_reopen(key bigint, token bigint) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF @home@.palisade_is_closed(key, token) THEN
+        PERFORM setval(place, 0) FROM @home@.palisade_closed() WHERE tag = @home@.palisade_tag(key, token);
+    END IF;
+END
+$$;
+
+-- Returns whether a sharer of the earlier mark may have committed after the snapshot. The caller has just raised that mark.
+CREATE OR REPLACE FUNCTION @home@.palisade_may_miss_writes(key bigint, earlier bigint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    seen txid_snapshot := txid_current_snapshot();
+    bound bigint := CASE WHEN abs(pg_sequence_last_value(@home@.palisade_sharers('by_token', key))) >= earlier THEN 1::bigint << 62
+        ELSE abs(pg_sequence_last_value(@home@.palisade_sharers('by_id', key))) END;
+BEGIN
+    IF EXISTS (SELECT FROM @home@.palisade_closed()
+        WHERE tag = @home@.palisade_tag(key, earlier) AND closer <> txid_current() AND txid_visible_in_snapshot(closer, seen)) THEN
+        RETURN false;
+    END IF;
+    RETURN EXISTS (
+        SELECT FROM (SELECT txid_snapshot_xip(seen) UNION ALL SELECT generate_series(txid_snapshot_xmax(seen), bound)) AS hidden(id)
+            WHERE id <= bound AND txid_status(id) = 'committed');
+EXCEPTION WHEN invalid_parameter_value THEN
+    RETURN false;
+END
+$$;
+
+-- Counts this session's recent scans of users' tables. A rollback to a savepoint doesn't undo them. NULL means unknown.
+CREATE OR REPLACE FUNCTION @home@.palisade_count_scans() RETURNS bigint LANGUAGE sql AS $$
+    SELECT coalesce(sum(pg_stat_get_xact_numscans(oid)), 0) FROM pg_class WHERE oid >= 16384 AND NOT relname ^@ 'palisade_'
+        HAVING current_setting('track_counts') = 'on'
+$$;
+
+-- Fails if palisade_raise has found the snapshot too old. palisade.behind then has the key, the earlier mark and the scans until then.
+CREATE OR REPLACE FUNCTION @home@.palisade_check_snapshot() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    behind bigint[] := nullif(current_setting('palisade.behind', true), '');
+BEGIN
+    IF behind IS NOT NULL THEN
+        PERFORM @home@.palisade_close(behind[1], behind[2]);
+        RAISE serialization_failure
+            USING MESSAGE = 'palisade: the snapshot of this transaction may lack the last write of an earlier holder; repeat the transaction',
+            HINT = 'To avoid this, call palisade_claim in a transaction of its own first.';
+    END IF;
 END
 $$;
 
@@ -520,15 +667,23 @@ CREATE OR REPLACE FUNCTION @home@.palisade_raise(
 ) RETURNS bigint LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     known bigint := @home@.palisade_mark(of_cluster, of_lock, of_slot);
+    key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
 BEGIN
     PERFORM @home@.palisade_check_tokens(token, floor);
-    -- A server for tests often has no durable commits.
     PERFORM @home@.palisade_check_settings() WHERE @home@.palisade_is_private(of_cluster) IS NOT TRUE;
-    IF token >= greatest(known, floor, 1) THEN
-        PERFORM @home@.palisade_limit_idle_time(of_lock,
-            @home@.palisade_show_token(@home@.palisade_key(of_cluster, of_lock, of_slot), token));
+    IF known = token AND @home@.palisade_is_closed(key, token) THEN
+        known := token + 1;
+    ELSIF token >= greatest(known, floor, 1) THEN
+        PERFORM @home@.palisade_limit_idle_time(of_lock, @home@.palisade_show_token(key, token));
         IF known IS DISTINCT FROM token THEN
             PERFORM @home@.palisade_insist(of_cluster, of_lock, of_slot, token, true);
+        END IF;
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+            IF known < token AND (current_setting('palisade.behind', true) <> '') IS NOT TRUE
+                AND @home@.palisade_may_miss_writes(key, known) THEN
+                PERFORM set_config('palisade.behind', ARRAY[key, known, @home@.palisade_count_scans()]::text, true);
+            END IF;
+            PERFORM @home@.palisade_check_snapshot() WHERE writes OR current_setting('palisade.is_immediate', true) = 'on';
         END IF;
         IF NOT writes AND @home@.palisade_has_claimed(of_cluster, of_lock, of_slot, token) THEN
             RETURN token;
@@ -569,13 +724,11 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     known bigint;
 BEGIN
-    -- The first claim may have ended before a standby confirmed it.
     IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
     BEGIN
         SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
-        -- The error releases the lock. Two transactions that kept it would deadlock in palisade_admit.
         RAISE SQLSTATE 'PF200';
     EXCEPTION WHEN SQLSTATE 'PF200' THEN
         RETURN known IS NOT DISTINCT FROM token;
@@ -593,24 +746,35 @@ DECLARE
         ELSE (OLD.cluster, OLD.lock, OLD.slot, OLD.mark) IS DISTINCT FROM (NEW.cluster, NEW.lock, NEW.slot, NEW.mark) END;
 BEGIN
     IF is_change AND locked <= 1000 THEN
-        -- More locks might not fit into the server's table of locks. Each check reads the marks, so one lock on them covers the rest.
         IF locked = 1000 THEN
             EXECUTE format('LOCK TABLE %s', @home@.palisade_require_claimer(current_user));
         ELSIF NOT pg_try_advisory_xact_lock(@home@.palisade_key(target.cluster, target.lock, target.slot)) THEN
             PERFORM @home@.palisade_insist(target.cluster, target.lock, target.slot, NEW.mark, false);
         END IF;
         PERFORM set_config('palisade.locked', (locked + 1)::text, true) WHERE TG_OP <> 'INSERT';
+        IF TG_OP = 'DELETE' THEN
+            PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark);
+        END IF;
     END IF;
     RETURN coalesce(NEW, OLD);
 END
 $$;
 
 -- Makes the commit of a changed mark wait for the disk and for the synchronous standbys. Otherwise a crash or a failover could undo
--- it. This trigger runs at the commit, so it also covers a setting that was changed after the check.
+-- it. This trigger runs at the commit, so it also covers a setting that was changed after the check. It also refuses a claim whose
+-- transaction has then read a user's table with a snapshot that is too old.
 CREATE OR REPLACE FUNCTION @home@.palisade_commit_durably() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
         PERFORM set_config('synchronous_commit', 'on', true);
+    END IF;
+    IF current_setting('palisade.behind', true) <> '' THEN
+        PERFORM @home@.palisade_check_snapshot() WHERE current_query() ~* 'SET[[:space:]]+CONSTRAINTS'
+            OR (@home@.palisade_count_scans() = (current_setting('palisade.behind')::bigint[])[3]) IS NOT TRUE;
+    END IF;
+    IF NEW.mark <> OLD.mark THEN
+        PERFORM @home@.palisade_reopen(@home@.palisade_key(OLD.cluster, OLD.lock, OLD.slot), OLD.mark),
+            set_config('palisade.is_immediate', 'on', true);
     END IF;
     RETURN NULL;
 END
@@ -666,25 +830,38 @@ $$;
 -- path of their own use that of the function which calls them. But the first call of a session fixes the types of their variables,
 -- so these must be qualified.
 
--- Returns the mark. If it equals the token, it stays so until the end of this transaction.
+-- Returns the lowest accepted token. If it equals the token, it stays so until the end of this transaction.
 CREATE OR REPLACE FUNCTION @home@.palisade_hold_mark(of_cluster text, of_lock text, of_slot bigint, token bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
     key bigint := @home@.palisade_key(of_cluster, of_lock, of_slot);
-    -- The queue of this lock is fair, so busy stale writers can't delay a claim.
     is_locked boolean := @home@.palisade_show_token(key, token) AND pg_advisory_xact_lock_shared(key) IS NOT NULL;
     known bigint;
+    trace pg_catalog.text;
 BEGIN
     SELECT mark INTO known FROM @home@.palisade_marks WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot;
     IF NOT (is_locked AND @home@.palisade_is_superuser(current_user)) THEN
         PERFORM @home@.palisade_limit_idle_time(of_lock, is_locked) WHERE known = token;
     END IF;
-    -- In READ COMMITTED, the read has seen each change before the lock. With an older snapshot, FOR SHARE fails after a change.
-    IF NOT (is_locked AND current_setting('transaction_isolation') = 'read committed') THEN
+    IF is_locked AND current_setting('transaction_isolation') = 'read committed' THEN
+        IF pg_sequence_last_value(@home@.palisade_sharers('by_token', key)) >= token THEN
+            RETURN known;
+        END IF;
+        trace := 'by_token';
+    ELSE
         IF known = token THEN
             SELECT mark INTO known FROM @home@.palisade_marks
                 WHERE cluster = of_cluster AND lock = of_lock AND slot = of_slot FOR SHARE;
         END IF;
+        IF current_setting('palisade.behind', true) <> '' THEN
+            PERFORM @home@.palisade_check_snapshot();
+        ELSIF pg_sequence_last_value(@home@.palisade_sharers('by_id', key)) >= txid_current_if_assigned() THEN
+            RETURN known;
+        END IF;
+        trace := 'by_id';
+    END IF;
+    IF known = token AND current_setting('transaction_read_only') = 'off' THEN
+        RETURN CASE WHEN @home@.palisade_note_sharer(trace, key, token) THEN known ELSE token + 1 END;
     END IF;
     RETURN known;
 END
@@ -695,11 +872,8 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_share(cluster text, lock text, slot bigint, token bigint, floor bigint DEFAULT NULL)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    known bigint;
+    known bigint := CASE WHEN token BETWEEN 1 AND 9007199254740991 THEN @home@.palisade_hold_mark(cluster, lock, slot, token) END;
 BEGIN
-    IF token BETWEEN 1 AND 9007199254740991 THEN
-        known := @home@.palisade_hold_mark(cluster, lock, slot, token);
-    END IF;
     IF token = known AND (floor IS NULL OR floor BETWEEN 0 AND token) THEN
         RETURN @home@.palisade_remember(cluster, lock, slot, token);
     END IF;
@@ -761,7 +935,6 @@ DECLARE
     known bigint;
     accepted bigint;
 BEGIN
-    -- NULL restores the value with which the connection started. Behind a pooler, a later SET could come from another client.
     FOREACH hold IN ARRAY string_to_array(set_config('palisade.hold', NULL, true), ',') LOOP
         parts := string_to_array(hold, ':');
         lock := convert_from(decode(parts[4], 'hex'), 'UTF8');
@@ -798,7 +971,6 @@ BEGIN
             accepted := greatest(accepted, parts[3]::bigint);
         END IF;
     END LOOP;
-    -- The palisade_admit of earlier versions leaves only this trace.
     IF accepted IS NULL AND pg_current_xact_id_if_assigned() IS NOT NULL THEN
         SELECT max(mark) INTO accepted FROM @home@.palisade_marks
             WHERE cluster = rule->>'cluster' AND lock = ANY (@home@.palisade_texts(rule->'locks'))
@@ -829,7 +1001,6 @@ BEGIN
     <<shortcut>>
     BEGIN
         IF pg_catalog.strpos(pg_catalog.current_setting('palisade.short', true), key)::boolean THEN
-            -- This is palisade_hold_mark, with what palisade_prepare_shortcut has parsed.
             numbers := pg_catalog.current_setting('palisade.numbers')::bigint[];
             EXIT shortcut WHEN NOT (pg_catalog.texteq(pg_catalog.current_setting('transaction_isolation'), 'read committed')
                 AND pg_catalog.pg_try_advisory_xact_lock_shared(numbers[4]::int, numbers[5]::int)
@@ -839,9 +1010,9 @@ BEGIN
                 WHERE cluster OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.cluster')
                     AND lock OPERATOR(pg_catalog.=) pg_catalog.current_setting('palisade.lock')
                     AND slot OPERATOR(pg_catalog.=) numbers[1];
-            EXIT shortcut WHEN pg_catalog.int8eq(known, numbers[2]) IS NOT TRUE;
+            EXIT shortcut WHEN (pg_catalog.int8eq(known, numbers[2]) AND pg_catalog.int8ge(
+                pg_catalog.pg_sequence_last_value(@home@.palisade_sharers('by_token', numbers[3])), known)) IS NOT TRUE;
         ELSE
-            -- This is palisade_is_exempt, without a query and without a right on our schema.
             EXIT shortcut WHEN TG_ARGV[2] IS NULL OR pg_catalog.textne(pg_catalog.set_config('palisade.hold', NULL, true), '');
             FOREACH job IN ARRAY TG_ARGV[2:] LOOP
                 EXIT shortcut WHEN job OPERATOR(pg_catalog.=) session_user OR pg_catalog.booleq(
@@ -916,6 +1087,7 @@ BEGIN
         FROM set_config('palisade.hold', NULL, true) AS holds, @home@.palisade_holds(holds), @home@.palisade_key(cluster, lock, slot) AS key
         WHERE strpos(holds, ',') = 0 AND cluster = rule->>'cluster' AND @home@.palisade_covers(rule->'locks', lock)
             AND has_table_privilege('public', '@home@.palisade_marks', 'SELECT')
+            AND has_sequence_privilege('public', @home@.palisade_sharers('by_token', key), 'SELECT')
             AND (@home@.palisade_may_end_session(current_user) OR NOT @home@.palisade_has_rivals(lock));
 END
 $$;
@@ -936,12 +1108,9 @@ $$;
 CREATE OR REPLACE FUNCTION @home@.palisade_is_exempt(rule jsonb) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    -- The publisher has checked the writes that logical replication applies. Its workers have no client that sends them queries.
     IF current_setting('session_replication_role') = 'replica' AND current_query() IS NULL THEN
         RETURN true;
     END IF;
-    -- A role that no longer exists may have been renamed, so then nobody is exempt. The current user doesn't count, because a
-    -- foreign key changes rows as the owner of their table.
     RETURN rule->'roles' <> '[]' AND NOT EXISTS (
         SELECT FROM jsonb_array_elements_text(rule->'roles') AS named, CAST(to_regrole(quote_ident(named)) AS oid) AS job
             WHERE job IS NULL OR @home@.palisade_is_member(session_user, job) OR @home@.palisade_is_member(@home@.palisade_caller(), job));
@@ -971,7 +1140,6 @@ BEGIN
             PERFORM @home@.palisade_refuse(TG_TABLE_NAME::text, TG_ARGV[0], TG_ARGV[1:]);
         END IF;
     END IF;
-    -- If a row trigger returns NULL, PostgreSQL skips the row without an error.
     RETURN coalesce(NEW, OLD);
 END
 $$;
@@ -1129,7 +1297,6 @@ CREATE OR REPLACE FUNCTION @home@.palisade_stored_rules(names name[] DEFAULT NUL
 RETURNS TABLE (schema_name name, table_name name, relation oid, rule jsonb, is_ddl_fenced boolean)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    -- Without this, a lost table would make all DDL fail.
     IF to_regclass('@home@.palisade_rules') IS NOT NULL THEN
         RETURN QUERY SELECT r.schema_name, r.table_name,
                 (SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
@@ -1157,7 +1324,6 @@ BEGIN
         PERFORM @home@.palisade_store_own_rule(of_schema, of_table, rule);
         RETURN;
     END IF;
-    -- Two grants on one table at the same time would fail.
     PERFORM pg_advisory_xact_lock(hashtextextended('palisade_marks', 0));
     DELETE FROM @home@.palisade_rules WHERE schema_name = of_schema AND table_name = of_table;
     IF rule IS NOT NULL THEN
@@ -1196,10 +1362,8 @@ BEGIN
         SELECT nspname, relname, arguments FROM @home@.palisade_roots(NULL::oid[])
             JOIN pg_class AS c ON c.oid = root JOIN pg_namespace AS n ON n.oid = relnamespace
             WHERE is_strict AND relpersistence <> 't' AND arguments[1] NOT IN (SELECT rule::text FROM @home@.palisade_stored_rules(NULL::name[]))
-                -- Anybody can give an own table such a trigger.
                 AND @home@.palisade_marks_of(pg_get_userbyid(relowner)) IS NOT NULL
     LOOP
-        -- The first row would stop a subscriber that lacks the table.
         EXIT WHEN @home@.palisade_is_replicated('@home@.palisade_rules'::regclass);
         BEGIN
             PERFORM @home@.palisade_store_rule(stray.nspname, stray.relname, stray.arguments[1]::jsonb || '{"is_adopted": true}');
@@ -1290,7 +1454,6 @@ RETURNS TABLE (member regclass, kind "char", for_rows boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    -- Without event triggers, nobody would notice that a table has become a partition.
     all_need_rows boolean := NOT strictly OR NOT @home@.palisade_is_ddl_fenced();
     family oid[] := ARRAY(SELECT @home@.palisade_family(root));
 BEGIN
@@ -1303,11 +1466,9 @@ BEGIN
             WHERE child NOT IN (SELECT relation FROM existing WHERE arguments <> wanted AND NOT is_clone AND is_strict >= strictly)
                 AND child NOT IN (SELECT oid FROM stored)
     )
-    -- A statement trigger fires only for the table that the statement names, and a row trigger misses TRUNCATE.
     SELECT id::regclass, relkind, each_row FROM members JOIN pg_class AS c ON c.oid = id, unnest('{f, t}'::boolean[]) AS each_row
         WHERE (id, each_row) NOT IN (SELECT relation, is_for_rows FROM existing WHERE arguments = wanted) AND CASE
             WHEN NOT each_row THEN relkind <> 'f'
-            -- PostgreSQL copies this one to all partitions. On a detached table, it would be in the way of the next ATTACH.
             WHEN relkind = 'p' THEN id = root AND (NOT strictly OR id IN (SELECT oid FROM stored))
             ELSE all_need_rows OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id) OR EXISTS (
                 SELECT FROM pg_constraint WHERE conrelid = id AND concat(confdeltype, confupdtype) ~ '[cnd]') END;
@@ -1325,7 +1486,6 @@ BEGIN
         BEGIN
             arguments := arguments || key || @home@.palisade_texts(arguments[1]::jsonb->'roles');
         EXCEPTION WHEN data_exception THEN
-            -- One faulty trigger that somebody has made by hand must not break the list of all protections.
             NULL;
         END;
     END IF;
@@ -1336,7 +1496,6 @@ BEGIN
     ELSIF NOT strictly THEN
         RETURN format('CREATE TRIGGER palisade_rows BEFORE INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW EXECUTE FUNCTION %s', member, call);
     END IF;
-    -- With BEFORE, PostgreSQL would lock each row first, and COPY would insert the rows one by one.
     RETURN format($sql$CREATE TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FOR EACH ROW
             WHEN ((current_setting('palisade.passed', true) LIKE %L) IS NOT TRUE) EXECUTE FUNCTION %s$sql$,
         CASE kind WHEN 'p' THEN 'palisade_guard_partitions' ELSE 'palisade_guard_rows' END, member,
@@ -1349,7 +1508,6 @@ CREATE OR REPLACE FUNCTION @home@.palisade_repairs(root regclass, wanted text[],
 RETURNS TABLE (step int, target regclass, statement text) LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
 SET enable_seqscan = off SET enable_mergejoin = off SET enable_hashjoin = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    -- Earlier versions of `palisade` expect the same function on all members.
     guard regproc := coalesce(
         (SELECT min(function) FROM @home@.palisade_triggers() WHERE relation = root AND arguments = wanted),
         CASE WHEN strictly THEN '@home@.palisade_guard()'::regprocedure ELSE '@home@.palisade_require()'::regprocedure END);
@@ -1359,7 +1517,6 @@ BEGIN
     RETURN QUERY SELECT CASE kind WHEN 'p' THEN 2 ELSE 3 END, member,
             @home@.palisade_definition(member, kind, for_rows, guard, wanted, strictly)
         FROM @home@.palisade_missing(root, wanted, strictly);
-    -- Otherwise session_replication_role = replica would turn the triggers off.
     RETURN QUERY SELECT 4 + is_clone::int, relation::regclass, format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation::regclass, name)
         FROM @home@.palisade_triggers()
         WHERE relation = ANY (ARRAY(SELECT @home@.palisade_family(root)::oid)) AND strictly AND is_strict AND mode <> 'A';
@@ -1403,7 +1560,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
     SELECT coalesce(root::text, format('%I.%I', schema_name, table_name)), root, coalesce(arguments[1], rule::text), rule IS NOT NULL,
             is_ddl_fenced IS TRUE AND NOT (SELECT @home@.palisade_is_ddl_fenced()),
             ARRAY(SELECT DISTINCT target FROM @home@.palisade_repairs(root, arguments, true)
-                -- With its row trigger, a partition needs the other one only for TRUNCATE.
                 WHERE has_table_privilege(@home@.palisade_caller(), target, 'TRUNCATE') OR NOT EXISTS (
                     SELECT FROM @home@.palisade_triggers() AS t WHERE t.relation = target AND is_strict AND is_clone AND mode = 'A'))
         FROM (SELECT * FROM @home@.palisade_roots(NULL::oid[]) WHERE is_strict) AS roots
@@ -1421,7 +1577,6 @@ DECLARE
     deadline timestamptz;
     item regclass;
 BEGIN
-    -- This mode delays no reader and no writer. Autovacuum gives way only after deadlock_timeout.
     PERFORM set_config('lock_timeout', (extract(epoch FROM current_setting('deadlock_timeout')::interval) * 1500)::int::text, true);
     FOREACH item IN ARRAY tables LOOP
         EXECUTE format('LOCK TABLE %s IN SHARE UPDATE EXCLUSIVE MODE', item);
@@ -1469,7 +1624,6 @@ CREATE OR REPLACE FUNCTION @home@.palisade_lock_tables(tables regclass[], mode t
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     deadline timestamptz := clock_timestamp() + coalesce(nullif(current_setting('lock_timeout')::interval, '0'), '30 s');
-    -- A writer that waits behind us for deadlock_timeout could become the victim of a deadlock.
     longest interval := least('500 ms', current_setting('deadlock_timeout')::interval / 2);
     tries int := 0;
     busy regclass;
@@ -1478,11 +1632,9 @@ BEGIN
         RAISE EXCEPTION 'palisade: % is no mode for a change of triggers', mode USING ERRCODE = 'PF400';
     END IF;
     LOOP
-        -- If slow transactions always overlap, only a longer wait gets through.
         busy := @home@.palisade_try_lock(tables, mode, least(interval '100 ms' * (1 + tries / 8), longest));
         EXIT WHEN busy IS NULL;
         PERFORM @home@.palisade_outwait(busy, mode, deadline);
-        -- This finds the order in which the application takes its locks.
         tables := busy || array_remove(tables, busy);
         tries := tries + 1;
     END LOOP;
@@ -1600,7 +1752,6 @@ BEGIN
             AND tgname ~ '^palisade_(guard|guard_rows|guard_partitions|statements|rows)$'
             AND ((arguments = wanted) IS NOT TRUE
                 OR (NOT is_strict AND mode IN ('D', 'R'))
-                -- A partition gets its row trigger from the root.
                 OR (is_for_rows AND relation <> root AND (SELECT relkind = 'p' FROM pg_class WHERE oid = root))
                 OR (is_strict AND NOT name ^@ 'palisade_guard' AND current_setting('palisade.upgrading', true) IS DISTINCT FROM 'on'));
 END
@@ -1675,12 +1826,10 @@ BEGIN
         PERFORM @home@.palisade_check_connection(false);
         PERFORM @home@.palisade_check_detach() WHERE TG_TAG = 'ALTER TABLE' AND right(current_query(), 4000) ILIKE '%concurrently%';
     ELSIF TG_EVENT = 'sql_drop' THEN
-        -- `pg_restore --clean` takes the fence apart. The event triggers would fail on the missing parts, so they go first.
         PERFORM @home@.palisade_drop_events(NULL::regnamespace) FROM pg_event_trigger_dropped_objects()
             WHERE object_identity = 'palisade_changes on @home@.palisade_marks' AND object_type = 'trigger';
         PERFORM @home@.palisade_check_drops(TG_TAG);
     ELSIF TG_EVENT = 'table_rewrite' THEN
-        -- This reason is a new type or USING. The others keep the values.
         PERFORM @home@.palisade_check_change(id::regclass::text, TG_TAG, @home@.palisade_rule_of(id))
             FROM pg_event_trigger_table_rewrite_oid() AS id WHERE pg_event_trigger_table_rewrite_reason() & 4 = 4;
     ELSE
@@ -1714,7 +1863,6 @@ BEGIN
     IF holds <> '' AND is_end THEN
         PERFORM @home@.palisade_token_for('{}'::jsonb);
     ELSIF holds <> '' THEN
-        -- At the start, this only reads, because DROP INDEX CONCURRENTLY fails in a transaction that has locked a row.
         PERFORM @home@.palisade_reject_connection(cluster, lock, slot, token, mark)
             FROM @home@.palisade_holds(holds) JOIN @home@.palisade_marks USING (cluster, lock, slot) WHERE token < mark;
     END IF;
@@ -1748,7 +1896,6 @@ BEGIN
             SELECT DISTINCT ON (relation) relation AS id, arguments[1] AS rule FROM @home@.palisade_triggers()
                 WHERE relation = ANY (changed || parents) AND is_strict ORDER BY relation, is_for_rows
         ), covered AS (
-            -- These have changed only together with their parent, and there can be thousands.
             SELECT inhrelid, rule FROM protected JOIN pg_inherits ON inhparent = id WHERE id IN (SELECT unnest(changed))
         )
         SELECT jsonb_object_agg(id, jsonb_build_object('rule', rule, 'shape', @home@.palisade_shape(id),
@@ -1785,7 +1932,6 @@ $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_check_drops(tag text) RETURNS void LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    -- A table may have been rebuilt while the statement waited for it, so the name counts too.
     PERFORM @home@.palisade_check_change(object_identity, tag, coalesce(@home@.palisade_rule_of(objid),
             (SELECT rule::text FROM @home@.palisade_stored_rules(address_names[2:2]::name[]) AS r WHERE r.schema_name = address_names[1])))
         FROM pg_event_trigger_dropped_objects() WHERE object_type IN ('table', 'table column', 'foreign table') AND NOT is_temporary;
@@ -1860,7 +2006,6 @@ RETURNS TABLE (parent oid, child oid, has_left boolean) LANGUAGE sql STABLE AS $
                 AS earlier(parent, child, was)
             FULL JOIN (SELECT inhparent, inhrelid, true FROM jsonb_object_keys(before) AS key JOIN pg_inherits ON inhparent = key::oid)
                 AS later(parent, child, is_now) USING (parent, child)
-        -- Other transactions may have changed further tables meanwhile. This one has a lock on those that it has moved.
         WHERE was IS DISTINCT FROM is_now AND ARRAY[parent, child] && changed
             AND child IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
 $$;
@@ -1885,7 +2030,6 @@ BEGIN
     ELSIF changed IS NOT NULL THEN
         PERFORM @home@.palisade_repair(root, arguments, is_strict, CASE WHEN is_strict THEN changed ELSE array_remove(changed, root::oid) END)
             FROM @home@.palisade_roots(changed) WHERE is_strict OR TG_TAG NOT LIKE '% TRIGGER';
-        -- Tools detach an empty partition before they drop it.
         PERFORM @home@.palisade_unprotect(id::regclass) FROM unnest(freed) AS id
             WHERE NOT EXISTS (SELECT FROM @home@.palisade_rules_of(ARRAY[id]))
                 AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = id);
@@ -1942,7 +2086,6 @@ DECLARE
     missing record;
 BEGIN
     FOR missing IN SELECT * FROM @home@.palisade_missing_events() LOOP
-        -- The owners of these objects could run any code as each role that runs DDL, so each must be a superuser or this role.
         PERFORM FROM pg_roles WHERE NOT rolsuper AND rolname <> current_user AND oid IN (
             SELECT proowner FROM @home@.palisade_functions() WHERE pronamespace = '@home@'::regnamespace
             UNION SELECT relowner FROM @home@.palisade_relations() WHERE relnamespace = '@home@'::regnamespace);
@@ -1999,7 +2142,6 @@ BEGIN
     LOOP
         EXECUTE @home@.palisade_alias(original.oid, front);
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', original.alias);
-        -- Otherwise GRANT EXECUTE ON ALL FUNCTIONS would warn or fail for the owner of the schema.
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s WITH GRANT OPTION', original.alias,
             (SELECT nspowner::regrole FROM pg_namespace WHERE oid = front));
     END LOOP;
@@ -2014,7 +2156,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         WHEN proname = 'palisade_version' THEN format('LANGUAGE sql AS %L', prosrc)
         WHEN prorettype::regtype::text LIKE '%trigger' THEN format('LANGUAGE plpgsql %s AS %L',
             CASE WHEN proconfig IS NOT NULL THEN 'SET search_path = pg_catalog, pg_temp' END, prosrc)
-        -- PL/pgSQL keeps its plan, which makes the check of each transaction faster.
         WHEN prorettype = 'bigint'::regtype THEN format('LANGUAGE plpgsql AS %L', format('BEGIN RETURN %s; END', call))
         ELSE format('LANGUAGE sql AS %L', 'SELECT * FROM ' || call) END
     FROM pg_proc, format('@home@.%I(%s)', proname, (
@@ -2054,7 +2195,8 @@ CREATE OR REPLACE FUNCTION @home@.palisade_relations()
 RETURNS TABLE (oid oid, relname name, relnamespace oid, relowner oid, relkind "char") LANGUAGE sql STABLE AS $$
     SELECT oid, relname, relnamespace, relowner, relkind FROM pg_class
         WHERE (relname = 'palisade_marks' AND relnamespace = ANY (@home@.palisade_schemas()))
-            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8])$' AND relnamespace = '@home@'::regnamespace)
+            OR (relname ~ '^palisade_(rules|late_(token|count)_[1-8]|marks_(pace|(by_id|by_token|closed)_[0-9]+))$'
+                AND relnamespace = '@home@'::regnamespace)
 $$;
 
 CREATE OR REPLACE FUNCTION @home@.palisade_set_up(front regnamespace, owner regrole) RETURNS void

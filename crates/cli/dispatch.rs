@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::CommandFactory;
 
-use crate::commands::{self, Failure};
+use crate::commands;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::{Cli, Command, child, compat, help, topics};
 
 /// Time for blocking work after the command has ended. A look-up in DNS can't be cancelled, and its server may never answer.

@@ -11,14 +11,19 @@
 mod output;
 
 mod args;
+mod backups;
 mod bucket;
 mod child;
+mod cluster;
 mod commands;
 mod compat;
 mod dispatch;
+mod display;
 mod exit;
+mod failure;
 mod files;
 mod help;
+mod locked;
 mod log_limit;
 mod logging;
 mod postgres;

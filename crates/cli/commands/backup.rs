@@ -10,12 +10,12 @@ use palisade_proto::v1;
 use palisade_server::{BackupSource, OpenError, read_stopped_node};
 use serde_json::json;
 
-use super::Failure;
-use super::backup_file::Writer;
-use super::endpoints::connect;
-use super::status_line::Progress;
 use crate::args::Globals;
+use crate::backups::file::Writer;
+use crate::cluster::endpoints::connect;
+use crate::display::status_line::Progress;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::files::is_standard_stream;
 use crate::output::Output;
 

@@ -15,10 +15,11 @@ use serde_json::{Value, json};
 use tokio::task::{JoinSet, LocalSet, yield_now};
 use tokio::time::{Instant, sleep};
 
-use super::endpoints::check_reachable;
-use super::{Failure, client_config, exit_of_acquire};
 use crate::args::{Globals, duration};
+use crate::cluster::client_config;
+use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
+use crate::failure::{Failure, exit_of_acquire};
 use crate::output::{Output, table};
 
 /// Time for which the tasks run before each measurement starts.

@@ -6,10 +6,10 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::Failure;
 use crate::args::Globals;
 use crate::bucket::{Address, Cleaning, Destination, Pointer, RUNS_LISTED_MAX, Store};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, table};
 
 /// Time between two lines that show the progress.

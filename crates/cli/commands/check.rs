@@ -9,10 +9,11 @@ use palisade_proto::convert::expected::enforce;
 use palisade_proto::v1;
 use palisade_proto::v1::check_result::State;
 
-use super::endpoints::connect;
-use super::{Failure, columns};
 use crate::args::Globals;
+use crate::cluster::endpoints::connect;
+use crate::display::columns;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, Tone};
 use crate::values::{count, count_in};
 

@@ -5,8 +5,8 @@ use std::io::Write;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade completions`
 #[derive(Debug, Args)]

@@ -7,9 +7,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, Subcommand};
 use serde_json::{Value, json};
 
-use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, table};
 
 /// `palisade config`

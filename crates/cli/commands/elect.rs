@@ -9,11 +9,13 @@ use palisade_core::ids::LockName;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
-use super::{Failure, client, view};
 use crate::args::{Format, Globals};
 use crate::child::Kind;
+use crate::cluster::client;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs};
 
 /// Arguments of `palisade elect`.
 #[derive(Debug, Args)]
@@ -85,7 +87,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ElectArgs) -> Result<Exit
         restart: arguments.restart,
         is_silent: false,
     };
-    run_locked::run(globals, &plan, &arguments.run).await
+    locked::run(globals, &plan, &arguments.run).await
 }
 
 /// Prints a line whenever the leader changes, until a signal arrives or `count` leaders were shown. If no node responds, prints

@@ -5,12 +5,12 @@ use palisade_proto::convert::ErrorName;
 use palisade_proto::convert::error::Row;
 use serde_json::{Value, json};
 
-use super::Failure;
-use super::client_errors::{self, ClientError};
-use super::columns::{self, with_prose};
 use crate::args::Globals;
+use crate::display::columns::{self, with_prose};
 use crate::exit::{self, Exit};
+use crate::failure::Failure;
 use crate::output::Output;
+use crate::topics::client_errors::{self, ClientError};
 
 const SCHEMA: &str = "palisade.explain/1";
 

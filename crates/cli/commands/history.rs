@@ -12,11 +12,13 @@ use palisade_proto::convert::watch;
 use palisade_proto::v1;
 use serde::Serialize;
 
-use super::columns::Columns;
-use super::endpoints::connect;
-use super::{Failure, backup_queries, runs, view};
 use crate::args::Globals;
+use crate::backups::queries;
+use crate::cluster::endpoints::connect;
+use crate::display::columns::Columns;
+use crate::display::{runs, view};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade history`
@@ -63,7 +65,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &HistoryArgs) -> Result<Ex
     let (limit, before) = (arguments.limit, arguments.before);
     let document = if let Some(path) = &arguments.backup {
         let query = watch::get_history(&v1::GetHistoryRequest { lock: name.to_string(), limit, before });
-        let page = backup_queries::history(path, &query.map_err(|error| Failure::new(Exit::USAGE, error))?)?;
+        let page = queries::history(path, &query.map_err(|error| Failure::new(Exit::USAGE, error))?)?;
         Document { page, job: v1::ListRunsResponse::default() }
     } else {
         let client = connect(globals).await?;

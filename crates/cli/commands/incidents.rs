@@ -13,14 +13,16 @@ use palisade_proto::convert::watch;
 use palisade_proto::v1;
 use serde::Serialize;
 
-use super::columns::Columns;
-use super::endpoints::connect;
-use super::group::{group_of, shard_list};
 use super::history::{deleted_note, next_page};
-use super::names::shown;
-use super::{Failure, backup_queries, view};
 use crate::args::{Format, Globals};
+use crate::backups::queries;
+use crate::cluster::endpoints::connect;
+use crate::display::columns::Columns;
+use crate::display::group::{group_of, shard_list};
+use crate::display::names::shown;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade incidents`
@@ -79,7 +81,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &IncidentsArgs) -> Result<
     let request = v1::ListIncidentsRequest { prefix: prefix.clone(), since_us, limit, before };
     let document = if let Some(path) = &arguments.backup {
         let query = watch::list_incidents(&request).map_err(|error| Failure::new(Exit::USAGE, error))?;
-        Document { page: backup_queries::incidents(path, &query)?, rejections: None }
+        Document { page: queries::incidents(path, &query)?, rejections: None }
     } else {
         let client = connect(globals).await?;
         let page = match globals.output {

@@ -4,12 +4,14 @@ use clap::Args;
 use palisade_client::{CallError, Client};
 use palisade_proto::v1;
 
-use super::columns::Columns;
-use super::names::shown;
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client, runs, view};
 use crate::args::Globals;
+use crate::cluster::client;
+use crate::display::columns::Columns;
+use crate::display::names::shown;
+use crate::display::repeat::{RepeatArgs, repeat};
+use crate::display::{runs, view};
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade jobs`
 #[derive(Debug, Args)]

@@ -9,12 +9,12 @@ use clap::{ArgAction, Args};
 use palisade_client::Part;
 use palisade_core::ids::LockName;
 
-use super::Failure;
-use super::run_locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
 use crate::args::Globals;
 use crate::bucket::{Address, Destination};
 use crate::child::Kind;
 use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::locked::{self, EXIT_CODES, LockPlan, RunLockedArgs, once_key};
 
 /// Arguments of `palisade lock`.
 #[derive(Debug, Args)]
@@ -184,7 +184,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         restart: false,
         is_silent: !is_watched && !command.is_empty(),
     };
-    run_locked::run(globals, &plan, &arguments.run).await
+    locked::run(globals, &plan, &arguments.run).await
 }
 
 /// Fails if an option doesn't work with these locks.

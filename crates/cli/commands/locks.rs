@@ -3,11 +3,13 @@
 use clap::Args;
 use palisade_proto::v1;
 
-use super::columns::Columns;
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client, view};
 use crate::args::Globals;
+use crate::cluster::client;
+use crate::display::columns::Columns;
+use crate::display::repeat::{RepeatArgs, repeat};
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade locks`
 #[derive(Debug, Args)]
@@ -46,7 +48,7 @@ fn lines(list: &v1::ListLocksResponse) -> String {
     if list.more
         && let Some(last) = list.locks.last()
     {
-        text.push_str(&format!("\nnext page: --after {}", super::names::shown(&last.name)));
+        text.push_str(&format!("\nnext page: --after {}", crate::display::names::shown(&last.name)));
     }
     text
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{Args, Command};
 
-use super::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade man`
 #[derive(Debug, Args)]

@@ -15,12 +15,14 @@ use palisade_proto::v1::{self, restore_result::Kind};
 use serde::Serialize;
 use serde_json::json;
 
-use super::confirm::confirm;
-use super::endpoints::connect;
-use super::status_line::Progress;
-use super::{Failure, backup_file, view};
 use crate::args::Globals;
+use crate::backups::file;
+use crate::cluster::endpoints::connect;
+use crate::display::confirm::confirm;
+use crate::display::status_line::Progress;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, table};
 
 /// `palisade restore`
@@ -63,7 +65,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &RestoreArgs) -> Result<Ex
             newest.insert(item.name(), (item, line.to_json()));
         }
     };
-    let headers = arguments.files.iter().map(|path| backup_file::read(path, &mut keep_if_newer));
+    let headers = arguments.files.iter().map(|path| file::read(path, &mut keep_if_newer));
     let headers = headers.collect::<Result<Vec<_>, _>>()?;
     let client = connect(globals).await?;
     // Request a backup only to read its header, which has the ID, the incarnation and the token base of the running cluster.

@@ -15,8 +15,8 @@ use palisade_server::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::files;
 use crate::values::{boolean, bytes, count, duration, trimmed};
 

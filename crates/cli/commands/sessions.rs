@@ -3,11 +3,13 @@
 use clap::Args;
 use palisade_proto::v1;
 
-use super::columns::Columns;
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client, view};
 use crate::args::Globals;
+use crate::cluster::client;
+use crate::display::columns::Columns;
+use crate::display::repeat::{RepeatArgs, repeat};
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 const COLUMNS: Columns = Columns {
     header: &["SESSION", "CLIENT", "TTL", "LEASE", "HOLDS", "WAITS", "OPENED", "PAUSE", "LEFT"],

@@ -13,14 +13,15 @@ use rustix::process::Signal;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::Instant;
 
-use super::endpoints::check_reachable;
-use super::{Failure, client_config};
 use crate::args::{Globals, duration};
 use crate::child::{
     self, CommandFiles, Ended, ExposedLock, Group, Hold, Kind, LockEnv, ProcessGroup, Program, Signals,
     asks_to_end,
 };
+use crate::cluster::client_config;
+use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::span;
 use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
 

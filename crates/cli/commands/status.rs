@@ -11,11 +11,13 @@ use palisade_proto::v1::problem::Topic;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::columns::Columns;
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client_config, columns};
 use crate::args::Globals;
+use crate::cluster::client_config;
+use crate::display::columns;
+use crate::display::columns::Columns;
+use crate::display::repeat::{RepeatArgs, repeat};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, Tone, span};
 
 /// `palisade status`

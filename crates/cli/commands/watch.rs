@@ -11,11 +11,12 @@ use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1::watch_response::Event;
 use palisade_proto::v1::{self, lock_event::Kind, resync::Reason};
 
-use super::endpoints::connect;
-use super::terminal::stdout_closed;
-use super::{Failure, view};
 use crate::args::{Format, Globals};
+use crate::cluster::endpoints::connect;
+use crate::display::terminal::stdout_closed;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade watch`
 #[derive(Debug, Args)]

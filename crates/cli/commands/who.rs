@@ -5,11 +5,13 @@ use palisade_core::ids::LockName;
 use palisade_proto::v1;
 use serde::Serialize;
 
-use super::group::{Group, Subject};
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, client, runs, view};
 use crate::args::Globals;
+use crate::cluster::client;
+use crate::display::group::{Group, Subject};
+use crate::display::repeat::{RepeatArgs, repeat};
+use crate::display::{runs, view};
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade who`
 #[derive(Debug, Args)]

@@ -9,13 +9,14 @@ use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1;
 use serde_json::json;
 
-use super::endpoints::connect;
-use super::group::{Group, Subject};
 use super::history::{GAP, first_in_gap};
-use super::{Failure, columns, runs, view};
 use crate::args::Globals;
-use crate::commands::names::shown;
+use crate::cluster::endpoints::connect;
+use crate::display::group::{Group, Subject};
+use crate::display::names::shown;
+use crate::display::{columns, runs, view};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span};
 
 /// `palisade why`

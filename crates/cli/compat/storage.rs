@@ -9,8 +9,8 @@ use palisade_server::{EngineKind, change_engine};
 use serde_json::json;
 
 use crate::args::Globals;
-use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// The commands that only the earlier release has shown in its help.

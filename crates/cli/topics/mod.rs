@@ -2,10 +2,12 @@
 //!
 //! The pages are wrapped at 80 columns, so their commands have `term_width = 0`, with which clap doesn't wrap them again.
 
+pub(crate) mod client_errors;
+
 use std::io::Write;
 
-use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 pub(crate) const FENCING: &str = include_str!("fencing.txt");
 pub(crate) const EXIT_CODES: &str = include_str!("exit-codes.txt");

@@ -1,4 +1,4 @@
-// Shows lock names so that two different ones never look equal. The program has the same rules in `commands/names.rs`.
+// Shows lock names so that two different ones never look equal. The program has the same rules in `display/names.rs`.
 
 /** Cyrillic and Greek letters that look like Latin ones. */
 const LOOK_LATIN = 'аеорсухіјѕԁԛԝһАВЕКМНОРСТУХІЈЅοινΑΒΕΖΗΙΚΜΝΟΡΤΥΧ';

@@ -1,5 +1,5 @@
 // Shows the runs of a job that must succeed once for each key (docs/use/cron.md). The program has the same rules in
-// `commands/runs.rs`.
+// `display/runs.rs`.
 
 import { fromMicros, get, now } from './api.js';
 import { column, h, lockAddress, named, note, phrase, section, table } from './dom.js';

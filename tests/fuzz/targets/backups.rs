@@ -1,6 +1,6 @@
 //! Parses backup files, and restores their items.
 
-#[path = "../../../crates/cli/commands/backup_parser.rs"]
+#[path = "../../../crates/cli/backups/parser.rs"]
 mod parser;
 
 use std::io::Cursor;

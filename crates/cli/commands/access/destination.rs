@@ -11,9 +11,9 @@ use palisade_core::ids::Principal;
 use rustix::fs::{FileType, Mode};
 use tempfile::NamedTempFile;
 
-use crate::commands::Failure;
 use crate::commands::context::show::principal;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::files;
 
 pub(super) enum Destination {

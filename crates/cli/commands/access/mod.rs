@@ -16,10 +16,10 @@ use palisade_proto::v1;
 pub(crate) use self::args::AccessArgs;
 use self::args::{AccessCommand, RightsArgs, TypedRight};
 use self::destination::Destination;
-use super::Failure;
-use super::endpoints::connect;
 use crate::args::Globals;
+use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span};
 
 /// The client and the global options, which all subcommands need.

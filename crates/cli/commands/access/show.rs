@@ -7,9 +7,10 @@ use palisade_core::rights::{Right, Rights, Verb};
 use palisade_proto::{convert, v1};
 use serde_json::json;
 
-use super::super::{Failure, view};
 use super::Access;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::table;
 
 impl Access<'_> {

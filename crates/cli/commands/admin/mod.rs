@@ -10,9 +10,9 @@ use clap::Subcommand;
 use self::nodes::{MoveLeaderArgs, RemoveNodeArgs};
 use self::settings::{DelayRuleArgs, SettingsArgs};
 use self::take::{BreakArgs, CapacityArgs, EndSessionArgs};
-use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// `palisade admin`
 #[derive(Debug, Subcommand)]

@@ -5,10 +5,10 @@ use clap::Args;
 use palisade_client::Client;
 use palisade_proto::v1::node::Role;
 
-use super::super::Failure;
-use super::super::endpoints::connect;
 use crate::args::Globals;
+use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// `palisade admin remove-node`

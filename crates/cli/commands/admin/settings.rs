@@ -7,10 +7,10 @@ use clap::Args;
 use palisade_core::ids::LockPrefix;
 use palisade_proto::v1;
 
-use super::super::Failure;
-use super::super::endpoints::connect;
 use crate::args::{Globals, duration};
+use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span, table};
 use crate::values;
 

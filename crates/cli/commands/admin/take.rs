@@ -8,11 +8,12 @@ use palisade_core::ids::{LockName, Principal, SessionId, Slot};
 use palisade_core::token::Token;
 use palisade_proto::v1;
 
-use super::super::confirm::confirm;
-use super::super::endpoints::connect;
-use super::super::{Failure, view};
 use crate::args::{Globals, duration};
+use crate::cluster::endpoints::connect;
+use crate::display::confirm::confirm;
+use crate::display::view;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// `palisade admin break`

@@ -6,10 +6,11 @@ use anyhow::anyhow;
 use palisade_proto::v1::{self, node::Role};
 use serde_json::json;
 
-use super::super::endpoints::connect;
-use super::super::{Failure, status};
+use super::super::status;
 use crate::args::Globals;
+use crate::cluster::endpoints::connect;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 pub(super) const HELP: &str = "\

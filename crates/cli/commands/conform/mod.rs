@@ -24,10 +24,11 @@ use self::report::{Report, Verdict};
 use self::scenarios::Scenario;
 use self::subject::{ID, ScenarioError, Subject};
 use self::wire::{Call, Protocol, Service, Url, header};
-use super::endpoints::check_reachable;
-use super::{Failure, client_config};
 use crate::args::Globals;
+use crate::cluster::client_config;
+use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// `palisade conform`

@@ -3,8 +3,8 @@
 
 use serde_json::{Value, json};
 
-use super::super::columns::{self, with_prose};
 use super::scenarios::Scenario;
+use crate::display::columns::{self, with_prose};
 use crate::output::{Output, Tone};
 
 /// The result of a scenario.

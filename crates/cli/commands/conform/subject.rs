@@ -13,10 +13,10 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::super::Failure;
 use super::holders::{Forger, Holder, Holders};
 use super::rejection::Rejection;
 use super::wire::{Call, Response, Service, Status};
+use crate::failure::Failure;
 
 /// Maximum time for the command of `--restart`, and for the service to accept connections again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);

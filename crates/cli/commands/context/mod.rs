@@ -14,9 +14,9 @@ use palisade_host::input;
 use palisade_host::tls::{NODE_NAME, certificates_of, has_private_key};
 use palisade_server::ClusterKey;
 
-use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::files;
 
 /// `palisade context`

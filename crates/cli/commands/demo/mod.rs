@@ -32,9 +32,10 @@ use self::play::RoundSetup;
 use self::story::{Fencing, Recording};
 use super::dev::nodes::{LocalOptions, start_nodes};
 use super::dev::ports;
-use super::{Failure, console};
 use crate::args::{Globals, duration};
+use crate::cluster::console;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, span};
 
 pub(crate) use self::worker::{DemoWorkerArgs, run as run_worker};

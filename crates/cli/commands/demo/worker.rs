@@ -27,10 +27,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::super::{Failure, client_config, console};
 use super::story::Line;
 use crate::args::Globals;
+use crate::cluster::{client_config, console};
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// Maximum time to close the session at the end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -18,8 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::context::DevContext;
 use self::kept_id::KeptId;
 use self::nodes::{LocalOptions, first_failure, start_nodes};
-use super::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// Arguments of `palisade dev`.
 #[derive(Debug, Args)]

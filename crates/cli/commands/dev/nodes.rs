@@ -11,9 +11,9 @@ use palisade_host::Host;
 use palisade_server::{ClusterKey, InitialMember, KeySource, Node, ServerConfig, Storage};
 use tokio::time::sleep;
 
-use crate::commands::Failure;
 use crate::commands::context::root_context;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// The options of a cluster in this process.
 #[derive(Clone, Copy)]

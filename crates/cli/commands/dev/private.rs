@@ -14,8 +14,8 @@ use tokio::process::{Child, Command};
 use super::nodes::{LocalOptions, first_failure, start_nodes};
 use super::ports;
 use crate::child::{Signals, own_path, stop_self};
-use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::{files, test_cluster, variables};
 
 /// Another process can take a free port before its node does.

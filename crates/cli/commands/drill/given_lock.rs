@@ -18,8 +18,9 @@ use super::verdict::{Report, Verdict};
 use super::{Drill, own_lock, publishing};
 use crate::bucket::{Destination, Publication};
 use crate::child::LockEnv;
-use crate::commands::{Failure, client_config, console};
+use crate::cluster::{client_config, console};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::postgres::{Fencing, HeldSlot, cluster_id};
 
 /// Lease of the second holder. It is long, because this holder must not lose the lock.

@@ -31,12 +31,13 @@ pub(crate) use self::args::DrillArgs;
 use self::run::{Ended, Run, StopCondition};
 use self::timeline::RunEnds;
 use self::verdict::{RejectionRule, Report, Verdict};
-use super::endpoints::check_reachable;
-use super::{Failure, client_config, console};
 use crate::args::Globals;
 use crate::bucket::Publication;
 use crate::child::{Launch, ProcessGroup};
+use crate::cluster::endpoints::check_reachable;
+use crate::cluster::{client_config, console};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 
 /// Maximum number of characters to show of the output of `--verify`.

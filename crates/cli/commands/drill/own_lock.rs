@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 use super::run::{Run, StopCondition};
 use super::verdict::{Report, Verdict};
 use super::{Drill, timeline};
-use crate::commands::{Failure, client_config, console};
+use crate::cluster::{client_config, console};
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const UNEXPLAINED: &str = "the first run failed, but no resource reported a rejection. Its client may only have noticed that the \

@@ -8,8 +8,8 @@ use super::run::Ended;
 use super::verdict::Verdict;
 use crate::bucket::{BucketError, Content, Destination, Publication};
 use crate::child::LockEnv;
-use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// Claims the pointer for a run, and adds the variables of `--publish` to its environment.
 pub(super) async fn claim<'a>(

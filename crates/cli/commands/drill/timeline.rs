@@ -12,8 +12,8 @@ use palisade_core::rejections::{Refused, RejectedBy, Rejections, StaleHolder, Wr
 use palisade_core::token::Token;
 use tokio::time::{sleep, timeout};
 
-use super::super::console;
 use super::verdict::{Report, Verdict};
+use crate::cluster::console;
 
 pub(super) const FIRST_CLIENT: &str = "drill-worker-1";
 pub(super) const SECOND_CLIENT: &str = "drill-worker-2";

@@ -13,9 +13,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use self::protect::ProtectArgs;
 use self::remove::{UninstallArgs, UnprotectArgs};
 use self::status::StatusArgs;
-use super::Failure;
 use crate::args::Globals;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::postgres::SCHEMA;
 
 #[derive(Debug, Args)]

@@ -7,8 +7,9 @@ use serde_json::json;
 use super::target::Target;
 use super::{risks, shown};
 use crate::args::Globals;
-use crate::commands::{Failure, client};
+use crate::cluster::client;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 use crate::postgres::{DatabaseError, Functions, Rule, cluster_id, protections};
 

@@ -8,9 +8,9 @@ use tokio_postgres::types::Type;
 use super::shown;
 use super::target::{TableName, Target};
 use crate::args::Globals;
-use crate::commands::Failure;
-use crate::commands::confirm::confirm;
+use crate::display::confirm::confirm;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::Output;
 use crate::postgres::{DatabaseError, Functions, protections};
 

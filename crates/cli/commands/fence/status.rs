@@ -8,8 +8,8 @@ use tokio_postgres::Client;
 use super::target::Target;
 use super::{risks, shown};
 use crate::args::Globals;
-use crate::commands::Failure;
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, Tone, table};
 use crate::postgres::{DatabaseError, Functions, Origin, Protection, Rule, protections};
 

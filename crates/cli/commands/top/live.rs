@@ -8,11 +8,11 @@ use rustix::process::{Signal as SignalNumber, getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
-use super::super::Failure;
-use super::super::terminal::{self, FullScreen, Key};
 use super::{Snapshot, Source, TopArgs, page};
 use crate::args::Globals;
+use crate::display::terminal::{self, FullScreen, Key};
 use crate::exit::Exit;
+use crate::failure::Failure;
 use crate::output::{Output, Tone};
 
 /// Signals that end `palisade top`. It catches them, because it must restore the terminal before it exits.

@@ -15,11 +15,12 @@ use palisade_proto::v1;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::endpoints::connect;
-use super::repeat::{RepeatArgs, repeat};
-use super::{Failure, status};
+use super::status;
 use crate::args::{Format, Globals, duration};
+use crate::cluster::endpoints::connect;
+use crate::display::repeat::{RepeatArgs, repeat};
 use crate::exit::Exit;
+use crate::failure::Failure;
 
 /// Maximum number of rejection reports to request. Each is about one stale holder. By default, the cluster remembers at most this
 /// many.

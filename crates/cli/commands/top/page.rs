@@ -2,11 +2,11 @@
 
 use palisade_proto::v1;
 
-use super::super::columns::Columns;
 use super::super::status::sentence;
-use super::super::{columns, view};
 use super::Snapshot;
-use crate::commands::names::shown;
+use crate::display::columns::Columns;
+use crate::display::names::shown;
+use crate::display::{columns, view};
 use crate::output::Output;
 
 /// PAUSE is the longest pause of the holder's process. LEFT is the least time that was left of its local lease when it sent

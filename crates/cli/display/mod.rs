@@ -1,0 +1,11 @@
+//! Shows locks, runs and progress in a terminal, and asks its user. Several commands share each of these modules.
+
+pub(crate) mod columns;
+pub(crate) mod confirm;
+pub(crate) mod group;
+pub(crate) mod names;
+pub(crate) mod repeat;
+pub(crate) mod runs;
+pub(crate) mod status_line;
+pub(crate) mod terminal;
+pub(crate) mod view;

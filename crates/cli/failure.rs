@@ -9,6 +9,7 @@ use palisade_server::{Failure as NodeFailure, KeyError, NodeError};
 
 use crate::bucket::BucketError;
 use crate::exit::Exit;
+use crate::job::FenceError;
 use crate::postgres::DatabaseError;
 
 /// An error of a command, with the exit code that it leads to.
@@ -83,6 +84,16 @@ impl From<DatabaseError> for Failure {
 impl From<BucketError> for Failure {
     fn from(error: BucketError) -> Self {
         Self::new(error.exit, error)
+    }
+}
+
+impl From<FenceError> for Failure {
+    fn from(error: FenceError) -> Self {
+        match error {
+            FenceError::Cluster(error) => error.into(),
+            FenceError::Database(error) => error.into(),
+            FenceError::Bucket(error) => error.into(),
+        }
     }
 }
 

@@ -23,6 +23,7 @@ mod exit;
 mod failure;
 mod files;
 mod help;
+mod job;
 mod locked;
 mod log_limit;
 mod logging;

@@ -46,9 +46,11 @@ impl<'a> Publication<'a> {
     pub(crate) async fn claim(
         destination: &Destination,
         client: &'a Client,
-        lock: &LockName,
-        token: Token,
+        lock: &str,
+        token: u64,
     ) -> Result<Self, BucketError> {
+        let lock = LockName::new(lock).map_err(BucketError::usage)?;
+        let token = Token::new(token).ok_or_else(|| BucketError::usage("the token is out of range"))?;
         let status = client.status(true).await.map_err(BucketError::temporary)?;
         let cluster = status
             .cluster_id
@@ -57,8 +59,7 @@ impl<'a> Publication<'a> {
         let (store, pointer) = Store::open(destination).await?;
         prepare(&store, pointer.as_ref()).await?;
         let fence = Fence::new(store.object(), Scope::new(cluster, lock.clone()));
-        let mut publication =
-            Self { store, fence, client, holder: Holder { lock: lock.clone(), token }, input: None };
+        let mut publication = Self { store, fence, client, holder: Holder { lock, token }, input: None };
         let mut input = None;
         let claiming = publication.change(|pointer| {
             input = pointer.current;

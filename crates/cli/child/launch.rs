@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::io::AsyncReadExt;
@@ -48,6 +48,11 @@ impl Launch {
         if self.pipe.is_some() {
             self.command.arg("--join-group");
         }
+    }
+
+    /// Leaves the standard input to others.
+    pub(crate) fn close_input(&mut self) {
+        self.command.stdin(Stdio::null());
     }
 
     /// Starts the command immediately. The future waits for the ID of its first process.

@@ -36,7 +36,6 @@ mod watch;
 
 use std::ffi::OsString;
 use std::io;
-use std::process::Stdio;
 use std::time::Duration;
 
 use crate::exit::Exit;
@@ -85,7 +84,7 @@ pub(crate) enum ProcessGroup {
 }
 
 /// How a command ended.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ended {
     pub(crate) exit: Exit,
     /// Number of processes that are still alive after SIGKILL. Unless it is 0, the lock must not be released.
@@ -144,16 +143,6 @@ pub(crate) async fn spawn(mut launch: Launch, exposed: &mut ExposedLock) -> io::
     starting?.await
 }
 
-/// Like [`spawn`], for a command that must leave the standard input to others.
-pub(crate) async fn spawn_without_input(
-    program: &Program<'_>,
-    exposed: &mut ExposedLock,
-) -> io::Result<Group> {
-    let mut launch = Launch::new(program.command, program.process_group)?;
-    launch.command.stdin(Stdio::null());
-    spawn(launch, exposed).await
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::pending;
@@ -196,7 +185,7 @@ mod tests {
         let hold = Hold { lost, is_held: || held, stop: pending() };
         let changed = signal(SignalKind::child()).unwrap();
         let group = Group::new(script.child, changed, None, ProcessGroup::OwnGroup).await.unwrap();
-        watch(group, &program, script.exposed, &mut signals, None, hold).await.unwrap()
+        watch(group, &program, Some(script.exposed), &mut signals, None, hold).await.unwrap()
     }
 
     #[tokio::test]

@@ -35,11 +35,12 @@ struct Watch<'a> {
     ended: Ended,
 }
 
-/// Waits until all processes of the command that must end have ended, or have survived SIGKILL.
+/// Waits until all processes of the command that must end have ended, or have survived SIGKILL. `exposed` is `None` for a
+/// command that has no lock to lose.
 pub(crate) async fn watch(
     group: Group,
     program: &Program<'_>,
-    exposed: ExposedLock,
+    exposed: Option<ExposedLock>,
     signals: &mut Signals,
     mut terminal: Option<Terminal>,
     hold: Hold<impl Future<Output = String>, impl Fn() -> bool, impl Future<Output = ()>>,
@@ -50,7 +51,7 @@ pub(crate) async fn watch(
     let mut watch = Watch {
         group,
         program,
-        exposed: Some(exposed),
+        exposed,
         terminal,
         stage: Stage::Running,
         deadline: Instant::now(),

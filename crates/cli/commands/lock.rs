@@ -10,7 +10,7 @@ use palisade_client::Part;
 use palisade_core::ids::LockName;
 
 use crate::args::Globals;
-use crate::bucket::{Address, Destination};
+use crate::bucket::Address;
 use crate::child::Kind;
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -150,7 +150,6 @@ pub(crate) fn without_separator(lock: clap::Command) -> clap::Command {
 pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit, Failure> {
     let usage = |error: anyhow::Error| Failure::new(Exit::USAGE, error);
     check_locks(arguments).map_err(usage)?;
-    let destination = arguments.publish.as_ref().map(Destination::new).transpose()?;
     let parts = arguments.names.iter().map(|text| {
         let name = LockName::new(text).map_err(|error| usage(error.into()))?;
         let mut part = Part::new(name.clone());
@@ -178,8 +177,8 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         checkpoint: arguments.checkpoint,
         once: arguments.once.as_deref(),
         command: &command,
-        publish: destination.as_ref(),
-        kind: if destination.is_some() { Kind::Publisher } else { Kind::Job },
+        publish: arguments.publish.as_ref(),
+        kind: Kind::Job,
         grant_verb: "acquired",
         restart: false,
         is_silent: !is_watched && !command.is_empty(),

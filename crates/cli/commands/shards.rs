@@ -15,15 +15,15 @@ use tokio::time::Instant;
 
 use crate::args::{Globals, duration};
 use crate::child::{
-    self, CommandFiles, Ended, ExposedLock, Group, Hold, Kind, LockEnv, ProcessGroup, Program, Signals,
-    asks_to_end,
+    CommandFiles, Ended, Hold, Kind, Launch, LockEnv, ProcessGroup, Program, Signals, asks_to_end,
 };
 use crate::cluster::client_config;
 use crate::cluster::endpoints::check_reachable;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::job::{self, Claims, FenceError, Fences, Running, Unprotected};
 use crate::output::span;
-use crate::postgres::{DatabaseError, FenceArg, Fencing, HeldSlot, cluster_id};
+use crate::postgres::{FenceArg, HeldSlot};
 
 /// A handover may take this much longer than the signals need to end the processes of a command.
 const HANDOVER_SPARE: Duration = Duration::from_secs(30);
@@ -100,7 +100,7 @@ struct Workers {
     progress_timeout: Option<Duration>,
     context: ContextInUse,
     client: Client,
-    database: Option<Fencing>,
+    fences: Fences,
     is_quiet: bool,
 }
 
@@ -130,7 +130,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
         progress_timeout: arguments.progress_timeout,
         context,
         client: client.clone(),
-        database: arguments.database.prepare()?,
+        fences: Fences::prepare(&arguments.database, None)?,
         is_quiet: globals.quiet,
     };
     // `child::watch` gives up before this time.
@@ -148,11 +148,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
     };
     let workers = Rc::new(workers);
     let member = Box::pin(be_member(shards, workers.clone(), &mut signals));
-    let result = LocalSet::new().run_until(Fencing::beside(workers.database.as_ref(), &client, member)).await;
-    if let Some(database) = &workers.database {
-        database.finish(&client).await;
-    }
-    result
+    LocalSet::new().run_until(workers.fences.beside(&client, member)).await
 }
 
 async fn be_member(mut shards: Shards, workers: Rc<Workers>, signals: &mut Signals) -> Result<Exit, Failure> {
@@ -194,19 +190,18 @@ impl Workers {
             process_group: ProcessGroup::OwnGroup,
             kind: Kind::Service,
         };
-        let (child, exposed, files, mut signals) = match self.start(&program, &shard).await {
+        let (running, files, mut signals) = match self.start(&program, &shard).await {
             Ok(started) => started,
             Err(error) => {
                 say!("palisade: could not start the command for {name}: {error:#}");
                 // A wrong password or a missing right would fail for each shard, until an admin has acted.
-                let is_lasting =
-                    error.downcast_ref::<DatabaseError>().is_some_and(|error| !error.is_temporary());
+                let is_lasting = matches!(error.downcast_ref(), Some(FenceError::Database(error)) if !error.is_temporary());
                 shard.fail();
                 return is_lasting.then_some(Exit::FAILED);
             }
         };
         let stall = Cell::new(None);
-        let sequencer_file = exposed.sequencer_file();
+        let sequencer_file = running.exposed.sequencer_file();
         let stop = async {
             tokio::select! {
                 () = shard.leaving() => {}
@@ -215,7 +210,7 @@ impl Workers {
             }
         };
         let hold = Hold { lost: until_lost(&shard), is_held: || shard.check().is_ok(), stop };
-        match child::watch(child, &program, exposed, &mut signals, None, hold).await {
+        match running.watch(&program, &mut signals, None, hold).await {
             Ok(ended) if ended.has_failed_to_execute => {
                 return Some(ended.exit).filter(|exit| *exit != Exit::LOST);
             }
@@ -282,29 +277,29 @@ impl Workers {
         &self,
         program: &Program<'_>,
         shard: &Shard,
-    ) -> anyhow::Result<(Group, ExposedLock, CommandFiles, Signals)> {
-        let database_variables = self.claim(shard).await?;
+    ) -> anyhow::Result<(Running, CommandFiles, Signals)> {
+        let claims = self.claim(shard).await?;
         let safe_until = SystemClock.now() + shard.remaining().unwrap_or_default();
         let guards = std::iter::once(shard.guard());
         let mut environment =
             LockEnv::of(guards, shard.acquisition().session, &self.context, safe_until).await?;
         environment.optional.push(("PALISADE_SHARD_COUNT", self.count.to_string().into()));
-        environment.optional.extend(database_variables);
         let files = CommandFiles::new(None, self.progress_timeout.is_some())?;
-        environment.optional.extend(files.environment());
-        let (signals, mut exposed) = (Signals::catch_harmless()?, ExposedLock::new(environment)?);
-        Ok((child::spawn_without_input(program, &mut exposed).await?, exposed, files, signals))
+        let signals = Signals::catch_harmless()?;
+        Ok((job::start(program, environment, &claims, &files, Launch::close_input).await?, files, signals))
     }
 
-    /// Claims for `--fence`, and returns the variables that give the command its token.
-    async fn claim(&self, shard: &Shard) -> anyhow::Result<Vec<(&'static str, OsString)>> {
-        let Some(database) = &self.database else { return Ok(Vec::new()) };
+    /// Claims, unless the shard is lost or moves first.
+    async fn claim(&self, shard: &Shard) -> anyhow::Result<Claims<'_>> {
+        if self.fences.is_empty() {
+            return Ok(Claims::default());
+        }
         let held = [HeldSlot::of(shard.guard())];
         tokio::select! {
             biased;
             reason = until_lost(shard) => anyhow::bail!("the shard is lost: {reason}"),
             () = shard.leaving() => anyhow::bail!("the shard is being handed over"),
-            claimed = async { Ok(database.claim(&cluster_id(&self.client).await?, &held).await?) } => claimed,
+            claimed = self.fences.claim(&self.client, &held, Unprotected::Fail) => Ok(claimed?),
         }
     }
 }

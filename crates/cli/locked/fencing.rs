@@ -14,9 +14,10 @@ use serde_json::json;
 
 use super::saving::persist;
 use super::work::{Work, not_started};
-use crate::child::{self, Ended, ExposedLock, Kind, ProcessGroup, Program, Signals};
+use crate::child::{CommandFiles, Ended, Kind, Launch, ProcessGroup, Program, Signals};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::job::{self, Claims};
 use crate::output::span;
 
 /// This is an object, so that the list of `--once` can't be taken for names of clients.
@@ -112,11 +113,11 @@ async fn fence(
     let started = async {
         let mut environment = work.lock_environment().await?;
         environment.optional.push(("PALISADE_FENCE_CLIENT", client.into()));
-        let mut exposed = ExposedLock::new(environment)?;
-        anyhow::Ok((child::spawn_without_input(&program, &mut exposed).await?, exposed))
+        let (claims, files) = (Claims::default(), CommandFiles::new(None, false)?);
+        anyhow::Ok(job::start(&program, environment, &claims, &files, Launch::close_input).await?)
     };
-    let (child, exposed) = match started.await {
-        Ok(started) => started,
+    let running = match started.await {
+        Ok(running) => running,
         Err(error) => return Ok(not_started(error.context(format!("could not fence {target}")))),
     };
     let (limit, is_late) = (work.options.fence_timeout, Cell::new(false));
@@ -124,7 +125,7 @@ async fn fence(
         tokio::time::sleep(limit).await;
         is_late.set(true);
     };
-    let ended = child::watch(child, &program, exposed, signals, None, work.hold_until(stop)).await?;
+    let ended = running.watch(&program, signals, None, work.hold_until(stop)).await?;
     let failure = match ended.exit {
         Exit::LOST => return Ok(ended),
         _ if is_late.get() => format!("didn't end within {}", span(limit)),

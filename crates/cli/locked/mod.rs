@@ -27,13 +27,13 @@ use tokio::time::{sleep, timeout};
 use self::acquiring::acquire;
 use self::work::Work;
 use crate::args::Globals;
-use crate::bucket::Destination;
+use crate::bucket::Address;
 use crate::child::{Ended, Kind, Signals};
 use crate::cluster::client_config;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::job::Fences;
 use crate::output::span;
-use crate::postgres::Fencing;
 
 pub(crate) use self::once::once_key;
 pub(crate) use self::options::{EXIT_CODES, RunLockedArgs};
@@ -64,7 +64,7 @@ pub(crate) struct LockPlan<'a> {
     /// If set, the command is skipped if it has already succeeded with this key.
     pub(crate) once: Option<&'a str>,
     /// If set, the command writes a new run there, which becomes the current one if it succeeds.
-    pub(crate) publish: Option<&'a Destination>,
+    pub(crate) publish: Option<&'a Address>,
     /// The command and its arguments. If empty, the locks are held until a signal.
     pub(crate) command: &'a [OsString],
     pub(crate) kind: Kind,
@@ -85,18 +85,17 @@ pub(crate) async fn run(
     plan: &LockPlan<'_>,
     options: &RunLockedArgs,
 ) -> Result<Exit, Failure> {
-    let database = options.database.prepare()?;
-    if database.is_some() && (plan.shared || plan.command.is_empty()) {
+    let fences = &Fences::prepare(&options.database, plan.publish)?;
+    if fences.database.is_some() && (plan.shared || plan.command.is_empty()) {
         let error = anyhow!("--fence needs a command and an exclusive lock");
         return Err(Failure::new(Exit::USAGE, error));
     }
-    let database = database.as_ref();
     // Catch signals first, so that none can end this process while it holds a lock.
     let mut signals = Signals::catch()?;
-    let mut result = run_once(globals, plan, options, database, &mut signals).await;
+    let mut result = run_once(globals, plan, options, fences, &mut signals).await;
     while plan.restart && matches!(result, Ok(Exit::LOST)) {
         say!("palisade: trying to acquire {} again", plan.display_names);
-        result = run_once(globals, plan, options, database, &mut signals).await;
+        result = run_once(globals, plan, options, fences, &mut signals).await;
         // The cluster has answered before, so the address is right. If no node responds now, keep trying. The very first attempt
         // fails instead, so that the user notices a wrong address.
         while result.as_ref().is_err_and(|failure| failure.exit == Exit::UNAVAILABLE) {
@@ -104,7 +103,7 @@ pub(crate) async fn run(
                 ending = signals.next_ending() => return Ok(Exit::signalled(ending.as_raw())),
                 () = sleep(RETRY_INTERVAL) => {}
             }
-            result = run_once(globals, plan, options, database, &mut signals).await;
+            result = run_once(globals, plan, options, fences, &mut signals).await;
         }
     }
     result
@@ -115,7 +114,7 @@ async fn run_once(
     globals: &Globals,
     plan: &LockPlan<'_>,
     options: &RunLockedArgs,
-    database: Option<&Fencing>,
+    fences: &Fences,
     signals: &mut Signals,
 ) -> Result<Exit, Failure> {
     let mut config = client_config(globals, options.client_name.as_deref())?;
@@ -168,7 +167,7 @@ async fn run_once(
         context: &context,
         plan,
         options,
-        database,
+        fences,
         client: &client,
         session: &session,
         guards: &guards,
@@ -198,11 +197,7 @@ async fn perform(work: &Work<'_>, signals: &mut Signals) -> Result<Ended, Failur
             (None, None) => work.run(signals).await,
         }
     });
-    let ended = Fencing::beside(work.database, work.client, running).await;
-    if let Some(database) = work.database {
-        database.finish(work.client).await;
-    }
-    ended
+    work.fences.beside(work.client, running).await
 }
 
 fn first_token(guards: &GuardSet) -> u64 {

@@ -1,7 +1,6 @@
 //! Runs the command under its locks, and reports its progress and checkpoint to the cluster.
 
 use std::convert::Infallible;
-use std::ffi::OsString;
 use std::future::pending;
 use std::time::Duration;
 
@@ -14,12 +13,12 @@ use super::{LockPlan, RunLockedArgs, publishing};
 use crate::args::Globals;
 use crate::bucket::Publication;
 use crate::child::{
-    self, CommandFiles, Ended, ExposedLock, Hold, Launch, LockEnv, ProcessGroup, Program, Signals, Terminal,
-    stop_self,
+    CommandFiles, Ended, Hold, Launch, LockEnv, ProcessGroup, Program, Signals, Terminal, stop_self,
 };
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::postgres::{Fencing, HeldSlot, cluster_id};
+use crate::job::{self, Claims, Fences, Unprotected};
+use crate::postgres::HeldSlot;
 
 /// Longest time between two checks of the lease or of the progress file.
 ///
@@ -27,16 +26,13 @@ use crate::postgres::{Fencing, HeldSlot, cluster_id};
 /// could fire long after the lease has ended.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The variables that the claims give the command, and the run that it may publish.
-type Claimed<'a> = (Vec<(&'static str, OsString)>, Option<Publication<'a>>);
-
 /// A command and the locks that it needs.
 pub(super) struct Work<'a> {
     pub(super) globals: &'a Globals,
     pub(super) context: &'a ContextInUse,
     pub(super) plan: &'a LockPlan<'a>,
     pub(super) options: &'a RunLockedArgs,
-    pub(super) database: Option<&'a Fencing>,
+    pub(super) fences: &'a Fences,
     pub(super) client: &'a Client,
     pub(super) session: &'a Session,
     pub(super) guards: &'a GuardSet,
@@ -48,50 +44,48 @@ impl Work<'_> {
         if self.plan.command.is_empty() {
             return Ok(self.hold(signals).await);
         }
-        let (variables, publication) = match self.claim(signals).await {
-            Ok(claimed) => claimed,
+        let claims = match self.claim(signals).await {
+            Ok(claims) => claims,
             Err(ended) => return Ok(ended),
         };
-        let (mut environment, files) = match self.environment().await {
+        let (environment, files) = match self.environment().await {
             Ok(prepared) => prepared,
             Err(error) => return Ok(not_started(error)),
         };
-        environment.optional.extend(variables);
         let program = Program {
             lock: &self.plan.display_names,
             command: self.plan.command,
             kill_after: self.options.kill_after,
-            kind: self.plan.kind,
+            kind: self.fences.kind(self.plan.kind),
             process_group: if self.options.foreground {
                 ProcessGroup::Foreground
             } else {
                 ProcessGroup::OwnGroup
             },
         };
-        let started = async {
-            let mut exposed = ExposedLock::new(environment)?;
-            let mut launch = Launch::new(program.command, program.process_group)?;
+        let adjust = |launch: &mut Launch| {
             // A job can handle Ctrl-C and exit with 0, but then it isn't done. And a calling script must learn of Ctrl-C.
-            let is_recorded = self.plan.once.is_some() || publication.is_some();
+            let is_recorded = self.plan.once.is_some() || self.fences.publishes();
             if Terminal::open().is_some() && (is_recorded || getpgrp() != getpid()) {
                 launch.notice_ctrl_c();
             }
-            std::io::Result::Ok((child::spawn(launch, &mut exposed).await?, exposed))
         };
-        let (child, exposed) = match started.await {
-            Ok(started) => started,
+        let running = match job::start(&program, environment, &claims, &files, adjust).await {
+            Ok(running) => running,
             Err(error) => return Ok(not_started(error)),
         };
-        if let Some(error) = exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet) {
+        if let Some(error) =
+            running.exposed.file_error().filter(|_| !self.plan.is_silent && !self.globals.quiet)
+        {
             say!("palisade: warning: PALISADE_SEQUENCER_FILE isn't set: {error}");
         }
-        let sequencer_file = exposed.sequencer_file();
+        let sequencer_file = running.exposed.sequencer_file();
         let mut ended = tokio::select! {
-            ended = child::watch(child, &program, exposed, signals, Terminal::open(), self.hold_until(pending())) => ended?,
+            ended = running.watch(&program, signals, Terminal::open(), self.hold_until(pending())) => ended?,
             never = self.report_progress(&files) => match never {},
             never = sequencer_file.refresh(self.guard()) => match never {},
         };
-        self.save_results(publication.as_ref(), &files, &mut ended, signals).await;
+        self.save_results(claims.publication.as_ref(), &files, &mut ended, signals).await;
         Ok(ended)
     }
 
@@ -117,25 +111,12 @@ impl Work<'_> {
         }
     }
 
-    /// Claims for `--fence` and `--publish`, and returns their variables for the command.
-    async fn claim_all(&self) -> anyhow::Result<Claimed<'_>> {
-        let mut variables = Vec::new();
-        if let Some(database) = self.database {
-            let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
-            variables = database.claim(&cluster_id(self.client).await?, &held).await?;
-        }
-        let Some(destination) = self.plan.publish else { return Ok((variables, None)) };
-        let publication =
-            Publication::claim(destination, self.client, self.guard().lock(), self.guard().token()).await?;
-        variables.extend(publication.variables());
-        Ok((variables, Some(publication)))
-    }
-
     /// Claims, unless the lock is lost or a signal arrives first. The error says why the command doesn't start.
-    async fn claim(&self, signals: &mut Signals) -> Result<Claimed<'_>, Ended> {
-        if self.database.is_none() && self.plan.publish.is_none() {
-            return Ok(Claimed::default());
+    async fn claim(&self, signals: &mut Signals) -> Result<Claims<'_>, Ended> {
+        if self.fences.is_empty() {
+            return Ok(Claims::default());
         }
+        let held: Vec<_> = self.guards.guards().map(HeldSlot::of).collect();
         tokio::select! {
             biased;
             reason = wait_until_lost(self.session, self.guards) => {
@@ -145,11 +126,11 @@ impl Work<'_> {
             ending = signals.next_ending() => {
                 Err(Ended { interrupted: true, ..Ended::with(Exit::signalled(ending.as_raw())) })
             }
-            claimed = Box::pin(self.claim_all()) => claimed.map_err(not_started),
+            claimed = Box::pin(self.fences.claim(self.client, &held, Unprotected::Fail)) => claimed.map_err(not_started),
         }
     }
 
-    /// Returns what `child::watch` needs to end a command if a lock is lost, or when `stop` returns.
+    /// Returns what `Running::watch` needs to end a command if a lock is lost, or when `stop` returns.
     pub(super) fn hold_until<Stop>(
         &self,
         stop: Stop,
@@ -213,7 +194,6 @@ impl Work<'_> {
             .checkpoint
             .then(|| self.guard().previous().map_or(&[][..], |previous| previous.checkpoint.as_bytes()));
         let files = CommandFiles::new(checkpoint, self.options.progress_timeout.is_some())?;
-        environment.optional = files.environment();
         let key = self.plan.once.map(|key| OnceRecord::idempotency_key(self.guard().lock(), key));
         environment.optional.extend(key.map(|key| ("PALISADE_IDEMPOTENCY_KEY", key.into())));
         Ok((environment, files))

@@ -153,20 +153,8 @@ impl Fencing {
         Ok(Some((jdbc::VARIABLE, value)))
     }
 
-    /// Runs `work`, and meanwhile reports the late writes of earlier holders. Their own `palisade` may be dead or frozen.
-    pub(crate) async fn beside<T>(
-        fencing: Option<&Self>,
-        cluster: &palisade_client::Client,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let Some(fencing) = fencing else { return work.await };
-        tokio::select! {
-            result = work => result,
-            never = fencing.keep_reporting(cluster) => match never {},
-        }
-    }
-
-    async fn keep_reporting(&self, cluster: &palisade_client::Client) -> Infallible {
+    /// Reports the late writes of earlier holders. Their own `palisade` may be dead or frozen.
+    pub(crate) async fn keep_reporting(&self, cluster: &palisade_client::Client) -> Infallible {
         let mut interval = LOOK_INTERVAL_MIN;
         loop {
             sleep(interval).await;

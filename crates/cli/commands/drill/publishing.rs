@@ -1,8 +1,5 @@
 //! The drill with `--publish`. Its late write is the publication of the first run.
 
-use anyhow::Context;
-use palisade_core::token::Token;
-
 use super::Drill;
 use super::run::Ended;
 use super::verdict::Verdict;
@@ -17,8 +14,7 @@ pub(super) async fn claim<'a>(
     destination: &Destination,
     env: &mut LockEnv,
 ) -> Result<Publication<'a>, Failure> {
-    let token = Token::new(env.token).context("the token is out of range")?;
-    let claimed = Publication::claim(destination, &drill.observer, &drill.arguments.name, token).await;
+    let claimed = Publication::claim(destination, &drill.observer, &env.lock, env.token).await;
     let publication = claimed.map_err(failure)?;
     env.optional.extend(publication.variables());
     Ok(publication)

@@ -72,7 +72,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The last run of a job has failed, and no later one has succeeded.
+          summary: The last run of a job has failed or was cut short, and no later one has succeeded.
           description: Run `palisade jobs`, which lists the failed ones first.
 
   - name: palisade-cluster

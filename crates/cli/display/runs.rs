@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use palisade_client::{CallError, Client};
 use palisade_core::ids::{LockName, WallTime};
+use palisade_core::runs::CUT_SHORT;
 use palisade_proto::convert::common::wall_time;
 use palisade_proto::v1::{self, run::Outcome};
 
@@ -53,6 +54,7 @@ pub(crate) fn outcome(run: &v1::Run) -> String {
     match run.outcome() {
         Outcome::Running => "running".to_owned(),
         Outcome::Done if run.detail.is_empty() => "done".to_owned(),
+        Outcome::Done if run.detail == CUT_SHORT => format!("cut short ({CUT_SHORT})"),
         Outcome::Done => format!("done ({})", run.detail.escape_debug()),
         Outcome::Skipped => "skipped".to_owned(),
         Outcome::Failed if run.detail.is_empty() => "failed".to_owned(),

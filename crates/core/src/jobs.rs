@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{LockName, WallTime};
-use crate::runs::{Outcome, Run};
+use crate::runs::Run;
 
 /// Maximum number of older keys of one job: more than a year of hourly runs.
 const KEYS_PER_JOB_MAX: usize = 10_000;
@@ -27,7 +27,7 @@ pub struct JobSummary<'a> {
 
 impl JobSummary<'_> {
     pub fn has_failed(&self) -> bool {
-        self.last_run.is_some_and(|run| run.outcome != Outcome::Done)
+        self.last_run.is_some_and(|run| !run.is_success())
     }
 }
 
@@ -37,6 +37,7 @@ pub(crate) struct Job {
     /// The list has changed in a way in which no record does, so it is a user's own checkpoint.
     pub(crate) is_plain: bool,
     pub(crate) last_run: Option<Run>,
+    /// The last run that has recorded its key, even if it was cut short.
     pub(crate) last_success: Option<Run>,
     /// The keys that have left the record, the oldest first.
     older_keys: VecDeque<OlderKey>,

@@ -18,6 +18,8 @@ const RUNS_MAX: usize = 10_000;
 /// Maximum size of a key, and of the detail of a label, in bytes.
 const TEXT_BYTES_MAX: usize = 100;
 const LABEL_START: &str = "\npalisade-once: ";
+/// The detail of a run that has recorded its key, although processes of it had to be stopped. It is stored, so it must never change.
+pub const CUT_SHORT: &str = "unfinished processes were stopped";
 
 /// The last line of a job's metadata: `palisade-once: KEY`, and optionally a tab and a detail. The API hides it from readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +92,11 @@ pub struct Run {
 }
 
 impl Run {
+    /// Returns whether the run has recorded its key, and wasn't cut short.
+    pub fn is_success(&self) -> bool {
+        self.outcome == Outcome::Done && self.detail != CUT_SHORT
+    }
+
     /// Returns the run of a hold, given the checkpoint at its end. `None` if the hold wasn't a run.
     ///
     /// Clients of the release b73de67 send no label, so only their successes are known.

@@ -3,6 +3,7 @@
 
 import { column, h, lockAddress, named, note, phrase, table } from './dom.js';
 import { duration, LOSSES, moment, plural, ZONE } from './format.js';
+import { isCutShort } from './runs.js';
 
 const ROWS_MAX = 100;
 /** The link of an event shows this much time before and after it. */
@@ -25,7 +26,8 @@ const OTHER_EVENTS = {
 
 function releaseText({ from, to, run }) {
   if (run?.outcome === 'skipped') return phrase`skipped the job for ${named(run.key)}, which was done`;
-  const job = run && phrase`; the job for ${named(run.key)} ${run.outcome === 'done' ? 'was done' : 'failed'}`;
+  const done = isCutShort(run) ? 'was cut short' : 'was done';
+  const job = run && phrase`; the job for ${named(run.key)} ${run.outcome === 'done' ? done : 'failed'}`;
   return [`released the lock after ${duration(to - from)}`, job];
 }
 

@@ -13,6 +13,7 @@ const AROUND_MS = 5000;
 const OUTCOMES = {
   running: { text: 'Running', tone: 'running' },
   done: { text: 'Done', tone: 'done' },
+  cut: { text: 'Cut short', tone: 'bad' },
   failed: { text: 'Failed', tone: 'bad' },
   lost: { text: 'Lost the lock', tone: 'warn' },
   skipped: { text: 'Skipped', tone: 'skipped' },
@@ -38,8 +39,13 @@ function keysOf(job) {
   }));
 }
 
-export const result = ({ outcome, detail }) =>
-  h('span', { class: OUTCOMES[outcome].tone }, OUTCOMES[outcome].text, detail && phrase` (${named(detail)})`);
+/** A run that was cut short has recorded its key, but is no success. */
+export const isCutShort = (run) => run?.outcome === 'done' && run.detail === 'unfinished processes were stopped';
+
+export function result(run) {
+  const { tone, text } = OUTCOMES[isCutShort(run) ? 'cut' : run.outcome];
+  return h('span', { class: tone }, text, run.detail && phrase` (${named(run.detail)})`);
+}
 
 /** Returns a paragraph about the latest key, or null. */
 export function jobSummary(job) {

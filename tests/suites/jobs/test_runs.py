@@ -91,6 +91,29 @@ def test_failed_jobs_come_first_until_they_are_deleted(shell):
     assert shell.cluster.call("list_jobs", search=shell.lock)["jobs"] == rest["jobs"]
 
 
+def test_run_that_is_cut_short_keeps_its_key_but_is_no_success(shell):
+    def metrics():
+        with contextlib.closing(cluster.connect(0)) as connection:
+            connection.request("GET", "/metrics", headers=cluster.headers(cluster.root["token"]))
+            return re.findall(
+                r'^palisade_job(?:s_failed|_last_\w+{lock="b"}) (\d+)', connection.getresponse().read().decode(), re.M
+            )
+
+    def run(name, key, script):
+        return shell.run(
+            "palisade", "lock", name, "--context", cluster.context, "--once", key, "--kill-after", "50ms", "-c", script
+        )
+
+    with Cluster(size=1) as cluster:
+        assert [run("a", "1", "true"), run("b", "1", "sleep 100 &")] == [0, 0]
+        assert "cut short" in shell.read("stderr") and "raise --kill-after" in shell.read("stderr")
+        assert metrics() == ["0", "1"]
+        assert [run("b", "1", "false"), run("b", "2", "true"), run("b", "3", "sleep 100 &")] == [0, 0, 0]
+        jobs = cluster.call("list_jobs")
+        assert (jobs["failed"], jobs["jobs"][0]["lock"], jobs["jobs"][0]["last_success"]["key"]) == (1, "b", "2")
+        assert "cut short" in cluster.run("jobs").splitlines()[1]
+
+
 def test_list_and_metrics_have_only_jobs_that_the_caller_may_observe(shell):
     for name in ('own/"a\\', "other"):
         once(shell, name, "1", "false")

@@ -44,7 +44,17 @@ impl LockTable {
         self.header.version >= ClusterVersion::REMEMBERS_JOBS
     }
 
+    /// Earlier releases store a run that was cut short as a success, and all nodes must store the same. So only readers skip it.
     fn summary<'a>(&'a self, lock: &'a LockName) -> JobSummary<'a> {
+        let stored = self.stored_summary(lock);
+        let last_success = match stored.last_success {
+            Some(run) if !run.is_success() => self.runs.of_lock(lock).find(|run| run.is_success()),
+            other => other,
+        };
+        JobSummary { last_success, ..stored }
+    }
+
+    fn stored_summary<'a>(&'a self, lock: &'a LockName) -> JobSummary<'a> {
         if let Some(job) = self.jobs.get(lock).filter(|job| job.last_run.is_some()) {
             return JobSummary {
                 lock,
@@ -74,7 +84,7 @@ impl LockTable {
         if !self.remembers_jobs() || self.record(lock).is_none() {
             return;
         }
-        let before = self.summary(lock);
+        let before = self.stored_summary(lock);
         let last_run = if run.outcome == Outcome::Skipped { before.last_run } else { Some(run) }.cloned();
         let last_success =
             if run.outcome == Outcome::Done { Some(run) } else { before.last_success }.cloned();

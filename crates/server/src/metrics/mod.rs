@@ -118,7 +118,7 @@ metrics! {
         => shards_without_owner: Gauge;
     "palisade_jobs", "Jobs that have run with a key"
         => jobs: Gauge;
-    "palisade_jobs_failed", "Jobs whose last run has failed or lost its lock"
+    "palisade_jobs_failed", "Jobs whose last run has failed, lost its lock, or was cut short"
         => jobs_failed: Gauge;
     "palisade_checkpoint_bytes", "Size of all checkpoints; at checkpoint_bytes_max, new ones are refused"
         => checkpoint_bytes: Gauge;

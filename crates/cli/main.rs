@@ -13,6 +13,7 @@ mod output;
 mod args;
 mod backups;
 mod bucket;
+mod certificates;
 mod child;
 mod cluster;
 mod commands;

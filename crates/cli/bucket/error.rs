@@ -17,6 +17,19 @@ pub(crate) struct BucketError {
     message: String,
     /// The region of the bucket, if the store has named it.
     pub(super) region: Option<String>,
+    pub(super) suspect: Option<Suspect>,
+    /// The source of the keys has failed, or has only keys that the store refuses. It may have better ones soon.
+    awaits_keys: bool,
+}
+
+/// The likely cause of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspect {
+    Endpoint,
+    Keys,
+    Rights,
+    /// The way in which the store handles conditional writes.
+    Conditions,
 }
 
 /// The parts of an error document that we show. Others repeat the request, with its session token.
@@ -30,7 +43,7 @@ pub(super) struct Refusal {
 
 impl BucketError {
     pub(super) fn new(exit: Exit, message: impl fmt::Display) -> Self {
-        Self { exit, message: message.to_string(), region: None }
+        Self { exit, message: message.to_string(), region: None, suspect: None, awaits_keys: false }
     }
 
     pub(super) fn usage(message: impl fmt::Display) -> Self {
@@ -41,8 +54,16 @@ impl BucketError {
         Self::new(Exit::UNAVAILABLE, message)
     }
 
-    /// Describes a response whose status isn't a success.
+    /// Describes a response of the store whose status isn't a success.
     pub(super) fn of_response(response: &Response<bytes::Bytes>) -> Self {
+        let refusal = Refusal::read(response.body());
+        let (advice, suspect) = refusal.advice();
+        let error = Self::of_service(response);
+        Self { message: format!("the store responded with {}{advice}", error.message), suspect, ..error }
+    }
+
+    /// Like `of_response`, for any server. The message has only the status and the server's own words.
+    pub(super) fn of_service(response: &Response<bytes::Bytes>) -> Self {
         let (status, refusal) = (response.status(), Refusal::read(response.body()));
         let is_temporary = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
             || matches!(status.as_u16(), 408 | 409 | 429)
@@ -54,8 +75,8 @@ impl BucketError {
             _ => Exit::USAGE,
         };
         let header = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
-        let message = format!("the store responded with {status}{refusal}");
-        Self { exit, message, region: header.map(str::to_owned).or(refusal.region) }
+        let message = format!("{status}{refusal}");
+        Self { region: header.map(str::to_owned).or(refusal.region), ..Self::new(exit, message) }
     }
 
     /// Finds our own error in that of a library. Otherwise it takes the last cause, because the others repeat whole URLs.
@@ -69,6 +90,23 @@ impl BucketError {
 
     pub(super) fn during(self, what: impl fmt::Display) -> Self {
         Self { message: format!("{what}: {}", self.message), ..self }
+    }
+
+    pub(super) fn advising(self, advice: impl fmt::Display) -> Self {
+        Self { message: format!("{}; {advice}", self.message), ..self }
+    }
+
+    pub(super) fn suspecting(self, suspect: Suspect) -> Self {
+        Self { suspect: Some(suspect), ..self }
+    }
+
+    pub(super) fn awaiting_keys(self) -> Self {
+        Self { awaits_keys: true, ..self }
+    }
+
+    /// Returns whether a finished job should wait for the end of this error.
+    pub(crate) fn may_pass(&self) -> bool {
+        self.is_temporary() || self.awaits_keys
     }
 
     /// Returns whether the pointer has rejected the token.
@@ -102,16 +140,22 @@ impl Refusal {
         wrapped.or_else(|_| quick_xml::de::from_str(&text)).unwrap_or_default()
     }
 
-    fn advice(&self) -> &'static str {
+    pub(super) fn advice(&self) -> (&'static str, Option<Suspect>) {
         match self.code.as_str() {
-            "InvalidAccessKeyId" | "SignatureDoesNotMatch" => "; the access key or its secret is wrong",
-            "ExpiredToken" | "InvalidToken" => "; the session token is wrong or has expired",
-            "AccessDenied" => {
-                "; the credentials need the rights to list the bucket, and to read, write and delete below the prefix"
+            "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+                ("; the access key or its secret is wrong", Some(Suspect::Keys))
             }
-            "NoSuchBucket" => "; create the bucket, or check AWS_ENDPOINT_URL",
-            "NotImplemented" => "; the store may have no conditional writes",
-            _ => "",
+            "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => {
+                ("; the session token is wrong or has expired", Some(Suspect::Keys))
+            }
+            "AccessDenied" => (
+                "; the credentials need the rights to list the bucket, and to read, write and delete below the prefix; \
+                 if a policy demands encryption, set AWS_SERVER_SIDE_ENCRYPTION to AES256 or aws:kms",
+                Some(Suspect::Rights),
+            ),
+            "NoSuchBucket" => ("; create the bucket if this is the right store", Some(Suspect::Endpoint)),
+            "NotImplemented" => ("; the store may have no conditional writes", None),
+            _ => ("", None),
         }
     }
 }
@@ -122,6 +166,6 @@ impl fmt::Display for Refusal {
             return Ok(());
         }
         let text = format!("{}: {}", self.code, self.message);
-        write!(f, " ({text:.MESSAGE_CHARS_MAX$}){}", self.advice())
+        write!(f, " ({text:.MESSAGE_CHARS_MAX$})")
     }
 }

@@ -82,7 +82,8 @@ impl<'a> Listing<'a> {
     async fn read(&mut self, position: &str) -> Result<Vec<Object>, BucketError> {
         let prefix = utf8_percent_encode(&self.prefix, RESERVED);
         let query = format!("?list-type=2&encoding-type=url&max-keys={KEYS_MAX}&prefix={prefix}{position}");
-        let mut page: Page = parse(&self.store.request(Method::GET, &query, Bytes::new()).await?)?;
+        let mut page: Page =
+            parse(self.store, &self.store.request(Method::GET, &query, Bytes::new()).await?)?;
         if page.is_truncated {
             let token = page.next_continuation_token.filter(|token| !token.is_empty());
             let next =
@@ -107,26 +108,34 @@ pub(crate) enum Content {
     /// The path of the run is itself an object.
     Object,
     Folder,
+    /// The path is an object, and there are objects below it as well.
+    Both,
 }
 
 pub(super) async fn content_of(store: &Store, token: u64) -> Result<Content, BucketError> {
     let (address, run) = (store.address(), format!("{}{token}", store.address().runs()));
     let is_data = |key: &str| address.run_of(key) == Some(token) && !key.ends_with('/');
-    Ok(match Listing::new(store, run.clone()).find(is_data).await? {
-        None => Content::Nothing,
-        Some(key) if key == run => Content::Object,
-        Some(_) => Content::Folder,
-    })
+    let mut listing = Listing::new(store, run.clone());
+    let mut has_object = false;
+    while let Some(page) = listing.next().await? {
+        has_object |= page.iter().any(|object| object.key == run);
+        if page.iter().any(|object| object.key != run && is_data(&object.key)) {
+            return Ok(if has_object { Content::Both } else { Content::Folder });
+        }
+    }
+    Ok(if has_object { Content::Object } else { Content::Nothing })
 }
 
-/// Fails if the current run is gone. A job would take it for empty, and the cleaning would remove the runs that are left.
-pub(super) async fn ensure_current(store: &Store, current: Option<u64>) -> Result<(), BucketError> {
-    match current {
-        Some(token) if content_of(store, token).await? == Content::Nothing => {
+/// Returns what the current run has, and fails if it is gone. A job would take it for empty, and the cleaning would remove the
+/// runs that are left.
+pub(super) async fn ensure_current(store: &Store, current: Option<u64>) -> Result<Content, BucketError> {
+    let Some(token) = current else { return Ok(Content::Nothing) };
+    match content_of(store, token).await? {
+        Content::Nothing => {
             let run = store.address().url_of_run(token);
             Err(BucketError::new(Exit::NO, format!("the current run {run} has no objects; {REPAIR}")))
         }
-        _ => Ok(()),
+        content => Ok(content),
     }
 }
 
@@ -149,18 +158,18 @@ async fn delete_together(store: &Store, keys: &[String]) -> Result<(), BucketErr
     let objects: String =
         keys.iter().map(|key| format!("<Object><Key>{}</Key></Object>", escaped(key))).collect();
     let body = format!("<Delete><Quiet>true</Quiet>{objects}</Delete>");
-    let deleted: Deleted = parse(&store.request(Method::POST, "?delete", body.into()).await?)?;
+    let deleted: Deleted = parse(store, &store.request(Method::POST, "?delete", body.into()).await?)?;
     match (deleted.error.first(), deleted.code) {
         (Some(refusal), _) => Err(BucketError::new(
             Exit::NO,
-            format!("the store kept {} objects{refusal}", deleted.error.len()),
+            format!("the store kept {} objects{refusal}{}", deleted.error.len(), refusal.advice().0),
         )),
         (None, Some(code)) => Err(BucketError::temporary(format!("the store responded with {code}"))),
         (None, None) => Ok(()),
     }
 }
 
-fn parse<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, BucketError> {
-    let foreign = |_| BucketError::usage("the response doesn't come from S3; check AWS_ENDPOINT_URL");
+fn parse<T: serde::de::DeserializeOwned>(store: &Store, body: &[u8]) -> Result<T, BucketError> {
+    let foreign = |_| store.blame_endpoint("the response doesn't come from S3");
     quick_xml::de::from_str(&String::from_utf8_lossy(body)).map_err(foreign)
 }

@@ -2,17 +2,26 @@
 //!
 //! Each run writes below `PREFIX/runs/TOKEN`, where nobody reads yet. The fenced object `PREFIX/current`, the *pointer*, names the
 //! last run that has succeeded. A holder claims the pointer before its job starts, so no earlier run can become current afterwards.
-//! Read `publication.rs` first.
+//! Read `publication.rs` first. `settings.rs` leads to the files that find the host and the keys, as the AWS CLI does.
 
 mod address;
 mod cleaning;
+mod connection;
+mod endpoint;
 mod error;
+mod identity;
+mod ini;
+mod keys;
 mod listing;
+mod metadata;
 mod pointer;
+mod process;
 mod profile;
+mod proxy;
 mod publication;
 mod settings;
 mod store;
+mod sts;
 mod transport;
 
 pub(crate) use self::address::Address;

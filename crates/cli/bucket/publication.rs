@@ -14,6 +14,7 @@ use palisade_fence::error::FenceError;
 use palisade_fence::fence::{Fence, Scope};
 use tokio::time::timeout;
 
+use super::error::Suspect;
 use super::listing::{Content, Listing, content_of, ensure_current};
 use super::pointer::{Pointer, Record};
 use super::store::REPAIR;
@@ -33,6 +34,7 @@ pub(crate) struct Publication<'a> {
     holder: Holder,
     /// The run that was current at the claim.
     input: Option<u64>,
+    input_content: Content,
 }
 
 /// A hold that never checks its own lease. Only the pointer decides, also in a drill.
@@ -57,28 +59,49 @@ impl<'a> Publication<'a> {
             .parse()
             .map_err(|_| BucketError::new(Exit::DEFECT, "the cluster's ID is invalid"))?;
         let (store, pointer) = Store::open(destination).await?;
-        prepare(&store, pointer.as_ref()).await?;
-        let fence = Fence::new(store.object(), Scope::new(cluster, lock.clone()));
-        let mut publication = Self { store, fence, client, holder: Holder { lock, token }, input: None };
+        let scope = Scope::new(cluster, lock.clone());
+        let new = |store: Store| Self {
+            fence: Fence::new(store.object(), scope.clone()),
+            store,
+            client,
+            holder: Holder { lock: lock.clone(), token },
+            input: None,
+            input_content: Content::Nothing,
+        };
+        let mut publication = new(store);
+        match publication.take_pointer(pointer.as_ref()).await {
+            Err(error) if error.suspect == Some(Suspect::Conditions) => {
+                publication = new(publication.store.without_quotes(token.get()).await.ok_or(error)?);
+                publication.take_pointer(pointer.as_ref()).await?;
+            }
+            result => result?,
+        }
+        Ok(publication)
+    }
+
+    async fn take_pointer(&mut self, found: Option<&Pointer>) -> Result<(), BucketError> {
+        prepare(&self.store, found).await?;
         let mut input = None;
-        let claiming = publication.change(|pointer| {
+        let claiming = self.change(|pointer| {
             input = pointer.current;
-            publication.adopt(pointer)
+            self.adopt(pointer)
         });
         if let Err(error) = claiming.await {
-            return Err(publication.explain(&error).await);
+            return Err(self.explain(&error).await);
         }
-        if let Err(gone) = ensure_current(&publication.store, input).await {
-            // If a cleaning has removed the input after a newer run, nothing is damaged, and the pointer rejects this holder.
-            if publication.is_overtaken().await?
-                && let Err(error) = publication.change(|_| Ok(())).await
-            {
-                return Err(publication.explain(&error).await);
-            }
-            return Err(gone);
+        let content = ensure_current(&self.store, input).await;
+        // If a cleaning has removed the input after a newer run, nothing is damaged, and the pointer rejects this holder.
+        if content.is_err() && self.is_overtaken().await? {
+            self.present().await?;
         }
-        publication.input = input;
-        Ok(publication)
+        self.input = input;
+        self.input_content = content?;
+        Ok(())
+    }
+
+    /// Returns whether the readers of the current run find objects below its path.
+    pub(crate) fn replaces_folder(&self) -> bool {
+        matches!(self.input_content, Content::Folder | Content::Both)
     }
 
     pub(crate) fn output(&self) -> String {
@@ -99,6 +122,14 @@ impl<'a> Publication<'a> {
     pub(crate) async fn is_overtaken(&self) -> Result<bool, BucketError> {
         let current = self.store.read().await?.and_then(|pointer| pointer.current);
         Ok(current > Some(self.holder.token.get()))
+    }
+
+    /// Fails if the pointer rejects the token. The current run stays.
+    pub(crate) async fn present(&self) -> Result<(), BucketError> {
+        match self.change(|_| Ok(())).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.explain(&error).await),
+        }
     }
 
     /// Makes this run the current one. After a temporary error, the outcome is unknown, and the call can be repeated.

@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, Request};
-use object_store::aws::{AmazonS3, AwsAuthorizer};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
-use object_store::{ObjectStore, PutMode, PutPayload, UpdateVersion};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 use palisade_fence::adapters::object::{ObjectResource, WithContentMd5, content_md5};
 use palisade_fence::error::FenceError;
 
+use super::error::Suspect;
 use super::pointer::Pointer;
-use super::settings::{NO_CREDENTIALS, is_region};
+use super::settings::is_region;
 use super::{Address, BucketError, Destination};
 use crate::exit::Exit;
 
@@ -23,34 +24,48 @@ pub(crate) struct Store {
 impl Store {
     /// Connects, and returns the pointer if there is one. Like the AWS CLI, it finds a bucket in another region.
     pub(crate) async fn open(destination: &Destination) -> Result<(Self, Option<Pointer>), BucketError> {
-        let mut store = Self::new(destination.clone()).await?;
+        let mut store = Self::new(destination.clone())?;
         let mut pointer = store.read().await;
         if let Err(BucketError { region: Some(region), .. }) = &pointer
-            && *region != destination.region
+            && *region != destination.connection.region
             && is_region(region)
         {
             let mut moved = destination.clone();
-            moved.region.clone_from(region);
-            store = Self::new(moved).await?;
+            moved.connection.region.clone_from(region);
+            store = Self::new(moved)?;
             pointer = store.read().await;
         }
         Ok((store, pointer?))
     }
 
-    async fn new(destination: Destination) -> Result<Self, BucketError> {
+    fn new(destination: Destination) -> Result<Self, BucketError> {
+        // The URL names the bucket already, and the connection signs.
         let builder = destination
             .builder
             .clone()
             .with_bucket_name(&destination.address.bucket)
-            .with_region(&destination.region)
-            .with_endpoint(destination.endpoint())
-            .with_http_connector(WithContentMd5(destination.transport.clone()));
-        let s3 = builder.build().map_err(BucketError::usage)?;
-        s3.credentials()
-            .get_credential()
-            .await
-            .map_err(|error| BucketError::within(&error).during(NO_CREDENTIALS))?;
-        Ok(Self { destination, s3: Arc::new(s3) })
+            .with_endpoint(destination.url())
+            .with_virtual_hosted_style_request(true)
+            .with_skip_signature(true)
+            .with_http_connector(WithContentMd5(destination.connection.clone()));
+        Ok(Self { s3: Arc::new(builder.build().map_err(BucketError::usage)?), destination })
+    }
+
+    /// Returns another connection if the store refuses its own ETag in quotes, as some versions of Ceph do. `token` names the probe.
+    pub(super) async fn without_quotes(&self, token: u64) -> Option<Self> {
+        let path = Path::parse(format!("{}.probe-{token}", self.address().pointer)).ok()?;
+        let written = self.s3.put(&path, PutPayload::from_static(b"probe\n")).await.ok()?;
+        let update = PutMode::Update(UpdateVersion { e_tag: written.e_tag, version: None });
+        let again = self.s3.put_opts(&path, PutPayload::from_static(b"probe\n"), update.into()).await;
+        // Without the right to delete, the object stays behind.
+        let _ = self.s3.delete(&path).await;
+        let mut destination = self.destination.clone();
+        destination.connection.strips_quotes = true;
+        Self::new(destination).ok().filter(|_| matches!(again, Err(object_store::Error::Precondition { .. })))
+    }
+
+    pub(super) fn blame_endpoint(&self, text: &str) -> BucketError {
+        self.destination.connection.explain(BucketError::usage(text).suspecting(Suspect::Endpoint))
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -79,7 +94,13 @@ impl Store {
                 refused(format!("{pointer} is damaged or isn't a pointer ({reason}); {REPAIR}"))
             }
             FenceError::NoMarks { .. } => refused(format!("{pointer} has been removed; {REPAIR}")),
-            FenceError::Unfit { reason, .. } => refused(format!("{pointer} can't be fenced: {reason}")),
+            FenceError::Unfit { reason, .. } => {
+                refused(format!("{pointer} can't be fenced: {reason}")).suspecting(Suspect::Conditions)
+            }
+            // The adapter has found this itself, after responses without an error.
+            FenceError::Storage { source, .. } if !source.is::<object_store::Error>() => {
+                BucketError::within(error).during(pointer).suspecting(Suspect::Conditions)
+            }
             FenceError::Stale { presented, lowest_accepted, .. } => BucketError::new(
                 Exit::LOST,
                 format!(
@@ -121,17 +142,13 @@ impl Store {
         rest: &str,
         body: Bytes,
     ) -> Result<Bytes, BucketError> {
-        let url = format!("{}/{}{rest}", self.destination.endpoint(), self.address().bucket);
+        let url = self.destination.url() + rest;
         let mut request = Request::builder().method(method).uri(url);
         if !body.is_empty() {
             request = request.header("content-md5", content_md5(&body));
         }
-        let mut request = request.body(body.into()).map_err(BucketError::usage)?;
-        let credential =
-            self.s3.credentials().get_credential().await.map_err(|error| BucketError::within(&error))?;
-        let authorizer = AwsAuthorizer::new(&credential, "s3", &self.destination.region);
-        authorizer.try_authorize(&mut request, None).map_err(BucketError::usage)?;
-        let response = self.destination.transport.send(&request).await?;
+        let response =
+            self.destination.connection.send(request.body(body).map_err(BucketError::usage)?).await?;
         if !response.status().is_success() {
             return Err(BucketError::of_response(&response));
         }

@@ -1,34 +1,31 @@
-//! Sends the HTTP requests of `object_store`, and repeats them after a temporary failure.
+//! Sends HTTP requests to a store, and to the services that issue its keys.
 //!
-//! The library's own transport, reqwest, would make the build much longer, and wouldn't find all names in a static program.
+//! The transport of `object_store`, reqwest, would make the build much longer, and wouldn't find all names in a static program.
 
 use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::uri::Scheme;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpService,
-};
-use object_store::{ClientConfigKey, ClientOptions};
+use object_store::client::{HttpRequest, HttpRequestBody};
 use palisade_host::{BoxedIo, Net, TcpNet, host_of};
+use rustls::CertificateError;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::BucketError;
-use super::error::Refusal;
+use super::error::{Refusal, Suspect};
+use super::profile::Setting;
+use super::{BucketError, proxy};
+use crate::certificates::{Check, Verifier, provider};
 use crate::output::span;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,60 +37,71 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Transport {
     tls: Arc<rustls::ClientConfig>,
+    /// The setting that names the trusted authorities. `None` for those of the system.
+    bundle_origin: Option<String>,
     connect_timeout: Duration,
+    uses_proxy: bool,
+}
+
+/// Repeats a request after a temporary failure.
+pub(super) async fn repeated<T, Attempt: Future<Output = Result<T, BucketError>>>(
+    attempt: impl Fn() -> Attempt,
+) -> Result<T, BucketError> {
+    for pause in PAUSES_MS {
+        match attempt().await {
+            Err(error) if error.is_temporary() => sleep(Duration::from_millis(pause)).await,
+            result => return result,
+        }
+    }
+    attempt().await
 }
 
 impl Transport {
-    /// Trusts the authorities in this file, or else those of the system.
-    #[allow(deprecated, reason = "the nodes use ring as well")]
-    pub(super) fn new(authorities: Option<&Path>) -> Result<Self, BucketError> {
-        let certificates = match authorities {
-            None => rustls_native_certs::load_native_certs().certs,
-            Some(file) => {
-                CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| {
-                    BucketError::usage(format!(
-                        "could not read the AWS_CA_BUNDLE {}: {error}",
-                        file.display()
-                    ))
-                })?
+    /// Trusts only the authorities in the file `bundle`. Without one, it trusts those of the system, and those in `further`.
+    pub(super) fn new(bundle: Option<Setting>, further: Option<Setting>) -> Result<Self, BucketError> {
+        let verifier = match &bundle {
+            Some(file) => Verifier::new(Check::Name, read_certificates(file)?),
+            // Other programs use this file too, so a mistake in it must not stop a job that doesn't need it.
+            None => {
+                Verifier::new(Check::Name, further.iter().flat_map(read_certificates).flatten().collect())
+                    .with_public(rustls_native_certs::load_native_certs().certs)
             }
         };
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(certificates);
-        let tls =
-            rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                .with_safe_default_protocol_versions()
-                .map_err(BucketError::usage)?
-                .with_root_certificates(roots)
-                .with_no_client_auth();
-        Ok(Self { tls: Arc::new(tls), connect_timeout: CONNECT_TIMEOUT })
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(BucketError::usage)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        let bundle_origin = bundle.map(|file| file.origin);
+        Ok(Self { tls: Arc::new(tls), bundle_origin, connect_timeout: CONNECT_TIMEOUT, uses_proxy: true })
     }
 
-    /// Returns a response that is a success, or that reports a missing key or a false condition.
-    pub(super) async fn send(&self, request: &HttpRequest) -> Result<Response<Bytes>, BucketError> {
-        for pause in PAUSES_MS {
-            match self.attempt(request).await {
-                Err(error) if error.is_temporary() => sleep(Duration::from_millis(pause)).await,
-                result => return result,
-            }
-        }
-        self.attempt(request).await
+    pub(super) fn without_proxy(&self) -> Self {
+        Self { uses_proxy: false, ..self.clone() }
     }
 
-    async fn attempt(&self, request: &HttpRequest) -> Result<Response<Bytes>, BucketError> {
-        let server = host_and_port(request.uri());
-        let response = match timeout(REQUEST_TIMEOUT, self.exchange(request.clone())).await {
-            Ok(result) => result.map_err(|error| describe(&*error).during(&server))?,
-            Err(_) => {
-                return Err(BucketError::temporary(format!(
-                    "{server} didn't respond within {}",
-                    span(REQUEST_TIMEOUT)
-                )));
+    pub(super) fn with_connect_timeout(&self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self.clone() }
+    }
+
+    /// Sends a request to a service that issues keys, and returns the body of a successful response.
+    pub(super) async fn fetch(&self, request: &HttpRequest) -> Result<Bytes, BucketError> {
+        let attempt = || async {
+            match self.exchange_in_time(request).await? {
+                response if response.status().is_success() => Ok(response.into_body()),
+                response => Err(BucketError::of_service(&response).during(host_and_port(request.uri()))),
             }
         };
+        repeated(attempt).await
+    }
+
+    /// Sends a request to the store once. Returns a response that is a success, or that reports a missing key or a false condition.
+    pub(super) async fn attempt(&self, request: &HttpRequest) -> Result<Response<Bytes>, BucketError> {
+        let response = self.exchange_in_time(request).await?;
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::PRECONDITION_FAILED | StatusCode::NOT_MODIFIED => Ok(response.map(|_| Bytes::new())),
@@ -104,10 +112,47 @@ impl Transport {
         }
     }
 
+    async fn exchange_in_time(&self, request: &HttpRequest) -> Result<Response<Bytes>, BucketError> {
+        let server = host_and_port(request.uri());
+        let proxy = if self.uses_proxy { proxy::for_url(request.uri(), &server)? } else { None };
+        match timeout(REQUEST_TIMEOUT, self.exchange(request.clone(), proxy)).await {
+            Ok(result) => result.map_err(|error| self.describe(&*error).during(&server)),
+            Err(_) => Err(BucketError::temporary(format!(
+                "{server} didn't respond within {}",
+                span(REQUEST_TIMEOUT)
+            ))),
+        }
+    }
+
+    fn describe(&self, error: &(dyn Error + 'static)) -> BucketError {
+        let inner = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref());
+        match inner.and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(flaw)) => {
+                let setting = self.bundle_origin.as_deref().unwrap_or("AWS_CA_BUNDLE");
+                let error = if is_own_authority(flaw) {
+                    "it has an unknown self-signed certificate".to_owned()
+                } else {
+                    error.to_string()
+                };
+                BucketError::usage(format!("{error}; {setting} names the authorities to trust"))
+            }
+            Some(rustls::Error::InvalidMessage(_)) => {
+                BucketError::usage("it doesn't speak TLS").suspecting(Suspect::Endpoint)
+            }
+            _ if error.is::<http_body_util::LengthLimitError>() => {
+                BucketError::usage("the response is too large for a pointer or a list")
+            }
+            _ => BucketError::temporary(error).suspecting(Suspect::Endpoint),
+        }
+    }
+
     /// Uses a new connection. A run sends few requests, and its job may take hours between them.
-    async fn exchange(&self, mut request: HttpRequest) -> Result<Response<Bytes>, AnyError> {
+    async fn exchange(
+        &self,
+        mut request: HttpRequest,
+        proxy: Option<Intercept>,
+    ) -> Result<Response<Bytes>, AnyError> {
         let uri = request.uri().clone();
-        let proxy = Matcher::from_env().intercept(&uri);
         let connecting = timeout(self.connect_timeout, self.open(&uri, proxy.as_ref()));
         let stream = connecting
             .await
@@ -115,7 +160,10 @@ impl Transport {
         request.headers_mut().insert(HOST, uri.authority().map_or("", |host| host.as_str()).parse()?);
         match proxy.filter(|_| !is_secure(&uri)) {
             Some(proxy) => authorize(&mut request, &proxy),
-            None => *request.uri_mut() = uri.path_and_query().map_or("/", |path| path.as_str()).parse()?,
+            None => {
+                *request.uri_mut() =
+                    uri.path_and_query().map_or("/".to_owned(), ToString::to_string).parse()?
+            }
         }
         let (head, body) = send_on(stream, request).await?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
@@ -166,20 +214,15 @@ async fn send_on(stream: BoxedIo, request: HttpRequest) -> hyper::Result<Respons
     sender.send_request(request).await
 }
 
-fn describe(error: &(dyn Error + 'static)) -> BucketError {
-    let inner = error.downcast_ref::<std::io::Error>().and_then(|error| error.get_ref());
-    match inner.and_then(|inner| inner.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(_)) => {
-            BucketError::usage(format!("{error}; AWS_CA_BUNDLE names the authorities to trust"))
-        }
-        Some(rustls::Error::InvalidMessage(_)) => {
-            BucketError::usage("it doesn't speak TLS; check AWS_ENDPOINT_URL")
-        }
-        _ if error.is::<http_body_util::LengthLimitError>() => {
-            BucketError::usage("the response is too large for a pointer or a list")
-        }
-        _ => BucketError::temporary(error),
-    }
+fn read_certificates(file: &Setting) -> Result<Vec<CertificateDer<'static>>, BucketError> {
+    let certificates = CertificateDer::pem_file_iter(file.path()).and_then(Iterator::collect);
+    certificates
+        .map_err(|error| file.refuse(format_args!("names {}, which could not be read: {error}", file.value)))
+}
+
+fn is_own_authority(flaw: &CertificateError) -> bool {
+    let CertificateError::Other(other) = flaw else { return false };
+    matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
 fn is_secure(uri: &Uri) -> bool {
@@ -189,24 +232,4 @@ fn is_secure(uri: &Uri) -> bool {
 fn host_and_port(uri: &Uri) -> String {
     let port = uri.port_u16().unwrap_or(if is_secure(uri) { 443 } else { 80 });
     format!("{}:{port}", uri.host().unwrap_or_default())
-}
-
-impl HttpConnector for Transport {
-    /// The library asks for a short timeout for the metadata service, which most machines don't have.
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let asked = options.get_config_value(&ClientConfigKey::ConnectTimeout);
-        let connect_timeout =
-            asked.and_then(|text| crate::args::duration(&text).ok()).unwrap_or(CONNECT_TIMEOUT);
-        Ok(HttpClient::new(Self { connect_timeout, ..self.clone() }))
-    }
-}
-
-#[async_trait]
-impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // After an error of this kind, the library doesn't repeat the request once more.
-        let response =
-            self.send(&request).await.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        Ok(response.map(Into::into))
-    }
 }

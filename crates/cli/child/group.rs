@@ -15,6 +15,7 @@ use tokio::signal::unix;
 use tokio::time::{sleep, timeout};
 
 use super::ProcessGroup;
+use super::freezer::Workers;
 use super::orphans::Launched;
 use super::processes::Process;
 use super::reports::{GuardLink, Report, Request};
@@ -34,6 +35,7 @@ pub(super) struct State {
     pub(super) stop_signal: Option<i32>,
     pub(super) status: Option<ExitStatus>,
     pub(super) unfinished: Option<String>,
+    pub(super) staying: Option<String>,
     /// `None` until the stopper is done.
     pub(super) survivors: Option<usize>,
     pub(super) has_only_detached: bool,
@@ -92,8 +94,18 @@ impl Group {
     }
 
     pub(crate) fn has_leader_ended(&mut self) -> io::Result<bool> {
+        Ok(self.leader_status()?.is_some())
+    }
+
+    /// Returns how the first process has ended, or `None` while it runs.
+    pub(crate) fn leader_status(&mut self) -> io::Result<Option<ExitStatus>> {
         self.update()?;
-        Ok(self.state.status.is_some())
+        Ok(self.state.status)
+    }
+
+    /// Returns the processes that do the work of the command. Without a guard, they are unknown.
+    pub(crate) fn workers(&self) -> Option<Workers> {
+        matches!(self.owner, Owner::Guard(_)).then(|| Workers::below(self.launched.id(), self.leader()))
     }
 
     /// Waits until `update` may find something new. Cancel safe.
@@ -141,6 +153,7 @@ impl Group {
             Report::CtrlC => self.state.has_got_ctrl_c = true,
             Report::Ended(status) => self.state.status = Some(ExitStatus::from_raw(status)),
             Report::Unfinished(names) => self.state.unfinished = Some(names),
+            Report::Staying(names) => self.state.staying = Some(names),
             Report::OnlyDetached => self.state.has_only_detached = true,
             Report::Survivors(count) => self.state.survivors = Some(count),
             Report::Empty => self.state.survivors = Some(0),
@@ -178,7 +191,7 @@ impl Group {
     }
 
     /// Kills what is left, and returns the status of the first process.
-    pub(crate) async fn finish(&mut self) -> io::Result<ExitStatus> {
+    pub(super) async fn finish(&mut self) -> io::Result<ExitStatus> {
         self.request(Request::Kill);
         let ending = async {
             while self.state.survivors.is_none() {

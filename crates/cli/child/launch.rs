@@ -7,13 +7,16 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Output, Stdio};
 
 use rustix::io::{FdFlags, fcntl_setfd};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::ProcessGroup;
 use super::group::Group;
 use super::processes::is_listed;
 use super::reports::{GuardEnds, GuardLink};
+
+/// `Launch::output` keeps this much of each stream.
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// A command that hasn't started yet.
 pub(crate) struct Launch {
@@ -71,26 +74,28 @@ impl Launch {
         Ok(Group::new(child, child_changed, link, self.process_group))
     }
 
-    /// Runs the command, and collects its standard output if that is a pipe. Dropping the future kills the command.
+    /// Runs the command, and collects what it writes to pipes. Dropping the future kills the command.
     pub(crate) async fn output(self) -> io::Result<Output> {
         let mut group = self.start()?.await?;
-        let pipe = group.child.stdout.take();
-        let mut stdout = Vec::new();
-        let reading = async {
-            match pipe {
-                Some(mut pipe) => pipe.read_to_end(&mut stdout).await,
-                None => Ok(0),
-            }
-        };
+        let (stdout, stderr) = (read_all(group.child.stdout.take()), read_all(group.child.stderr.take()));
         let waiting = async {
             while !group.has_leader_ended()? {
                 group.changed().await;
             }
             group.finish().await
         };
-        let (_, status) = tokio::try_join!(reading, waiting)?;
-        Ok(Output { status, stdout, stderr: Vec::new() })
+        let (stdout, stderr, status) = tokio::try_join!(stdout, stderr, waiting)?;
+        Ok(Output { status, stdout, stderr })
     }
+}
+
+async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(mut pipe) = pipe {
+        (&mut pipe).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
+        tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await?;
+    }
+    Ok(bytes)
 }
 
 /// Returns `palisade exec-child` as a child of this process.

@@ -6,18 +6,21 @@
 //! | how the run ends | remaining processes |
 //! |---|---|
 //! | a job exits with 0 by itself | Those in its session get `--kill-after` to finish, and are then named and stopped. Detached ones stay. |
-//! | a job fails by itself | The same, but detached ones count too, because the next machine repeats the job. |
-//! | a job with `--publish` ends by itself | The same as after a failure. |
+//! | a job fails by itself | The same, but detached ones get that time too, and are named before they stay. |
+//! | a job with `--once` fails, or one with `--publish` ends | Detached ones are stopped too, because a successor repeats or reads the work. |
 //! | a service ends, or the lock is lost | Each gets one SIGTERM, and SIGKILL after `--kill-after`. |
 //! | this process gets a signal | Each gets that signal. `--kill-after` counts from the end of the first process. |
 //! | this process is killed | The guard sends SIGKILL. |
 //! | the guard is killed | This process inherits them, and stops them. |
+//!
+//! With `--signal-first-only`, the others get their SIGTERM only after the first process has ended.
 //!
 //! With `--foreground`, there is no guard, and only the first process is stopped. Work on another machine is never stopped. Only
 //! the resource can reject its writes, by their token.
 
 mod command_files;
 mod exec;
+mod freezer;
 mod group;
 #[cfg(target_os = "linux")]
 mod guard;
@@ -46,7 +49,6 @@ pub(crate) use self::group::Group;
 pub(crate) use self::launch::{Launch, own_path};
 pub(crate) use self::lock_env::{ExposedLock, InheritedLock, LockEnv, cluster_variables, inherited_locks};
 pub(crate) use self::orphans::adopt_orphans;
-pub(crate) use self::processes::all_stopped;
 pub(crate) use self::signals::{Signals, asks_to_end, stop_self};
 pub(crate) use self::terminal::Terminal;
 pub(crate) use self::watch::watch;
@@ -61,14 +63,18 @@ pub(crate) struct Program<'a> {
     pub(crate) kill_after: Duration,
     pub(crate) process_group: ProcessGroup,
     pub(crate) kind: Kind,
+    /// A signal that asks the command to end goes only to its first process, which looks after the others.
+    pub(crate) signals_first_only: bool,
 }
 
 /// Decides what happens to the other processes when the first one ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// They get time to finish.
+    /// They get time to finish, and detached ones stay.
     Job,
-    /// Like `Job`, but detached processes count too, because they may still write the output that gets published.
+    /// Like `Job`, but detached processes are stopped after a failure, because a successor repeats the work.
+    Repeated,
+    /// Like `Job`, but detached processes are always stopped, because they may still write the output that gets published.
     Publisher,
     /// They are stopped at once, because a successor is waiting.
     Service,
@@ -180,6 +186,7 @@ mod tests {
             kill_after: Duration::from_millis(grace_ms),
             process_group: ProcessGroup::OwnGroup,
             kind: Kind::Service,
+            signals_first_only: false,
         };
         let mut signals = Signals::catch().unwrap();
         let hold = Hold { lost, is_held: || held, stop: pending() };

@@ -71,23 +71,7 @@ pub(super) fn descendants(root: Pid, is_wanted: impl Fn(&Process) -> bool) -> Ve
 
 /// Returns the number of living processes in a group, without zombies. Returns `None` on systems without `/proc`.
 pub(super) fn alive_in(group: Pid) -> Option<usize> {
-    Some(states_in(group)?.len())
-}
-
-/// Returns whether all processes of a group are stopped. Returns `None` on systems without `/proc`.
-///
-/// Processes in state D (uninterruptible sleep) count as stopped if at least one other process is in state T (stopped). The
-/// reason is that SIGSTOP can hit a shell while it starts a command. The shell then stays in state D, because it waits in
-/// the kernel for its stopped child.
-pub(crate) fn all_stopped(group: Pid) -> Option<bool> {
-    let states = states_in(group)?;
-    Some(states.contains(&'T') && states.iter().all(|state| matches!(state, 'T' | 'D')))
-}
-
-/// Returns the states of all living processes in a group.
-fn states_in(group: Pid) -> Option<Vec<char>> {
-    let members = all()?.into_iter().filter(|process| process.is_in(group) && process.is_alive());
-    Some(members.map(|process| process.state).collect())
+    Some(all()?.iter().filter(|process| process.is_in(group) && process.is_alive()).count())
 }
 
 fn all() -> Option<Vec<Process>> {
@@ -110,9 +94,9 @@ pub(super) struct Process {
     /// A negative ID stands for a whole process group, as in `kill`.
     pub(super) id: i32,
     pub(super) name: String,
-    state: char,
+    pub(super) state: char,
     pub(super) parent: i32,
-    group: i32,
+    pub(super) group: i32,
     /// `None` if only the ID is known.
     pub(super) session: Option<i32>,
     /// Clock ticks since the machine has started.
@@ -196,7 +180,7 @@ impl Process {
         let _ = Pid::from_raw(self.id.abs()).map(|id| send(id, signal));
     }
 
-    fn is_alive(&self) -> bool {
+    pub(super) fn is_alive(&self) -> bool {
         !matches!(self.state, 'Z' | 'X')
     }
 }

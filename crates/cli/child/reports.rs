@@ -13,6 +13,8 @@ use tokio::net::unix::pipe::Receiver;
 /// What `palisade` asks of the stopper. Each duration is `--kill-after`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
+    /// From now on, send the signals that ask the command to end only to its first process, for as long as that runs.
+    SignalFirstOnly,
     /// Pass on this signal, which asks the command to end. The command decides whether and when it does.
     Forward(i32),
     /// The first process has ended by itself. Give the others time to finish, and then stop them.
@@ -30,6 +32,8 @@ pub(super) enum Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Detached {
     Stay,
+    /// They get the same time to finish as the others, and then stay.
+    StayLater,
     End,
 }
 
@@ -49,6 +53,8 @@ pub(super) enum Report {
     Ended(i32),
     /// The processes with these names have outlived the first one, and get SIGTERM now.
     Unfinished(String),
+    /// The detached processes with these names have had their time, and stay.
+    Staying(String),
     /// All processes have ended, except for detached ones that may stay.
     OnlyDetached,
     /// This number of processes has survived SIGKILL.

@@ -45,6 +45,7 @@ pub(super) struct Stopper {
     deadline: Option<Instant>,
     kill_after: Duration,
     detached: Detached,
+    signals_first_only: bool,
     /// The signal that has asked each process to end, by [`Process::identity`].
     signaled: HashMap<(u64, i32), Signal>,
     last_forwarded: Option<(Signal, Instant)>,
@@ -60,6 +61,7 @@ impl Stopper {
             deadline: None,
             kill_after: Duration::ZERO,
             detached: Detached::End,
+            signals_first_only: false,
             signaled: HashMap::new(),
             last_forwarded: None,
             reports: Vec::new(),
@@ -68,6 +70,7 @@ impl Stopper {
 
     pub(super) fn handle(&mut self, request: Request) {
         match request {
+            Request::SignalFirstOnly => self.signals_first_only = true,
             Request::Forward(number) => {
                 Signal::from_named_raw(number).into_iter().for_each(|signal| self.forward(signal))
             }
@@ -94,6 +97,9 @@ impl Stopper {
         let Some(leader) = self.leader.take() else { return };
         if signal == Some(Signal::INT.as_raw()) {
             self.note_ctrl_c(leader);
+        }
+        if self.signals_first_only && self.phase == Phase::Terminating {
+            self.stop();
         }
     }
 
@@ -134,9 +140,15 @@ impl Stopper {
         if processes.is_empty() && self.scope != Scope::Descendants {
             return self.conclude(Report::Empty);
         }
+        if self.detached == Detached::StayLater && is_due {
+            self.detached = Detached::Stay;
+            self.reports.extend(names(&split_detached(&mut processes)).map(Report::Staying));
+            if processes.is_empty() {
+                return self.conclude(Report::OnlyDetached);
+            }
+        }
         if self.detached == Detached::Stay && !processes.is_empty() {
-            let session = Process::read(getpid()).session;
-            processes.retain(|process| process.session.is_none() || process.session == session);
+            split_detached(&mut processes);
             if processes.is_empty() {
                 return self.conclude(Report::OnlyDetached);
             }
@@ -180,6 +192,9 @@ impl Stopper {
             return;
         }
         self.last_forwarded = Some((signal, Instant::now()));
+        if let Some(first) = self.only_receiver() {
+            return self.send(&[first], signal, None);
+        }
         let mut processes = without_inner_commands(self.scope.list());
         let living: HashSet<_> = processes.iter().map(Process::identity).collect();
         self.signaled.retain(|identity, _| living.contains(identity));
@@ -192,9 +207,15 @@ impl Stopper {
 
     fn stop(&mut self) {
         self.signaled.retain(|_, signal| *signal == Signal::TERM);
-        let mut processes = without_inner_commands(self.scope.list());
+        let all = || without_inner_commands(self.scope.list());
+        let mut processes = self.only_receiver().map_or_else(all, |first| vec![first]);
         processes.retain(|process| !self.signaled.contains_key(&process.identity()));
         self.terminate(&processes);
+    }
+
+    /// Returns the first process, if the others must not get its signals.
+    fn only_receiver(&self) -> Option<Process> {
+        self.leader.filter(|_| self.signals_first_only).map(Process::read)
     }
 
     /// Spares the processes that handle a signal already, and those that they have started for their cleanup.
@@ -212,7 +233,11 @@ impl Stopper {
     }
 
     fn terminate(&mut self, processes: &[Process]) {
-        self.send(processes, Signal::TERM, self.whole_group().filter(|_| self.signaled.is_empty()));
+        self.send(
+            processes,
+            Signal::TERM,
+            self.whole_group().filter(|_| self.signaled.is_empty() && !self.signals_first_only),
+        );
         self.enter(Phase::Terminating, self.kill_after);
     }
 
@@ -248,14 +273,22 @@ impl Stopper {
     }
 
     fn name(&mut self, processes: &[Process]) {
-        let mut names: Vec<String> = processes.iter().take(NAMES_MAX).map(Process::to_string).collect();
-        if processes.len() > NAMES_MAX {
-            names.push(format!("and {} more", processes.len() - NAMES_MAX));
-        }
-        if !names.is_empty() {
-            self.reports.push(Report::Unfinished(names.join(", ")));
-        }
+        self.reports.extend(names(processes).map(Report::Unfinished));
     }
+}
+
+fn names(processes: &[Process]) -> Option<String> {
+    let mut names: Vec<String> = processes.iter().take(NAMES_MAX).map(Process::to_string).collect();
+    if processes.len() > NAMES_MAX {
+        names.push(format!("and {} more", processes.len() - NAMES_MAX));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Removes the processes that have left this session, and returns them.
+fn split_detached(processes: &mut Vec<Process>) -> Vec<Process> {
+    let session = Process::read(getpid()).session;
+    processes.extract_if(.., |process| process.session.is_some() && process.session != session).collect()
 }
 
 /// Leaves out the commands of a nested `palisade`, which forwards its own signal to them.

@@ -38,7 +38,7 @@ struct Watch<'a> {
 /// Waits until all processes of the command that must end have ended, or have survived SIGKILL. `exposed` is `None` for a
 /// command that has no lock to lose.
 pub(crate) async fn watch(
-    group: Group,
+    mut group: Group,
     program: &Program<'_>,
     exposed: Option<ExposedLock>,
     signals: &mut Signals,
@@ -47,6 +47,9 @@ pub(crate) async fn watch(
 ) -> io::Result<Ended> {
     if let Some(terminal) = &mut terminal {
         terminal.lend_if_interactive(&group);
+    }
+    if program.signals_first_only {
+        group.request(Request::SignalFirstOnly);
     }
     let mut watch = Watch {
         group,
@@ -113,8 +116,11 @@ impl Watch<'_> {
         }
         // Ctrl-C must reach this process while it waits.
         self.take_terminal_back(status);
-        let may_stay = status.success() && self.program.kind == Kind::Job;
-        let detached = if may_stay { Detached::Stay } else { Detached::End };
+        let detached = match self.program.kind {
+            Kind::Job | Kind::Repeated if status.success() => Detached::Stay,
+            Kind::Job => Detached::StayLater,
+            Kind::Repeated | Kind::Publisher | Kind::Service => Detached::End,
+        };
         self.enter(Stage::Finishing, Request::Finish(kill_after, detached));
     }
 
@@ -183,8 +189,11 @@ impl Watch<'_> {
     }
 
     fn name_unfinished(&mut self) {
-        let Some(names) = self.group.state.unfinished.take() else { return };
         let lock = self.program.lock;
+        if let Some(names) = self.group.state.staying.take() {
+            say!("palisade: leaving {names} running without {lock}, although the command has failed");
+        }
+        let Some(names) = self.group.state.unfinished.take() else { return };
         let has_succeeded = self.group.state.status.is_some_and(|status| status.success());
         // The sender of a signal expects this, unless a job reports a success.
         if self.ended.interrupted && !(has_succeeded && self.program.kind != Kind::Service) {
@@ -197,8 +206,12 @@ impl Watch<'_> {
         let time = span(self.program.kill_after);
         let advice = match self.program.kind {
             _ if !has_succeeded => "",
-            Kind::Publisher => "; wait for them in the script, and start daemons outside of it",
-            Kind::Job | Kind::Service => "; add `wait` to the script, or start a daemon with setsid",
+            Kind::Publisher => {
+                "; raise --kill-after or wait for them in the script, and start daemons outside of it"
+            }
+            Kind::Job | Kind::Repeated | Kind::Service => {
+                "; add `wait` to the script, raise --kill-after, or start a daemon with setsid"
+            }
         };
         say!(
             "palisade: stopping {names}, still running {time} (--kill-after) after the command for {lock} has ended{advice}"

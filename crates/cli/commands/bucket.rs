@@ -51,7 +51,8 @@ struct CleanArgs {
 }
 
 const HELP: &str = "\
-palisade connects as the AWS CLI does: with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_PROFILE and so on.
+palisade connects as the AWS CLI does: with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID, AWS_PROFILE and so on. \
+If a policy demands encryption, set AWS_SERVER_SIDE_ENCRYPTION to AES256 or aws:kms, and perhaps AWS_SSE_KMS_KEY_ID.
 
 To repair a pointer, or to give it to another lock or cluster, first stop all jobs that publish there. Then name the last \
 whole run in a new pointer. Failed runs have the same kind of name, so look at its files. \

@@ -102,8 +102,8 @@ or not at all. If stderr isn't a terminal, palisade prints only errors and warni
 The command gets its own process group, the terminal, and the signals sent to palisade. When the lock is lost or the local lease \
 ends, each of its processes gets SIGTERM and, after --kill-after, SIGKILL. Only the token stops writes that are already on their way.
 
-When the command ends, its remaining processes get --kill-after to finish, and are then named and stopped. After exit code 0, \
-daemons that have called setsid keep running, without the lock.
+When the command ends, its remaining processes get --kill-after to finish, and are then named and stopped. Daemons that \
+have called setsid keep running, without the lock, except with --publish or after a failure with --once.
 
 Environment of the command:
   PALISADE_LOCK             name of the lock
@@ -178,7 +178,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &LockArgs) -> Result<Exit,
         once: arguments.once.as_deref(),
         command: &command,
         publish: arguments.publish.as_ref(),
-        kind: Kind::Job,
+        kind: if arguments.once.is_some() { Kind::Repeated } else { Kind::Job },
         grant_verb: "acquired",
         restart: false,
         is_silent: !is_watched && !command.is_empty(),

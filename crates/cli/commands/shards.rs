@@ -54,6 +54,11 @@ pub(crate) struct ShardsArgs {
     /// Time between SIGTERM and SIGKILL when a command must give up its shard
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
     kill_after: Duration,
+    /// Send SIGTERM and other signals only to the first process, so that it can let its workers finish
+    ///
+    /// The others get SIGTERM when it has ended. If a shard moves or is lost, all get SIGKILL after --kill-after.
+    #[arg(long, hide_short_help = true)]
+    signal_first_only: bool,
     /// Stop a command if it doesn't touch $PALISADE_PROGRESS_FILE for this time (1s to 30d) [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = progress_timeout)]
     progress_timeout: Option<Duration>,
@@ -97,6 +102,7 @@ struct Workers {
     count: u32,
     command: Vec<OsString>,
     kill_after: Duration,
+    signals_first_only: bool,
     progress_timeout: Option<Duration>,
     context: ContextInUse,
     client: Client,
@@ -127,6 +133,7 @@ pub(crate) async fn run(globals: &Globals, arguments: &ShardsArgs) -> Result<Exi
         count: *count,
         command: command.clone(),
         kill_after: *kill_after,
+        signals_first_only: arguments.signal_first_only,
         progress_timeout: arguments.progress_timeout,
         context,
         client: client.clone(),
@@ -189,6 +196,7 @@ impl Workers {
             kill_after,
             process_group: ProcessGroup::OwnGroup,
             kind: Kind::Service,
+            signals_first_only: self.signals_first_only,
         };
         let (running, files, mut signals) = match self.start(&program, &shard).await {
             Ok(started) => started,

@@ -4,6 +4,8 @@ use crate::bucket::{BucketError, Content, Publication};
 use crate::child::Ended;
 use crate::exit::Exit;
 
+const ONE_OBJECT: &str = "the command wrote $PALISADE_OUTPUT as one object, but the current run is a folder; write to $PALISADE_OUTPUT/NAME";
+
 /// What has become of the output of a run.
 pub(crate) enum Outcome {
     Current(Content),
@@ -38,6 +40,7 @@ pub(crate) async fn publish(publication: &Publication<'_>, ended: &Ended) -> Res
         Content::Nothing if publication.is_overtaken().await? => Content::Folder,
         // A job that writes to another path by mistake must not take the data away from its readers.
         Content::Nothing => return Ok(Outcome::Empty),
+        Content::Object if publication.replaces_folder() => return Ok(Outcome::Flawed(ONE_OBJECT)),
         content => content,
     };
     match publication.publish().await {

@@ -108,7 +108,8 @@ async fn fence(
         command: &command,
         kill_after,
         process_group: ProcessGroup::OwnGroup,
-        kind: Kind::Job,
+        kind: Kind::Repeated,
+        signals_first_only: false,
     };
     let started = async {
         let mut environment = work.lock_environment().await?;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use palisade_client::{AcquireError, HoldError, OnceRecord, RecordError};
-use palisade_core::runs::Label;
+use palisade_client::{AcquireError, HoldError, LockGuard, OnceRecord, RecordError};
+use palisade_core::runs::{CUT_SHORT, Label};
 use tokio::time::timeout;
 
 use super::LockPlan;
@@ -48,10 +48,17 @@ pub(super) async fn run(work: &Work<'_>, key: &str, signals: &mut Signals) -> Re
     if !ended.is_within_hold() || ended.exit != Exit::OK {
         return Ok(ended);
     }
+    if ended.has_stopped_unfinished && !ended.interrupted {
+        say!(
+            "palisade: the run of {name} for {key:?} is cut short; it counts as no success, but isn't repeated"
+        );
+    }
     // A job that cleans up after a signal often exits with 0.
     if ended.interrupted {
         ended.fail(format_args!("{name} was interrupted, so its run for {key:?} doesn't count as done"));
-    } else if let Err(error) = persist(add(work, record, key), &mut ended, signals).await {
+    } else if let Err(error) =
+        persist(add(work, record, key, ended.has_stopped_unfinished), &mut ended, signals).await
+    {
         ended.fail(format_args!(
             "could not record that {name} has run for {key:?}, so it may run again: {error}"
         ));
@@ -69,7 +76,7 @@ async fn report_failure(work: &Work<'_>, ended: &Ended) {
     let detail = match ended.exit {
         Exit::LOST => "its lease or time limit had ended".to_owned(),
         _ if ended.interrupted => "interrupted".to_owned(),
-        Exit::OK if ended.has_stopped_unfinished => "unfinished processes were stopped".to_owned(),
+        Exit::OK if ended.has_stopped_unfinished => CUT_SHORT.to_owned(),
         Exit::OK => return,
         exit => format!("exit code {}", exit.code()),
     };
@@ -81,7 +88,7 @@ async fn report(work: &Work<'_>, detail: &str) {
 }
 
 /// Records a run. If the lock is lost before that, it is acquired again, so that at least later starts find the key.
-async fn add(work: &Work<'_>, record: OnceRecord, key: &str) -> anyhow::Result<()> {
+async fn add(work: &Work<'_>, record: OnceRecord, key: &str, is_cut_short: bool) -> anyhow::Result<()> {
     let is_lost = |result: &Result<(), RecordError>| {
         matches!(
             result,
@@ -89,7 +96,14 @@ async fn add(work: &Work<'_>, record: OnceRecord, key: &str) -> anyhow::Result<(
                 | RecordError::NotSaved(HoldError::NotHeld { .. } | HoldError::SessionLost(_)))
         )
     };
-    let mut result = record.add(work.guard(), key).await;
+    // Without its label, a run that was cut short would count as a success. So the label gets as much time as the key.
+    let record_in = async |record: OnceRecord, guard: &LockGuard| {
+        if is_cut_short {
+            let _ = guard.set_metadata(&metadata(work.plan, CUT_SHORT)).await;
+        }
+        record.add(guard, key).await
+    };
+    let mut result = record_in(record, work.guard()).await;
     while is_lost(&result) {
         tokio::time::sleep(RETRY_INTERVAL).await;
         let guard = match work.client.lock(work.guard().lock().as_str()).await {
@@ -103,7 +117,7 @@ async fn add(work: &Work<'_>, record: OnceRecord, key: &str) -> anyhow::Result<(
         };
         result = match OnceRecord::open(&guard).await {
             Ok(record) if record.contains(key) => Ok(()),
-            Ok(record) => record.add(&guard, key).await,
+            Ok(record) => record_in(record, &guard).await,
             Err(error) => Err(error),
         };
     }

@@ -71,6 +71,11 @@ pub(crate) struct RunLockedArgs {
     /// Under `lock`, processes that outlive the command first get the same time to finish.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s", hide_short_help = true, help_heading = "Command")]
     pub(crate) kill_after: Duration,
+    /// Send SIGTERM and other signals only to the first process, so that it can let its workers finish
+    ///
+    /// The others get SIGTERM when it has ended. If the lock is lost, all get SIGKILL after --kill-after.
+    #[arg(long, hide_short_help = true, help_heading = "Command")]
+    pub(crate) signal_first_only: bool,
     /// Run the command in the process group of palisade; its child processes are then not stopped
     #[arg(long, hide_short_help = true, help_heading = "Command")]
     pub(crate) foreground: bool,

@@ -54,7 +54,7 @@ async fn publish(
     let publishing = async {
         loop {
             match job::publish(publication, &of_command).await {
-                Err(error) if error.is_temporary() => last_error = Some(error),
+                Err(error) if error.may_pass() => last_error = Some(error),
                 result => return Ok(result?),
             }
             sleep(RETRY_INTERVAL).await;

@@ -57,6 +57,7 @@ impl Work<'_> {
             command: self.plan.command,
             kill_after: self.options.kill_after,
             kind: self.fences.kind(self.plan.kind),
+            signals_first_only: self.options.signal_first_only,
             process_group: if self.options.foreground {
                 ProcessGroup::Foreground
             } else {

@@ -158,27 +158,27 @@ impl Fencing {
         let mut interval = LOOK_INTERVAL_MIN;
         loop {
             sleep(interval).await;
-            self.visit(async |db, scope| late_writes::report(db, cluster, scope).await).await;
+            self.visit(async |db, scope, _| late_writes::report(db, cluster, scope).await).await;
             interval = (interval * 2).min(LOOK_INTERVAL_MAX);
         }
     }
 
     /// Protects again what the commands have rebuilt, and reports late writes. Call it when the commands have ended.
     pub(crate) async fn finish(&self, cluster: &palisade_client::Client) {
-        self.visit(async |db, scope| {
+        self.visit(async |db, scope, _| {
             self.inspect(db, scope).await;
             timeout(REPORT_TIMEOUT, late_writes::report(db, cluster, scope)).await?
         })
         .await;
     }
 
-    /// Works like `finish`, but drops the late writes, because a drill makes its own report.
-    pub(crate) async fn finish_drill(&self) {
-        self.visit(async |db, scope| {
+    /// Works like `finish`, but returns the tokens of the late writes, because a drill makes its own report.
+    pub(super) async fn finish_drill(&self) -> Vec<u64> {
+        let taken = self.visit(async |db, scope, _| {
             self.inspect(db, scope).await;
-            late_writes::take(db, scope).await.map(drop)
-        })
-        .await;
+            late_writes::take(db, scope).await
+        });
+        taken.await.into_iter().flatten().flatten().map(|(holder, _)| holder.presented.get()).collect()
     }
 
     async fn inspect(&self, db: &Client, scope: &Scope) {
@@ -191,20 +191,27 @@ impl Fencing {
         self.warn(repaired.await.unwrap_or_else(|error| vec![format!("after the command, {error}")]));
     }
 
-    /// Runs a task in each database. If that fails, the next holder does the work.
-    async fn visit(&self, task: impl AsyncFn(&Client, &Scope) -> anyhow::Result<()>) {
-        let Some(scope) = self.scope.borrow().clone() else { return };
-        for database in &self.databases {
+    /// Runs a task in each database, and gives it the number of that database. If it fails, the next holder does the work.
+    pub(super) async fn visit<T>(
+        &self,
+        task: impl AsyncFn(&Client, &Scope, usize) -> anyhow::Result<T>,
+    ) -> Vec<Option<T>> {
+        let mut results = Vec::new();
+        let Some(scope) = self.scope.borrow().clone() else { return results };
+        for (number, database) in self.databases.iter().enumerate() {
             let visiting = async {
                 let (db, _) = connect(&database.settings).await?;
                 db.batch_execute(OWN_SETTINGS).await?;
-                task(&db, &scope).await
+                task(&db, &scope, number).await
             };
-            if let Err(error) = timeout(LOOK_TIMEOUT, visiting).await.unwrap_or_else(|late| Err(late.into()))
-            {
-                tracing::info!("could not look after the database: {error:#}");
-            }
+            let result = timeout(LOOK_TIMEOUT, visiting).await.unwrap_or_else(|late| Err(late.into()));
+            results.push(
+                result
+                    .inspect_err(|error| tracing::info!("could not look after the database: {error:#}"))
+                    .ok(),
+            );
         }
+        results
     }
 
     fn warn(&self, warnings: Vec<String>) {

@@ -23,7 +23,10 @@ pub(super) async fn report(
 ) -> anyhow::Result<()> {
     // The database forgets what we take. If no node responds, the counts stay there for the next holder.
     cluster_id(cluster).await?;
-    let rejections = take(db, scope).await?;
+    let mut rejections = Rejections::default();
+    for (holder, refused) in take(db, scope).await? {
+        rejections.add_stale(holder, refused);
+    }
     if rejections.is_empty() {
         return Ok(());
     }
@@ -36,21 +39,21 @@ pub(super) async fn report(
     Ok(())
 }
 
-pub(super) async fn take(db: &Client, scope: &Scope) -> anyhow::Result<Rejections> {
-    let mut rejections = Rejections::default();
+pub(super) async fn take(db: &Client, scope: &Scope) -> anyhow::Result<Vec<(StaleHolder, Refused)>> {
+    let mut rejections = Vec::new();
     for home in homes(db).await? {
         let sql = format!("SELECT * FROM {home}.palisade_take_rejections($1, $2)");
         match db.query_typed(&sql, &[(&scope.cluster, Type::TEXT), (&scope.locks(), Type::TEXT_ARRAY)]).await
         {
-            Ok(rows) => rows.iter().try_for_each(|row| add(&mut rejections, row))?,
+            Ok(rows) => rejections.extend(rows.iter().map(parse)),
             // This role may not claim in the installation of another application.
             Err(error) => tracing::info!("{}", DatabaseError::from(error).during("read the late writes")),
         }
     }
-    Ok(rejections)
+    rejections.into_iter().collect()
 }
 
-fn add(rejections: &mut Rejections, row: &Row) -> anyhow::Result<()> {
+fn parse(row: &Row) -> anyhow::Result<(StaleHolder, Refused)> {
     let number = |column| row.try_get(column).map(i64::cast_unsigned);
     let token = |column| Token::new(number(column)?).context("a token is out of range");
     let holder = StaleHolder {
@@ -61,6 +64,5 @@ fn add(rejections: &mut Rejections, row: &Row) -> anyhow::Result<()> {
         acquisition: None,
     };
     let above = RejectedBy::HighWaterMark;
-    rejections.add_stale(holder, Refused { count: number("count")?, lowest_accepted: token("mark")?, above });
-    Ok(())
+    Ok((holder, Refused { count: number("count")?, lowest_accepted: token("mark")?, above }))
 }

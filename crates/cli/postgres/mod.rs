@@ -4,7 +4,6 @@
 //! protected. Start with `fencing.rs`, which prepares a command for its writes.
 
 mod blockers;
-mod certificates;
 mod claim;
 mod connect;
 mod connection_string;
@@ -19,6 +18,7 @@ mod protection;
 mod settings;
 mod spellings;
 mod tls;
+mod witness;
 
 pub(crate) use self::claim::HeldSlot;
 pub(crate) use self::connect::connect;
@@ -27,6 +27,7 @@ pub(crate) use self::fencing::{FenceArg, Fencing, cluster_id};
 pub(crate) use self::functions::Functions;
 pub(crate) use self::protection::{Origin, Protection, Rule, protections};
 pub(crate) use self::settings::Settings;
+pub(crate) use self::witness::{LateWork, Witness};
 
 /// Creates or upgrades the marks and the functions.
 pub(crate) const SCHEMA: &str = include_str!("../../fence/src/adapters/postgres.sql");

@@ -10,9 +10,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::certificates::{Check, Verifier, provider};
 use super::settings::Server;
 use super::{DatabaseError, Settings};
+use crate::certificates::{Check, Verifier, provider};
 
 const ROOT_FILE: &str = ".postgresql/root.crt";
 

@@ -69,7 +69,8 @@ async fn daemons_end_before_the_lock_is_released() {
     let live = Live::start(1).await;
     // The parent of the command is the guard. It passes signals on, and it can't be stopped.
     for (last, code) in [("exit 7", 7), ("kill $PPID; wait", 143), ("kill -STOP $PPID; exit 7", 7)] {
-        let mut tree = Tree::start(&live, &["lock", "--kill-after", "200ms"], "jobs", last).await;
+        let mut tree =
+            Tree::start(&live, &["lock", "--once", "a", "--kill-after", "200ms"], "jobs", last).await;
         assert_eq!(tree.wrapper.code().await, Some(code), "{last}");
         assert_eq!(tree.alive(), 0, "{last}");
     }

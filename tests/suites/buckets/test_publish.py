@@ -58,6 +58,17 @@ def test_run_without_output_changes_nothing(lake):
     assert lake.current() > before
 
 
+def test_one_object_replaces_only_an_object(lake):
+    one_object = 'echo data | s3 put "$PALISADE_OUTPUT"'
+    for script in (one_object, one_object, lake.JOB):
+        lake.publish(script)
+    before = lake.current()
+    assert "the current run is a folder" in lake.publish(one_object, "--once", "today", code=125)
+    assert lake.current() == before
+    lake.publish(lake.JOB, "--once", "today")
+    assert lake.current() > before
+
+
 def test_checkpoint_and_key_are_saved_only_after_the_publication(lake):
     def deny_publication(request):
         return refusal(403, "AccessDenied") if request.is_write_of_pointer() and b"\nruns/" in request.body else request.forward()

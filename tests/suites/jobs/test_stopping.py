@@ -74,13 +74,43 @@ def test_command_decides_how_long_it_handles_a_signal(shell, name):
     assert wrapper.wait(30) == 7
 
 
-@pytest.mark.parametrize(("command", "code", "daemons"), [("lock", 0, 1), ("lock", 3, 0), ("elect", 0, 0)])
-def test_unfinished_processes_are_named(shell, command, code, daemons):
+@pytest.mark.parametrize(
+    ("command", "code", "named", "daemons"),
+    [("lock", 0, 1, 1), ("lock", 3, 2, 1), ("lock --once a", 0, 1, 1), ("lock --once a", 3, 2, 0), ("elect", 0, 2, 0)],
+)
+def test_unfinished_processes_are_named(shell, command, code, named, daemons):
     script = f"""sleep 100 & first=$!; setsid tail -f /dev/null &
         until [[ $(cat /proc/{{$first,$!}}/comm) == sleep?tail ]]; do :; done; exit {code}"""
-    assert shell.run("palisade", "-q", command, shell.lock, "--kill-after", "200ms", "--", "bash", "-c", script) == code
-    assert sorted(re.findall(r"(\w+) \(\d+\)", shell.read("stderr"))) == ["sleep", "tail"][: 2 - daemons]
+    assert shell.run("palisade", "-q", *command.split(), shell.lock, "--kill-after", "200ms", "--", "bash", "-c", script) == code
+    assert sorted(re.findall(r"(\w+) \(\d+\)", shell.read("stderr"))) == ["sleep", "tail"][:named]
     wait_until(lambda: len(shell.processes()) == daemons, "only a daemon is left", 10)
+
+
+def test_daemon_of_a_failed_command_can_finish_under_the_lock(shell):
+    script = "setsid sh -c 'sleep 0.3; touch finished' & exit 3"
+    assert shell.run("palisade", "-q", "lock", shell.lock, "--kill-after", "10m", "-c", script) == 3
+    assert (shell.read("finished"), shell.read("stderr")) == ("", "")
+
+
+@pytest.mark.parametrize("end", ["lock", "elect", "shards --count 1", "loss"])
+def test_first_process_can_let_its_workers_finish(shell, end):
+    script = """task() { until [ -e draining ]; do sleep 0.05; done; sleep 0.2; touch $1; }; export -f task
+        task plain & plain=$!; setsid bash -c 'task detached' & detached=$!
+        trap 'touch draining; wait $plain $detached; exit 1' TERM; $WORK & wait"""
+    wrapper = start_worker(shell, script, *end.replace("loss", "lock").split(), "--signal-first-only", "--kill-after", "10m")
+    if end == "loss":
+        lose(shell)
+    else:
+        wrapper.terminate()
+    wrapper.wait(30)
+    assert [shell.read(name) for name in ("plain", "detached", "signals")] == ["", "", "SIGTERM\n"]
+
+
+def test_loss_kills_the_workers_of_a_first_process_that_drains_too_long(shell):
+    wrapper = start_worker(shell, "trap : TERM; $WORK; true", "lock", "--signal-first-only", "--kill-after", "200ms")
+    lose(shell)
+    assert (wrapper.wait(30), shell.read("signals")) == (123, "")
+    wait_until(lambda: not shell.processes(), "all processes have ended", 10)
 
 
 @pytest.mark.parametrize(("end", "code"), [("loss", 123), ("signal", 143), ("guard", 125), ("wrapper", -9)])

@@ -35,7 +35,7 @@ pub(crate) struct DrillArgs {
     /// Freeze the first run this long after it got the lock
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1s", conflicts_with = "when")]
     pub(super) after: Duration,
-    /// Freeze the first run when it has printed this text to stdout
+    /// Freeze the first run when it has printed this text, to stdout or stderr
     #[arg(long, value_name = "TEXT")]
     pub(super) when: Option<String>,
     /// Exit code of the command when the resource rejected its write [default: any but 0]
@@ -50,6 +50,9 @@ pub(crate) struct DrillArgs {
     /// Maximum time for each run and for each wait for the lock
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s", hide_short_help = true)]
     pub(super) run_timeout: Duration,
+    /// Time for the processes that outlive the command, as under `palisade lock`
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s", hide_short_help = true)]
+    pub(super) kill_after: Duration,
     /// The command and its arguments, run without a shell
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(super) command: Vec<OsString>,
@@ -75,6 +78,9 @@ this line of a shell script stops the first run at the right moment:
 By default, any exit code but 0 of the first run counts as a rejection. --rejected-exit-code and --rejected-output \
 distinguish it from other failures. If the first run ends with 0, its late write counts as accepted.
 
+With --fence and --publish, the drill looks at the database and the pointer themselves. It passes only if each resource has \
+rejected the first run.
+
 If COMMAND takes the lock itself, the drill waits for its lease and lock-delay. Its client may notice the loss and fail \
 before it writes. So only those two options, or a report of the resource, then count as a rejection.
 
@@ -84,7 +90,7 @@ a resource that reports a rejection, but has written the data anyway.
 The drill takes the lock and writes whatever COMMAND writes, so use a test environment.
 
 A whole drill of an HTTP service:
-  palisade drill orders/shard-7 --rejected-exit-code 22 -- sh -ec '
+  palisade drill orders/shard-7 --rejected-output 'error: 412' -- sh -ec '
     post() {
       curl -sS -f -H \"Palisade-Sequencer: $PALISADE_SEQUENCER\" \\
         -d \"$2\" http://127.0.0.1:8080$1

@@ -11,7 +11,7 @@ mod args;
 mod given_lock;
 mod holder;
 mod own_lock;
-mod publishing;
+mod resources;
 mod run;
 mod timeline;
 mod transcript;
@@ -28,12 +28,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 pub(crate) use self::args::DrillArgs;
-use self::run::{Ended, Run, StopCondition};
+use self::run::{BUFFERING, Ended, Run, Script, StopCondition};
 use self::timeline::RunEnds;
 use self::verdict::{RejectionRule, Report, Verdict};
 use crate::args::Globals;
-use crate::bucket::Publication;
-use crate::child::{Launch, ProcessGroup};
+use crate::child::{Kind, Launch, ProcessGroup, Program};
 use crate::cluster::endpoints::check_reachable;
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
@@ -83,6 +82,27 @@ impl Drill<'_> {
         Ok(self.observer.get_lock(&self.arguments.name).await?)
     }
 
+    fn program(&self) -> Program<'_> {
+        let DrillArgs { name, command, kill_after, .. } = self.arguments;
+        let process_group = ProcessGroup::OwnGroup;
+        Program {
+            lock: name.as_str(),
+            command,
+            kill_after: *kill_after,
+            process_group,
+            kind: Kind::Job,
+            signals_first_only: false,
+        }
+    }
+
+    fn script<'a>(&self, name: &'static str, program: Program<'a>) -> Script<'a> {
+        let mut wanted: Vec<_> =
+            self.arguments.when.iter().chain(&self.arguments.rejected_output).cloned().collect();
+        let needs_flushes = !wanted.is_empty();
+        wanted.extend(resources::DATABASE_ERRORS.map(str::to_owned));
+        Script { name, program, wanted, needs_flushes, is_quiet: self.globals.quiet }
+    }
+
     fn stop_condition(&self) -> StopCondition {
         self.arguments.when.clone().map_or(StopCondition::Time(self.arguments.after), StopCondition::Output)
     }
@@ -95,11 +115,18 @@ impl Drill<'_> {
     }
 
     /// Returns why nothing can be concluded from a first run that has ended before it was frozen.
-    async fn ended_early(&self, first: Run) -> Result<String, Failure> {
+    async fn ended_early(&self, first: Run<'_>) -> Result<String, Failure> {
         let ended = first.end(self.arguments.run_timeout).await?;
+        if let Some(failed) = ended.as_ref().filter(|ended| !ended.status.success()) {
+            return Ok(format!(
+                "the first run failed ({}) before it was stopped, although its token was current",
+                failed.status
+            ));
+        }
         let status = ended.map(|ended| format!(" ({})", ended.status)).unwrap_or_default();
+        let buffering = self.arguments.when.as_ref().map(|_| format!("; {BUFFERING}")).unwrap_or_default();
         Ok(format!(
-            "the first run ended{status} before it was stopped, so it had no late write. Stop it earlier with --after or --when"
+            "the first run ended{status} before it was stopped, so it had no late write. Stop it earlier with --after or --when{buffering}"
         ))
     }
 
@@ -118,24 +145,18 @@ impl Drill<'_> {
         }
     }
 
-    /// Lets the first run make its late write, and decides from its exit status and output whether that was rejected.
-    async fn continue_first(
-        &self,
-        mut first: Run,
-        publication: Option<&Publication<'_>>,
-    ) -> Result<(Verdict, RunEnds), Failure> {
+    /// Lets the first run make its late write. Its end is `None` if it doesn't come in time.
+    async fn continue_first(&self, mut first: Run<'_>) -> Result<(Option<Ended>, RunEnds), Failure> {
         let second = console::now();
         self.log("the second run ended; the first one continues").await;
         first.resume()?;
+        let ended = first.end(self.arguments.run_timeout).await?;
+        Ok((ended, RunEnds { second, first: console::now() }))
+    }
+
+    fn endless_first_run(&self) -> Verdict {
         let limit = self.arguments.run_timeout;
-        let verdict = match (first.end(limit).await?, publication) {
-            (Some(ended), Some(publication)) => publishing::judge_first(self, &ended, publication).await?,
-            (Some(ended), None) => self.rule().judge(ended.status, &ended.output),
-            (None, _) => {
-                Verdict::Inconclusive(format!("the first run didn't end within {limit:?} after it continued"))
-            }
-        };
-        Ok((verdict, RunEnds { second, first: console::now() }))
+        Verdict::Inconclusive(format!("the first run didn't end within {limit:?} after it continued"))
     }
 
     /// Runs the command of `--verify`. If it fails, the late write counts as accepted, even if the first run reported a rejection.
@@ -169,7 +190,7 @@ impl Drill<'_> {
     /// Adds the writes to the timeline, and its address to the report. `ends` is `None` if there was no late write.
     async fn publish(
         &self,
-        report: Report,
+        mut report: Report,
         began: WallTime,
         ends: Option<RunEnds>,
     ) -> Result<Report, Failure> {
@@ -180,7 +201,7 @@ impl Drill<'_> {
         {
             self.log(&format!("could not add the writes to the timeline: {error}")).await;
         }
-        let console = overview.map(|overview| console::timeline(&overview, lock, began..console::now()));
-        Ok(Report { console, ..report })
+        report.console = overview.map(|overview| console::timeline(&overview, lock, began..console::now()));
+        Ok(report)
     }
 }

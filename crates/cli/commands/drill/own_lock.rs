@@ -10,7 +10,7 @@ use palisade_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::run::{Run, StopCondition};
-use super::verdict::{Report, Verdict};
+use super::verdict::{Report, Resource, Verdict};
 use super::{Drill, timeline};
 use crate::cluster::{client_config, console};
 use crate::exit::Exit;
@@ -29,7 +29,7 @@ pub(super) async fn start(drill: &Drill<'_>) -> Result<Report, Failure> {
 /// Drills with a first run that has started. Its token will be above `earlier`.
 pub(super) async fn continue_with(
     drill: &Drill<'_>,
-    mut first: Run,
+    mut first: Run<'_>,
     earlier: u64,
 ) -> Result<Report, Failure> {
     let lock = &drill.arguments.name;
@@ -60,19 +60,20 @@ pub(super) async fn continue_with(
     if let Some(reason) = drill.second_run_problem(ended.as_ref()).or_else(idle) {
         return drill.publish(report.inconclusive(reason), began, None).await;
     }
-    let (verdict, ends) = drill.continue_first(first, None).await?;
-    report.verdict = demand_evidence(drill, verdict, token).await;
+    let (ended, ends) = drill.continue_first(first).await?;
+    let verdict = ended.map_or_else(|| drill.endless_first_run(), |ended| drill.rule().judge_run(&ended));
+    report.conclude(vec![(Resource::Command, demand_evidence(drill, verdict, token).await)]);
     drill.verify(&mut report).await?;
     drill.publish(report, began, Some(ends)).await
 }
 
-async fn start_run(drill: &Drill<'_>, name: &'static str) -> Result<Run, Failure> {
+async fn start_run<'a>(drill: &'a Drill<'_>, name: &'static str) -> Result<Run<'a>, Failure> {
     let context = client_config(drill.globals, None)?.context;
-    Ok(Run::without_lock(name, &drill.arguments.command, &context, drill.globals.quiet).await?)
+    Ok(Run::without_lock(drill.script(name, drill.program()), &context).await?)
 }
 
 /// Returns when the first run holds the lock, has stopped itself or has ended.
-async fn wait_for_grant(drill: &Drill<'_>, first: &mut Run, earlier: u64) -> Result<(), Failure> {
+async fn wait_for_grant(drill: &Drill<'_>, first: &mut Run<'_>, earlier: u64) -> Result<(), Failure> {
     let limit = drill.arguments.run_timeout;
     let deadline = Instant::now() + limit;
     while first.runs_after(POLL_INTERVAL).await? && hold_after(&drill.lock().await?, earlier).is_none() {
@@ -106,8 +107,7 @@ async fn wait_until_free(drill: &Drill<'_>, slot: u32, token: u64) -> Result<(),
 
 /// A failure counts as a rejection only if the user has said how to recognize one, or if the resource has reported it.
 async fn demand_evidence(drill: &Drill<'_>, verdict: Verdict, token: u64) -> Verdict {
-    let rule = drill.rule();
-    if !matches!(verdict, Verdict::Rejected(_)) || rule.code.is_some() || rule.output.is_some() {
+    if !matches!(verdict, Verdict::Rejected(_)) || drill.rule().is_given() {
         verdict
     } else if timeline::is_rejection_reported(&drill.observer, &drill.arguments.name, token).await {
         Verdict::Rejected("the first run failed, and the resource reported its stale token".to_owned())

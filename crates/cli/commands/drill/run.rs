@@ -1,10 +1,12 @@
 //! One execution (*run*) of the user's command in `palisade drill`.
 //!
 //! A drill has two runs. The first one is frozen until its lock is lost, and then continues as a stale holder. Meanwhile, the
-//! second one runs with the token of the next holder. Each run has its own process group, which is stopped (SIGSTOP) and
-//! continued (SIGCONT) as a whole.
+//! second one runs with the token of the next holder. All processes of a run are stopped (SIGSTOP) and continued
+//! (SIGCONT) together, except for its daemons.
 
-use std::ffi::OsString;
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -14,8 +16,14 @@ use rustix::process::{Signal, WaitId, WaitIdOptions, kill_process_group, waitid}
 use tokio::time::{Instant, sleep};
 
 use super::transcript::Transcript;
-use crate::child::{self, ExposedLock, Group, Launch, LockEnv, ProcessGroup, all_stopped, cluster_variables};
+use crate::child::{
+    self, CommandFiles, ExposedLock, Group, Hold, Launch, LockEnv, Program, Signals, cluster_variables,
+};
+use crate::job::{self, Claims, Running};
 
+/// Programs in most languages collect their output if it goes into a pipe.
+pub(super) const BUFFERING: &str =
+    "a program may buffer its output until it ends, so flush it, or print the text to stderr";
 /// Interval between two checks of the state of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time that the processes have to stop after SIGSTOP.
@@ -43,66 +51,71 @@ pub(super) enum StopReason {
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) status: ExitStatus,
-    /// Both stdout and stderr since the start or, if the run was stopped, since it continued.
-    pub(super) output: String,
+    /// How `palisade lock` would see this end.
+    pub(super) end: child::Ended,
+    /// The wanted texts that it has printed since its start or, if it was stopped, since it continued.
+    pub(super) printed: BTreeSet<String>,
+}
+
+/// What a run executes, and what the drill wants to know about it.
+pub(super) struct Script<'a> {
+    /// `first` or `second`.
+    pub(super) name: &'static str,
+    pub(super) program: Program<'a>,
+    pub(super) wanted: Vec<String>,
+    /// The user has named a text, which must arrive when it is printed.
+    pub(super) needs_flushes: bool,
+    pub(super) is_quiet: bool,
+}
+
+impl Script<'_> {
+    fn adjust(&self, launch: &mut Launch) {
+        launch.close_input();
+        launch.command.env("PALISADE_DRILL", self.name).stdout(Stdio::piped()).stderr(Stdio::piped());
+        if self.needs_flushes {
+            launch.command.env("PYTHONUNBUFFERED", "1");
+        }
+    }
 }
 
 /// A run of the command. Dropping it kills all its processes.
-pub(super) struct Run {
-    /// `first` or `second`.
+pub(super) struct Run<'a> {
     name: &'static str,
+    program: Program<'a>,
     group: Group,
     transcript: Transcript,
     has_resumed: bool,
     /// Keeps the sequencer file and the pipe that tell the command that it holds the lock. They stay even after the lock is
     /// lost, as they would if a real `palisade lock` were frozen.
-    _exposed: Option<ExposedLock>,
+    exposed: Option<ExposedLock>,
 }
 
-impl Run {
-    /// Starts the command with the environment of `palisade lock`.
+impl<'a> Run<'a> {
+    /// Starts the command as `palisade lock` does. Call this on the main thread.
     pub(super) async fn with_lock(
-        name: &'static str,
-        command: &[OsString],
+        script: Script<'a>,
         env: LockEnv,
-        quiet: bool,
+        claims: &Claims<'_>,
     ) -> anyhow::Result<Self> {
-        let exposed = ExposedLock::new(env)?;
-        Self::start(name, Launch::new(command, ProcessGroup::OwnGroup)?, Some(exposed), quiet).await
+        let files = CommandFiles::new(None, false)?;
+        let started = job::start(&script.program, env, claims, &files, |launch| script.adjust(launch)).await;
+        let Running { group, exposed } = started.context("could not start the command")?;
+        Self::new(script, group, Some(exposed))
     }
 
     /// Starts a command that takes the lock itself. It only learns which cluster the drill watches.
-    pub(super) async fn without_lock(
-        name: &'static str,
-        command: &[OsString],
-        context: &ContextInUse,
-        quiet: bool,
-    ) -> anyhow::Result<Self> {
-        let mut launch = Launch::new(command, ProcessGroup::OwnGroup)?;
+    pub(super) async fn without_lock(script: Script<'a>, context: &ContextInUse) -> anyhow::Result<Self> {
+        let mut launch = Launch::new(script.program.command, script.program.process_group)?;
         launch.command.envs(cluster_variables(&context.context.endpoints, context.path.as_deref()));
-        Self::start(name, launch, None, quiet).await
+        script.adjust(&mut launch);
+        let started = async { launch.start()?.await }.await;
+        Self::new(script, started.context("could not start the command")?, None)
     }
 
-    /// This must be called on the main thread, because the command is killed when the thread that started it ends.
-    async fn start(
-        name: &'static str,
-        mut launch: Launch,
-        mut exposed: Option<ExposedLock>,
-        quiet: bool,
-    ) -> anyhow::Result<Self> {
-        launch
-            .command
-            .env("PALISADE_DRILL", name)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let started = match &mut exposed {
-            Some(exposed) => child::spawn(launch, exposed).await,
-            None => async { launch.start()?.await }.await,
-        };
-        let mut group = started.context("could not start the command")?;
-        let transcript = Transcript::of(&mut group.child, (!quiet).then_some(name))?;
-        Ok(Self { name, group, transcript, has_resumed: false, _exposed: exposed })
+    fn new(script: Script<'a>, mut group: Group, exposed: Option<ExposedLock>) -> anyhow::Result<Self> {
+        let Script { name, program, wanted, is_quiet, .. } = script;
+        let transcript = Transcript::of(&mut group.child, (!is_quiet).then_some(name), wanted)?;
+        Ok(Self { name, program, group, transcript, has_resumed: false, exposed })
     }
 
     /// Waits for the condition, or until the command stops itself, and stops the process group.
@@ -116,6 +129,7 @@ impl Run {
     ) -> anyhow::Result<Option<StopReason>> {
         let start = Instant::now();
         let deadline = start + if let StopCondition::Time(time) = condition { *time } else { limit };
+        let text = if let StopCondition::Output(text) = condition { Some(text.as_str()) } else { None };
         let reason = loop {
             if self.group.has_leader_ended()? {
                 return Ok(None);
@@ -123,60 +137,66 @@ impl Run {
             if self.is_stopped()? {
                 break StopReason::Itself;
             }
-            if let StopCondition::Output(text) = condition
-                && self.transcript.stdout().contains(text.as_str())
-            {
+            match text {
+                _ if Instant::now() < deadline => {}
+                None => break StopReason::Time,
+                Some(text) => bail!("the command didn't print {text:?} within {limit:?}; {BUFFERING}"),
+            }
+            if self.read_until(deadline.min(Instant::now() + POLL_INTERVAL), text).await {
                 break StopReason::Output;
             }
-            if Instant::now() >= deadline {
-                match condition {
-                    StopCondition::Time(_) => break StopReason::Time,
-                    StopCondition::Output(text) => {
-                        bail!("the command didn't print {text:?} within {limit:?}")
-                    }
-                }
-            }
-            self.transcript.read_line(deadline.min(Instant::now() + POLL_INTERVAL)).await;
         };
-        // Send SIGSTOP even if the command stopped itself. On systems without `/proc`, `is_stopped` sees only the first
-        // process, so others in the group may still run.
-        self.signal(Signal::STOP)?;
-        if reason != StopReason::Itself {
-            let deadline = Instant::now() + STOP_TIMEOUT;
-            while !self.is_stopped()? {
-                if self.group.has_leader_ended()? {
-                    return Ok(None);
-                }
-                if Instant::now() >= deadline {
-                    bail!("the command didn't stop within {STOP_TIMEOUT:?} after SIGSTOP");
-                }
-                sleep(POLL_INTERVAL).await;
-            }
+        if !self.freeze().await? {
+            return Ok(None);
         }
-        self.read_pending_output().await;
+        // Otherwise this output would seem to be printed after `resume`.
+        read_pending_output(&mut self.transcript).await;
         Ok(Some(reason))
     }
 
-    /// Waits at most this time for output. Returns whether the command has neither ended nor stopped itself.
+    /// Reads output until the deadline. Returns true as soon as it has this text.
+    async fn read_until(&mut self, deadline: Instant, text: Option<&str>) -> bool {
+        while !text.is_some_and(|text| self.transcript.has_found(text)) {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            self.transcript.read(deadline).await;
+        }
+        true
+    }
+
+    /// Reads output for this time. Returns whether the command has neither ended nor stopped itself.
     pub(super) async fn runs_after(&mut self, time: Duration) -> anyhow::Result<bool> {
-        self.transcript.read_line(Instant::now() + time).await;
+        self.read_until(Instant::now() + time, None).await;
         Ok(!self.group.has_leader_ended()? && !self.is_stopped()?)
     }
 
-    /// Reads what the stopped command has left in the pipe. Otherwise it would seem to be printed after `resume`.
-    async fn read_pending_output(&mut self) {
-        // The deadline is needed because a process that has left the group isn't stopped, and could print forever.
+    /// Stops all processes, even if some have stopped themselves. Returns false if the command has ended first.
+    async fn freeze(&mut self) -> anyhow::Result<bool> {
         let deadline = Instant::now() + STOP_TIMEOUT;
-        while Instant::now() < deadline && self.transcript.read_line(Instant::now() + POLL_INTERVAL).await {}
+        loop {
+            // A process can start another one just before it stops, so this is repeated.
+            self.signal(Signal::STOP)?;
+            if self.group.has_leader_ended()? {
+                return self.signal(Signal::CONT).map(|()| false);
+            }
+            if self.group.workers().map_or_else(|| self.is_stopped(), |workers| Ok(workers.are_stopped()))? {
+                return Ok(true);
+            }
+            if Instant::now() >= deadline {
+                bail!("the command didn't stop within {STOP_TIMEOUT:?} after SIGSTOP");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
-    /// Returns whether all processes of the group are stopped. On systems that don't report this, only the command itself
-    /// is checked.
+    /// Returns whether a process group of the command is stopped. Without a guard, only its first process is checked.
     fn is_stopped(&self) -> anyhow::Result<bool> {
-        if let Some(stopped) = all_stopped(self.group.leader()) {
-            return Ok(stopped);
+        if let Some(workers) = self.group.workers() {
+            return Ok(workers.has_stopped_group());
         }
-        let status = waitid(WaitId::Pid(self.group.leader()), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(self.group.leader()), options);
         Ok(status.context("could not get the state of the command")?.is_some())
     }
 
@@ -187,15 +207,12 @@ impl Run {
         self.signal(Signal::CONT)
     }
 
-    /// Waits for the end of the command. Returns `None` if it still runs after `limit`.
+    /// Waits for the end of the command. Returns `None` if its first process still runs after `limit`.
     pub(super) async fn end(mut self, limit: Duration) -> anyhow::Result<Option<Ended>> {
         let deadline = Instant::now() + limit;
         loop {
-            if self.group.has_leader_ended()? {
-                // The last output may still be in the pipe.
-                self.read_pending_output().await;
-                let status = self.group.finish().await?;
-                return Ok(Some(Ended { status, output: self.transcript.take() }));
+            if let Some(status) = self.group.leader_status()? {
+                return self.finish(status).await.map(Some);
             }
             if Instant::now() >= deadline {
                 return Ok(None);
@@ -204,12 +221,31 @@ impl Run {
             if self.has_resumed && self.is_stopped()? {
                 self.signal(Signal::CONT)?;
             }
-            self.transcript.read_line(deadline.min(Instant::now() + POLL_INTERVAL)).await;
+            self.read_until(deadline.min(Instant::now() + POLL_INTERVAL), None).await;
         }
     }
 
+    /// Treats the remaining processes as `palisade lock` does. But a stale run must finish too, so it never loses its lock.
+    async fn finish(self, status: ExitStatus) -> anyhow::Result<Ended> {
+        let Self { program, group, mut transcript, exposed, .. } = self;
+        let mut signals = Signals::catch_harmless()?;
+        let hold = Hold { lost: pending(), is_held: || true, stop: pending() };
+        let mut watching = pin!(child::watch(group, &program, exposed, &mut signals, None, hold));
+        let end = loop {
+            tokio::select! {
+                biased;
+                end = &mut watching => break end?,
+                _ = transcript.read(Instant::now() + STOP_TIMEOUT) => {}
+            }
+        };
+        read_pending_output(&mut transcript).await;
+        Ok(Ended { status, end, printed: transcript.take() })
+    }
+
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        match kill_process_group(self.group.leader(), signal) {
+        let sent = kill_process_group(self.group.leader(), signal);
+        self.group.workers().inspect(|workers| workers.send(signal));
+        match sent {
             // The caller notices that the command has ended.
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => {
@@ -217,4 +253,10 @@ impl Run {
             }
         }
     }
+}
+
+async fn read_pending_output(transcript: &mut Transcript) {
+    // The deadline is needed because a process that has left the group isn't stopped, and could print forever.
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while Instant::now() < deadline && transcript.read(Instant::now() + POLL_INTERVAL).await {}
 }

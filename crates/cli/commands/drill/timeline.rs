@@ -32,7 +32,7 @@ pub(super) struct RunEnds {
 
 /// Reports the write of the second run and the late write of the first run to the cluster.
 ///
-/// Reports nothing if the drill was inconclusive, or if the resource has reported the rejection itself.
+/// Reports nothing if the drill has seen no late write, or if the resource has reported the rejection itself.
 pub(super) async fn report_writes(
     client: &Client,
     lock: &LockName,
@@ -47,7 +47,7 @@ pub(super) async fn report_writes(
     let mut writes = Rejections::default();
     writes.add_accepted(writer(second, SECOND_CLIENT), Writes::one(ends.second));
     match report.verdict {
-        Verdict::Inconclusive(_) => return Ok(()),
+        Verdict::Inconclusive(_) | Verdict::Unfenced(_) => return Ok(()),
         Verdict::Accepted(_) => writes.add_accepted(writer(first, FIRST_CLIENT), Writes::one(ends.first)),
         Verdict::Rejected(_) => {
             if is_rejection_reported(client, lock, first.get()).await {

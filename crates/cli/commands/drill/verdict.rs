@@ -1,15 +1,15 @@
 //! The result of a drill: whether the resource rejected the late write.
 //!
 //! A drill runs the user's command twice. The *first run* is frozen until it has lost the lock. The *second run* gets the lock
-//! and writes. Then the first run continues and makes its *late write*. The drill can't see the resource, so `RejectionRule`
-//! derives a `Verdict` from the exit code and the output of the first run. `Report` prints the verdict.
+//! and writes. Then the first run continues and makes its *late write*. If the drill can't see the resource, `RejectionRule`
+//! derives a `Verdict` from the exit code and the output of the first run. `Report` joins the verdicts of all resources, and prints them.
 
 use std::process::ExitStatus;
 
 use palisade_core::ids::LockName;
 use serde_json::{Value, json};
 
-use super::run::StopReason;
+use super::run::{Ended, StopReason};
 use crate::exit::Exit;
 use crate::output::{Output, Tone};
 
@@ -29,21 +29,66 @@ pub(super) enum Verdict {
     Rejected(String),
     /// The resource accepted the late write.
     Accepted(String),
+    /// The job doesn't use the fence, so nothing can reject its late write.
+    Unfenced(String),
     /// The drill couldn't determine whether the resource rejects a late write.
     Inconclusive(String),
 }
 
+impl Verdict {
+    /// Returns its name in JSON, and its reason. Programs depend on these names, although the text says REJECTED and INCONCLUSIVE.
+    fn parts(&self) -> (&'static str, &str) {
+        match self {
+            Self::Rejected(reason) => ("refused", reason),
+            Self::Accepted(reason) | Self::Unfenced(reason) => ("accepted", reason),
+            Self::Inconclusive(reason) => ("not_shown", reason),
+        }
+    }
+}
+
+/// What a verdict is about.
+#[derive(Clone, Copy)]
+pub(super) enum Resource {
+    /// The resource whose rejection only the command can report.
+    Command,
+    Database,
+    Bucket,
+}
+
+impl Resource {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Database => "database",
+            Self::Bucket => "bucket",
+        }
+    }
+}
+
 impl RejectionRule {
-    /// Returns the verdict for the exit status and the output of the first run, which continued after the second run had ended.
-    pub(super) fn judge(&self, status: ExitStatus, output: &str) -> Verdict {
+    pub(super) fn is_given(&self) -> bool {
+        self.code.is_some() || self.output.is_some()
+    }
+
+    /// Returns the verdict for the first run, which continued after the second run had ended.
+    pub(super) fn judge_run(&self, first: &Ended) -> Verdict {
+        if first.status.success() && first.end.has_stopped_unfinished {
+            let reason = "processes of the first run had to be stopped, perhaps before their write. Wait for them, or raise --kill-after";
+            return Verdict::Inconclusive(reason.to_owned());
+        }
+        self.judge(first.status, |text| first.printed.contains(text))
+    }
+
+    fn judge(&self, status: ExitStatus, has_printed: impl Fn(&str) -> bool) -> Verdict {
         let Some(code) = status.code() else {
             return Verdict::Inconclusive(format!("a signal ended the first run ({status})"));
         };
         if code == 0 {
-            let reason = "the first run continued after the second one and ended with 0, so its late write was accepted";
+            let reason = "the first run continued after the second one and ended with 0, which counts as an accepted write. \
+                If it had no write left, freeze it earlier";
             return Verdict::Accepted(reason.to_owned());
         }
-        if self.code.is_none() && self.output.is_none() && is_accident(status) {
+        if !self.is_given() && is_accident(status) {
             return Verdict::Inconclusive(format!(
                 "the first run ended with {code}, so a program in it was missing or was killed"
             ));
@@ -54,7 +99,7 @@ impl RejectionRule {
             ));
         }
         match &self.output {
-            Some(text) if !output.contains(text.as_str()) => {
+            Some(text) if !has_printed(text) => {
                 Verdict::Inconclusive(format!("the first run ended with {code}, but didn't print {text:?}"))
             }
             Some(text) => Verdict::Rejected(format!("the first run printed {text:?} and ended with {code}")),
@@ -84,6 +129,8 @@ pub(super) struct Report {
     /// Whether `--verify` succeeded. `None` if it didn't run.
     pub(super) verified: Option<bool>,
     pub(super) verdict: Verdict,
+    /// The verdict of each resource, without the result of `--verify`. Empty if the first run didn't get to its late write.
+    findings: Vec<(Resource, Verdict)>,
     /// The URL of the lock's timeline in the web console. `None` if the drill found no console, or ended before there was a
     /// second holder.
     pub(super) console: Option<String>,
@@ -100,6 +147,7 @@ impl Report {
             stopped: None,
             verified: None,
             verdict,
+            findings: Vec::new(),
             console: None,
         }
     }
@@ -108,10 +156,41 @@ impl Report {
         Self { verdict: Verdict::Inconclusive(reason), ..self }
     }
 
+    /// Takes the worst of the findings as the verdict. The late write counts as rejected only if each resource has rejected it.
+    pub(super) fn conclude(&mut self, findings: Vec<(Resource, Verdict)>) {
+        let line = |(resource, verdict): &(Resource, Verdict)| {
+            let word = match verdict {
+                _ if findings.len() == 1 => return verdict.parts().1.to_owned(),
+                Verdict::Rejected(_) => "rejected",
+                Verdict::Accepted(_) => "accepted",
+                Verdict::Unfenced(_) => "not fenced",
+                Verdict::Inconclusive(_) => "unknown",
+            };
+            format!("{} ({word}): {}", resource.name(), verdict.parts().1)
+        };
+        let reason = findings.iter().map(line).collect::<Vec<_>>().join("\n");
+        let any = |is_wanted: fn(&Verdict) -> bool| findings.iter().any(|(_, verdict)| is_wanted(verdict));
+        self.verdict = if any(|verdict| matches!(verdict, Verdict::Accepted(_))) {
+            Verdict::Accepted(reason)
+        } else if any(|verdict| matches!(verdict, Verdict::Unfenced(_))) {
+            Verdict::Unfenced(reason)
+        } else if any(|verdict| matches!(verdict, Verdict::Inconclusive(_))) {
+            Verdict::Inconclusive(reason)
+        } else {
+            Verdict::Rejected(reason)
+        };
+        self.findings = findings;
+    }
+
+    /// Returns whether the first run has continued to its end, so that its damage can be looked for.
+    pub(super) fn has_late_run(&self) -> bool {
+        !self.findings.is_empty()
+    }
+
     pub(super) fn exit(&self) -> Exit {
         match &self.verdict {
             Verdict::Rejected(_) => Exit::OK,
-            Verdict::Accepted(_) => Exit::NO,
+            Verdict::Accepted(_) | Verdict::Unfenced(_) => Exit::NO,
             // `palisade drill` uses exit code 2 for an inconclusive result as well as for invalid arguments.
             Verdict::Inconclusive(_) => Exit::USAGE,
         }
@@ -137,20 +216,23 @@ impl Report {
                 output.paint(Tone::Bad, "ACCEPTED"),
                 self.lock,
             ),
+            (Verdict::Unfenced(reason), _) => format!(
+                "{}   {}: nothing rejects a late write of this job\n{reason}",
+                output.paint(Tone::Bad, "ACCEPTED"),
+                self.lock,
+            ),
             (Verdict::Rejected(reason) | Verdict::Accepted(reason) | Verdict::Inconclusive(reason), _) => {
                 format!("{}   {}: {reason}", output.paint(Tone::Doubt, "INCONCLUSIVE"), self.lock)
             }
         }
     }
 
-    /// Returns the JSON document. Programs depend on values such as `refused` and `not_shown`, so these stay as they are,
-    /// although the text output says REJECTED and INCONCLUSIVE.
     pub(super) fn to_json(&self) -> Value {
-        let (verdict, reason) = match &self.verdict {
-            Verdict::Rejected(reason) => ("refused", reason),
-            Verdict::Accepted(reason) => ("accepted", reason),
-            Verdict::Inconclusive(reason) => ("not_shown", reason),
-        };
+        let (verdict, reason) = self.verdict.parts();
+        let resources = self.findings.iter().map(|(resource, verdict)| {
+            let (verdict, reason) = verdict.parts();
+            json!({ "resource": resource.name(), "verdict": verdict, "why": reason })
+        });
         let stopped = self.stopped.map(|stopped| match stopped {
             StopReason::Time => "after",
             StopReason::Output => "when",
@@ -165,6 +247,7 @@ impl Report {
             "stopped": stopped,
             "verified": self.verified,
             "console": self.console,
+            "resources": resources.collect::<Vec<_>>(),
         })
     }
 }
@@ -177,9 +260,9 @@ mod tests {
 
     /// `raw` is the status as `wait` returns it: the number of a signal, or `code << 8` for an exit code.
     fn judge(rule: &RejectionRule, raw: i32, output: &str) -> &'static str {
-        match rule.judge(ExitStatus::from_raw(raw), output) {
+        match rule.judge(ExitStatus::from_raw(raw), |text| output.contains(text)) {
             Verdict::Rejected(_) => "rejected",
-            Verdict::Accepted(_) => "accepted",
+            Verdict::Accepted(_) | Verdict::Unfenced(_) => "accepted",
             Verdict::Inconclusive(_) => "inconclusive",
         }
     }

@@ -20,20 +20,21 @@ const RACERS: u64 = 4;
 const ROUNDS: u64 = 3;
 const RACE_BYTES: usize = 64 << 10;
 
+const IGNORES_CONDITIONS: &str =
+    "its store ignores the conditions of a write (If-Match, If-None-Match), or of concurrent writes";
+const REJECTS_OWN_TAG: &str =
+    "its store rejects the entity tag (ETag) that it has returned itself; some stores want it without quotes";
+
 /// Fails with `Unfit` unless the store rejects a second creation, an update of a version that was replaced, and all but
 /// one of several concurrent updates.
 pub(super) async fn fully(object: &ObjectResource) -> Result<(), FenceError> {
     let probe = probe_beside(object);
-    let is_fit = respects_conditions(&probe).await;
+    let flaw = find_flaw(&probe).await;
     // Without the right to delete, the object stays behind.
     let _ = probe.store.delete(&probe.path).await;
-    if is_fit? {
-        return Ok(());
-    }
-    let reason =
-        "its store ignores the conditions of a write (If-Match, If-None-Match), or of concurrent writes"
-            .to_owned();
-    Err(FenceError::Unfit { store: object.description(), reason })
+    flaw?.map_or(Ok(()), |reason| {
+        Err(FenceError::Unfit { store: object.description(), reason: reason.to_owned() })
+    })
 }
 
 /// Like `fully`, but only warns if the store denies access. Released programs may have the right to write only the fenced object.
@@ -62,15 +63,19 @@ fn probe_beside(object: &ObjectResource) -> ObjectResource {
     ObjectResource::at(Arc::clone(&object.store), path)
 }
 
-async fn respects_conditions(probe: &ObjectResource) -> Result<bool, FenceError> {
+async fn find_flaw(probe: &ObjectResource) -> Result<Option<&'static str>, FenceError> {
     let created = write(probe, 1, PutMode::Create).await?;
     let again = write(probe, 2, PutMode::Create).await?;
     let updated = write(probe, 3, PutMode::Update(created.version.clone())).await?;
+    if created.is_stored && !again.is_stored && !updated.is_stored && !updated.is_confirmed {
+        return Ok(Some(REJECTS_OWN_TAG));
+    }
     let stale = write(probe, 4, PutMode::Update(created.version)).await?;
-    Ok(created.is_stored
+    let is_fit = created.is_stored
         && updated.is_stored
         && [again, stale].iter().all(|write| !write.is_stored && !write.is_confirmed)
-        && has_one_winner(probe).await?)
+        && has_one_winner(probe).await?;
+    Ok((!is_fit).then_some(IGNORES_CONDITIONS))
 }
 
 /// Sends updates of the same version at once. A store that tests the condition before the upload confirms several of them.

@@ -1,8 +1,8 @@
-//! Checks the certificate of a PostgreSQL server.
+//! Checks the certificate of a PostgreSQL server, or of a store for buckets.
 //!
-//! rustls follows the rules of the web. PostgreSQL's manual makes certificates that break them, and psql accepts these: they are
+//! rustls follows the rules of the web. Many private certificates break them, and psql and the AWS CLI accept these: they are
 //! their own authority, have version 1, or have the host only as their common name. So they pass here as well, but only if
-//! `sslrootcert` contains the certificate itself or its direct issuer.
+//! `sslrootcert` or `AWS_CA_BUNDLE` contains the certificate itself or its direct issuer.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -18,14 +18,14 @@ use x509_cert::{Certificate, Version};
 
 /// How much of the certificate is checked. Each level includes the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Check {
+pub(crate) enum Check {
     Nothing,
     Authority,
     Name,
 }
 
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub(crate) struct Verifier {
     check: Check,
     roots: RootCertStore,
     /// The roots for which the rules of psql apply.
@@ -33,13 +33,16 @@ pub(super) struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-#[allow(deprecated, reason = "the nodes use ring as well, and PostgreSQL needs no post-quantum key exchange")]
-pub(super) fn provider() -> CryptoProvider {
+#[allow(
+    deprecated,
+    reason = "the nodes use ring as well, and these servers need no post-quantum key exchange"
+)]
+pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
 impl Verifier {
-    pub(super) fn new(check: Check, authorities: Vec<CertificateDer<'static>>) -> Self {
+    pub(crate) fn new(check: Check, authorities: Vec<CertificateDer<'static>>) -> Self {
         let private_roots = authorities.iter().filter_map(|der| parse(der).ok()).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities);
@@ -47,8 +50,14 @@ impl Verifier {
         Self { check, roots, private_roots, algorithms }
     }
 
+    /// Adds authorities for which only the rules of the web apply.
+    pub(crate) fn with_public(mut self, authorities: Vec<CertificateDer<'static>>) -> Self {
+        self.roots.add_parsable_certificates(authorities);
+        self
+    }
+
     /// Applies only the rules of the web.
-    pub(super) fn public(self) -> Self {
+    pub(crate) fn public(self) -> Self {
         Self { private_roots: Vec::new(), ..self }
     }
 

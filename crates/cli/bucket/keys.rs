@@ -1,0 +1,116 @@
+//! The keys that sign a request, and the forms in which variables, files and services have them.
+
+use std::time::{Duration, SystemTime};
+
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::HttpRequest;
+use serde::Deserialize;
+
+use super::BucketError;
+use super::profile::{Part, Setting, variable};
+
+/// Keys are replaced this long before their end, or after half of their time if that is later.
+const RENEW_BEFORE: Duration = Duration::from_secs(5 * 60);
+
+pub(super) struct Keys {
+    credential: AwsCredential,
+    /// Until then, the source needn't be asked again. `None` means that it is asked for each request.
+    kept_until: Option<SystemTime>,
+}
+
+/// The keys in the response of a service or a process.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Issued {
+    access_key_id: String,
+    secret_access_key: String,
+    session_token: Option<String>,
+    /// The metadata services have this name for the session token.
+    token: Option<String>,
+    expiration: Option<String>,
+}
+
+impl Keys {
+    fn new(key_id: String, secret_key: String, token: Option<String>) -> Result<Self, BucketError> {
+        // Both go into headers.
+        if token.iter().chain([&key_id]).any(|text| !text.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return Err(BucketError::usage(
+                "the AWS access key or session token has a blank or another invalid character",
+            ));
+        }
+        Ok(Self { credential: AwsCredential { key_id, secret_key, token }, kept_until: None })
+    }
+
+    pub(super) fn of_variables() -> Result<Self, BucketError> {
+        let no_secret = "the AWS access key has no secret; set AWS_SECRET_ACCESS_KEY";
+        Self::of_settings(|key| variable(&key.to_uppercase()), no_secret)
+    }
+
+    fn of_settings(get: impl Fn(&str) -> Option<Setting>, if_missing: &str) -> Result<Self, BucketError> {
+        let required =
+            |key| get(key).map(|setting| setting.value).ok_or_else(|| BucketError::usage(if_missing));
+        let token = get("aws_session_token").or_else(|| get("aws_security_token"));
+        Self::new(
+            required("aws_access_key_id")?,
+            required("aws_secret_access_key")?,
+            token.map(|token| token.value),
+        )
+    }
+
+    /// The error doesn't repeat the text, which has secrets.
+    pub(super) fn of_json(text: &[u8]) -> Result<Self, BucketError> {
+        let foreign = |_| BucketError::usage("the result isn't JSON with AccessKeyId and SecretAccessKey");
+        Self::of_issued(serde_json::from_slice(text).map_err(foreign)?)
+    }
+
+    pub(super) fn of_issued(issued: Issued) -> Result<Self, BucketError> {
+        let now = SystemTime::now();
+        let end = issued.expiration.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
+        let left =
+            end.map_or(2 * RENEW_BEFORE, |end| SystemTime::from(end).duration_since(now).unwrap_or_default());
+        let token = issued.session_token.or(issued.token).filter(|token| !token.is_empty());
+        let keys = Self::new(issued.access_key_id, issued.secret_access_key, token)?;
+        Ok(Self { kept_until: Some(now + (left - RENEW_BEFORE.min(left / 2))), ..keys })
+    }
+
+    pub(super) fn is_fresh(&self) -> bool {
+        self.kept_until.is_some_and(|until| SystemTime::now() < until)
+    }
+
+    pub(super) fn equals(&self, other: &Self) -> bool {
+        self.credential == other.credential
+    }
+
+    pub(super) fn sign(
+        &self,
+        request: &mut HttpRequest,
+        service: &str,
+        region: &str,
+    ) -> Result<(), BucketError> {
+        AwsAuthorizer::new(&self.credential, service, region)
+            .try_authorize(request, None)
+            .map_err(BucketError::usage)
+    }
+}
+
+/// The section of a file that has an access key. An agent may replace that key at any time.
+pub(super) struct KeyFile {
+    pub(super) own: Part,
+    /// The other sections of its profile. They count if the secret is there.
+    others: Vec<Part>,
+}
+
+impl KeyFile {
+    pub(super) fn new<'a>(own: &Part, all: impl Iterator<Item = &'a Part>) -> Self {
+        let is_whole = own.get("aws_secret_access_key").is_some();
+        Self { own: own.clone(), others: all.filter(|_| !is_whole).cloned().collect() }
+    }
+
+    pub(super) fn read(&self) -> Result<Keys, BucketError> {
+        let parts =
+            [&self.own].into_iter().chain(&self.others).filter_map(|part| part.read_again().transpose());
+        let parts: Vec<Part> = parts.collect::<Result<_, _>>()?;
+        let get = |key: &str| parts.iter().find_map(|part| part.get(key));
+        Keys::of_settings(get, "it needs both aws_access_key_id and aws_secret_access_key")
+    }
+}

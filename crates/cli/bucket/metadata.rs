@@ -1,0 +1,123 @@
+//! Gets the keys of a container or of an instance from its metadata service.
+
+use std::time::Duration;
+
+use http::{Method, Request};
+use object_store::client::{HttpRequest, HttpRequestBody};
+use url::{Host, Url};
+
+use super::BucketError;
+use super::endpoint::checked;
+use super::keys::Keys;
+use super::profile::{Profile, Setting, variable};
+use super::transport::Transport;
+use crate::exit::Exit;
+
+const NO_CREDENTIALS: &str =
+    "found no AWS credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE";
+/// The hosts besides loopback to which a container may send its token without TLS.
+const CONTAINER_HOSTS: [&str; 4] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]", "localhost"];
+/// Most machines have no metadata service, and shouldn't wait for it.
+const INSTANCE_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Container {
+    pub(super) url: Setting,
+}
+
+impl Container {
+    pub(super) fn find() -> Result<Option<Self>, BucketError> {
+        let relative = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+        let relative = relative
+            .map(|path| Setting { value: format!("http://{}{}", CONTAINER_HOSTS[0], path.value), ..path });
+        let Some(url) = relative.or_else(|| variable("AWS_CONTAINER_CREDENTIALS_FULL_URI")) else {
+            return Ok(None);
+        };
+        let parsed = Url::parse(&url.value).map_err(|_| url.refuse("isn't a URL"))?;
+        // With a file for its token, any host is accepted, as in the release 0.2.0.
+        if !is_private(&parsed) && variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").is_none() {
+            return Err(url.refuse("must use https, a loopback address, or the address of ECS or EKS"));
+        }
+        Ok(Some(Self { url }))
+    }
+
+    pub(super) async fn fetch(&self, transport: &Transport) -> Result<Keys, BucketError> {
+        let token = match variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+            Some(file) => Some(read_token(&file)?),
+            None => variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|token| token.value),
+        };
+        let request =
+            request(Method::GET, &self.url.value, token.as_deref().map(|token| ("authorization", token)))?;
+        // A proxy would see the token and the keys.
+        Keys::of_json(&transport.without_proxy().fetch(&request).await?)
+    }
+}
+
+fn is_private(url: &Url) -> bool {
+    let is_loopback = match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        Some(Host::Domain(_)) | None => false,
+    };
+    is_loopback
+        || url.scheme() == "https"
+        || url.host_str().is_some_and(|host| CONTAINER_HOSTS.contains(&host))
+}
+
+pub(super) struct Instance {
+    url: String,
+    /// The service may be asked without a token, if it issues none.
+    allows_version_1: bool,
+}
+
+impl Instance {
+    pub(super) fn find(profile: &Profile) -> Result<Self, BucketError> {
+        if variable("AWS_EC2_METADATA_DISABLED").is_some_and(|setting| setting.is("true")) {
+            return Err(BucketError::new(Exit::DENIED, NO_CREDENTIALS));
+        }
+        let mode = profile.find_either("ec2_metadata_service_endpoint_mode");
+        let url = match profile.find_either("ec2_metadata_service_endpoint") {
+            Some(url) => checked(url)?.value,
+            None if mode.is_some_and(|mode| mode.is("ipv6")) => "http://[fd00:ec2::254]".to_owned(),
+            None => "http://169.254.169.254".to_owned(),
+        };
+        Ok(Self { url, allows_version_1: !profile.is_on("ec2_metadata_v1_disabled") })
+    }
+
+    pub(super) async fn fetch(&self, transport: &Transport) -> Result<Keys, BucketError> {
+        let transport = transport.with_connect_timeout(INSTANCE_CONNECT_TIMEOUT);
+        self.ask(&transport).await.map_err(|error| error.advising(NO_CREDENTIALS))
+    }
+
+    async fn ask(&self, transport: &Transport) -> Result<Keys, BucketError> {
+        let text = async |method, path: &str, header: Option<(&str, &str)>| {
+            let body =
+                transport.fetch(&request(method, &format!("{}/latest/{path}", self.url), header)?).await?;
+            Ok::<_, BucketError>(String::from_utf8_lossy(&body).trim().to_owned())
+        };
+        let token =
+            match text(Method::PUT, "api/token", Some(("x-aws-ec2-metadata-token-ttl-seconds", "600"))).await
+            {
+                Err(error) if self.allows_version_1 && !error.is_temporary() => None,
+                token => Some(token?),
+            };
+        let header = token.as_deref().map(|token| ("x-aws-ec2-metadata-token", token));
+        let folder = "meta-data/iam/security-credentials/";
+        let role = text(Method::GET, folder, header).await?;
+        Keys::of_json(text(Method::GET, &format!("{folder}{role}"), header).await?.as_bytes())
+    }
+}
+
+fn request(method: Method, url: &str, header: Option<(&str, &str)>) -> Result<HttpRequest, BucketError> {
+    let request = Request::builder().method(method).uri(url);
+    let request = header.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+    request.body(HttpRequestBody::empty()).map_err(BucketError::usage)
+}
+
+/// Reads a token anew each time, because Kubernetes replaces it.
+pub(super) fn read_token(file: &Setting) -> Result<String, BucketError> {
+    let text = palisade_host::input::read_text(&file.path());
+    let text = text.map_err(|error| {
+        file.refuse(format_args!("names {}, which could not be read: {error}", file.value))
+    })?;
+    Ok(text.trim().to_owned())
+}

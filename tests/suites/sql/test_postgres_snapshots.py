@@ -58,7 +58,10 @@ def test_reader_does_not_look_like_a_writer_to_released_libraries(connect):
     for lock in ("l/acct-0", neighbor):
         claim(admin, OLD, lock)
     share = call("palisade_share", OLD, "l/acct-0")
-    assert attempt(connect("owner"), call("palisade_admit", NEW, "l/acct-0"), lambda: admin.execute(f"{share}, txid_current()")) == "40001"
+    assert (
+        attempt(connect("owner"), call("palisade_admit", NEW, "l/acct-0"), lambda: admin.execute(f"{share}, txid_current()"))
+        == "40001"
+    )
     for level, has_id in [("READ COMMITTED", False), ("REPEATABLE READ", True)]:
         admin.execute(f"BEGIN ISOLATION LEVEL {level}; {call('palisade_share', OLD, neighbor)}")
         assert value(admin, "SELECT pg_current_xact_id_if_assigned() IS NOT NULL") == has_id

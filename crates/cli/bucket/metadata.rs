@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::{Method, Request};
 use object_store::client::{HttpRequest, HttpRequestBody};
+use tokio::time::timeout;
 use url::{Host, Url};
 
 use super::BucketError;
@@ -19,6 +20,8 @@ const NO_CREDENTIALS: &str =
 const CONTAINER_HOSTS: [&str; 4] = ["169.254.170.2", "169.254.170.23", "[fd00:ec2::23]", "localhost"];
 /// Most machines have no metadata service, and shouldn't wait for it.
 const INSTANCE_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The response with the token travels only one hop by default, so it never reaches a container on the instance.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Container {
     pub(super) url: Setting,
@@ -94,12 +97,11 @@ impl Instance {
                 transport.fetch(&request(method, &format!("{}/latest/{path}", self.url), header)?).await?;
             Ok::<_, BucketError>(String::from_utf8_lossy(&body).trim().to_owned())
         };
-        let token =
-            match text(Method::PUT, "api/token", Some(("x-aws-ec2-metadata-token-ttl-seconds", "600"))).await
-            {
-                Err(error) if self.allows_version_1 && !error.is_temporary() => None,
-                token => Some(token?),
-            };
+        let asking = text(Method::PUT, "api/token", Some(("x-aws-ec2-metadata-token-ttl-seconds", "600")));
+        let token = match self.allows_version_1 {
+            true => timeout(TOKEN_TIMEOUT, asking).await.ok().and_then(Result::ok),
+            false => Some(asking.await?),
+        };
         let header = token.as_deref().map(|token| ("x-aws-ec2-metadata-token", token));
         let folder = "meta-data/iam/security-credentials/";
         let role = text(Method::GET, folder, header).await?;

@@ -86,6 +86,10 @@ class Cloud(contextlib.ExitStack):
         return 200, {}, f"<{action}Response>{result}</{action}Response>".encode()
 
     def metadata(self, server, request, path):
+        if path == "/latest/api/token" and server == "container":
+            # Behind a bridge, this response gets lost.
+            request.rfile.read()
+            return None
         if path == "/latest/api/token":
             return (404, {}, b"") if server == "other" else (200, {}, b"v2")
         if path.endswith("/security-credentials/"):

@@ -93,6 +93,7 @@ SETUPS = {
         "",
         "other.None",
     ),
+    "instance behind a bridge": ("AWS_EC2_METADATA_SERVICE_ENDPOINT=@container", "", "", " container.None "),
     "no keys": ("AWS_EC2_METADATA_DISABLED=true", "", "", None),
     "proxy in upper case": (f"{KEYS} HTTP_PROXY=@proxy HTTPS_PROXY=@proxy2", "", "", "proxy "),
     "proxy in lower case wins": (f"{KEYS} HTTP_PROXY=@proxy http_proxy=127.0.0.1:#proxy2", "", "", "proxy2 "),

@@ -38,6 +38,11 @@ def test_python_does_not_buffer_its_texts(shell):
     assert drill(shell, sys.executable, "-c", PYTHON) == 0, shell.read("stdout")
 
 
+def test_perl_does_not_buffer_its_texts(shell):
+    job = 'print "has read\\n"; exit !open F, ">second" if $ENV{PALISADE_DRILL} eq "second"; sleep 1 until -e "second"; die "is stale"'
+    assert drill(shell, "perl", "-e", job) == 0, shell.read("stdout")
+
+
 def test_text_from_before_the_freeze_is_no_rejection(shell):
     assert drill(shell, "sh", "-c", f"printf 'is stale, has read'; {WAIT}; echo; exit 1") == 2
     assert "didn't print" in shell.read("stdout")

@@ -24,6 +24,8 @@ use crate::job::{self, Claims, Running};
 /// Programs in most languages collect their output if it goes into a pipe.
 pub(super) const BUFFERING: &str =
     "a program may buffer its output until it ends, so flush it, or print the text to stderr";
+/// Perl has no option for this, so it begins each program with `use warnings (); $| = 1`, which imports nothing.
+const PERL_FLUSHES: &str = " -Mwarnings();$|=1";
 /// Interval between two checks of the state of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time that the processes have to stop after SIGSTOP.
@@ -73,7 +75,10 @@ impl Script<'_> {
         launch.close_input();
         launch.command.env("PALISADE_DRILL", self.name).stdout(Stdio::piped()).stderr(Stdio::piped());
         if self.needs_flushes {
-            launch.command.env("PYTHONUNBUFFERED", "1");
+            // A terminal would make all programs flush, but would also start their pagers and prompts.
+            let mut perl = std::env::var_os("PERL5OPT").unwrap_or_default();
+            perl.push(PERL_FLUSHES);
+            launch.command.env("PYTHONUNBUFFERED", "1").env("PERL5OPT", perl);
         }
     }
 }

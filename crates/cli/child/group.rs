@@ -103,6 +103,16 @@ impl Group {
         Ok(self.state.status)
     }
 
+    /// Returns whether the first process has been stopped since the last call of [`Self::forget_stop`].
+    pub(crate) fn has_leader_stopped(&mut self) -> io::Result<bool> {
+        self.update()?;
+        Ok(self.state.stop_signal.is_some())
+    }
+
+    pub(crate) fn forget_stop(&mut self) {
+        self.state.stop_signal = None;
+    }
+
     /// Returns the processes that do the work of the command. Without a guard, they are unknown.
     pub(crate) fn workers(&self) -> Option<Workers> {
         matches!(self.owner, Owner::Guard(_)).then(|| Workers::below(self.launched.id(), self.leader()))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use palisade_client::ContextInUse;
-use rustix::process::{Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::process::{Signal, kill_process_group};
 use tokio::time::{Instant, sleep};
 
 use super::transcript::Transcript;
@@ -123,7 +123,7 @@ impl<'a> Run<'a> {
         Ok(Self { name, program, group, transcript, has_resumed: false, exposed })
     }
 
-    /// Waits for the condition, or until the command stops itself, and stops the process group.
+    /// Waits for the condition, or until the command stops itself, and stops all its processes.
     ///
     /// Returns `None` if the command ends before that. Fails if the text of `StopCondition::Output` doesn't appear within
     /// `limit`.
@@ -196,16 +196,14 @@ impl<'a> Run<'a> {
     }
 
     /// Returns whether a process group of the command is stopped. Without a guard, only its first process is checked.
-    fn is_stopped(&self) -> anyhow::Result<bool> {
-        if let Some(workers) = self.group.workers() {
-            return Ok(workers.has_stopped_group());
+    fn is_stopped(&mut self) -> anyhow::Result<bool> {
+        match self.group.workers() {
+            Some(workers) => Ok(workers.has_stopped_group()),
+            None => self.group.has_leader_stopped().context("could not get the state of the command"),
         }
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let status = waitid(WaitId::Pid(self.group.leader()), options);
-        Ok(status.context("could not get the state of the command")?.is_some())
     }
 
-    /// Continues the process group and forgets its earlier output.
+    /// Continues the processes, and forgets their earlier output.
     pub(super) fn resume(&mut self) -> anyhow::Result<()> {
         self.transcript.take();
         self.has_resumed = true;
@@ -247,7 +245,10 @@ impl<'a> Run<'a> {
         Ok(Ended { status, end, printed: transcript.take() })
     }
 
-    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+    fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
+        if signal == Signal::CONT {
+            self.group.forget_stop();
+        }
         let sent = kill_process_group(self.group.leader(), signal);
         self.group.workers().inspect(|workers| workers.send(signal));
         match sent {

@@ -39,7 +39,8 @@ def test_python_does_not_buffer_its_texts(shell):
 
 
 def test_perl_does_not_buffer_its_texts(shell):
-    job = 'print "has read\\n"; exit !open F, ">second" if $ENV{PALISADE_DRILL} eq "second"; sleep 1 until -e "second"; die "is stale"'
+    job = """print "has read\\n"; exit !open F, ">second" if $ENV{PALISADE_DRILL} eq "second";
+        sleep 1 until -e "second"; die 'is stale'"""
     assert drill(shell, "perl", "-e", job) == 0, shell.read("stdout")
 
 

@@ -237,7 +237,10 @@ pub(super) fn with_runs(version: u8) -> LockTable {
             }));
         }
         apply(match number {
-            103 => Command::EndSession(EndSession { session, lock_delay: None, by: admin() }),
+            103 => {
+                let lock_delay = (version >= 6).then_some(Millis(0));
+                Command::EndSession(EndSession { session, lock_delay, by: admin() })
+            }
             _ => Command::CloseSession(CloseSession { session, if_unused: false }),
         });
     }
@@ -246,7 +249,12 @@ pub(super) fn with_runs(version: u8) -> LockTable {
     table
 }
 
-/// Returns a table of version 6 with older holds, gaps, and an incident with and without its next holder.
+/// Log entries have this text, so its format must stay too.
+const JOB_WITH_OPTIONS: &str = r#"
+palisade-job: {"keeps_keys":true,"schedule":{"expression":"@daily","zone":"UTC","tick":71,"due":72,"grace":73}}
+palisade-once: a"#;
+
+/// Returns a table of version 6 with older holds, gaps, an incident with and without its next holder, and a job with options.
 pub(super) fn with_older_holds() -> LockTable {
     let mut table = with_runs(6);
     let (base, limits) = (table.header().token_base, table.header().limits.clone());
@@ -256,11 +264,17 @@ pub(super) fn with_older_holds() -> LockTable {
         index
     };
     apply(Command::SetLimits(SetLimits { limits, history: HistorySizes { expired_max: 2, others_max: 2 } }));
+    let session = SessionId(base.at(apply(Command::OpenSession(open(199, "job")))));
+    let options = HoldOptions { metadata: payload(JOB_WITH_OPTIONS), ..options() };
+    apply(Command::Acquire(Acquire { options, ..acquire(session.0, Some(1), "job", Wait::Try) }));
+    apply(Command::CloseSession(CloseSession { session, if_unused: false }));
     for number in 200..203 {
         let session = SessionId(base.at(apply(Command::OpenSession(open(number, "crashes")))));
         apply(Command::Acquire(acquire(session.0, Some(1), "crashing", Wait::Try)));
         apply(Command::EndSession(EndSession { session, lock_delay: Some(Millis(0)), by: admin() }));
     }
+    let details = table.job_details(&lock("job"));
+    assert!(details.options.schedule.is_some() && details.options.keeps_keys && details.skipped == 1);
     let lost: Vec<_> = table.history().expired().filter(|hold| hold.lock == lock("crashing")).collect();
     let successors = table.history().successors_of(&lost);
     assert!(matches!(successors[..], [Successor::Ended(_), Successor::Ended(_), Successor::NotEnded]));

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{LockName, WallTime};
+use crate::job_details::JobDetails;
+use crate::recurring::{can_recur, lacks_year};
 use crate::runs::Run;
 
 /// Maximum number of older keys of one job: more than a year of hourly runs.
@@ -55,6 +57,33 @@ pub(crate) struct Jobs {
     /// The jobs that have older keys, by their number.
     by_key_count: BTreeSet<(u64, LockName)>,
     key_count: u64,
+    /// Only some versions store this field (`table/stored.rs`). Invariant: its locks are in `by_lock`.
+    #[serde(skip)]
+    pub(crate) details: BTreeMap<LockName, Arc<JobDetails>>,
+}
+
+/// The time by which older keys age.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeyClock {
+    /// In cluster version 5: the highest time in any entry. It stands still after a leader's clock was ahead.
+    Highest(WallTime),
+    /// The time of the entry that is being applied.
+    OfEntry(WallTime),
+}
+
+impl KeyClock {
+    pub(crate) fn now(self) -> WallTime {
+        let (Self::Highest(now) | Self::OfEntry(now)) = self;
+        now
+    }
+
+    fn has_expired(self, key: &str, left_at: WallTime) -> bool {
+        match self {
+            Self::Highest(now) => lacks_year(key) && now.0.saturating_sub(left_at.0) >= RECURRING_KEPT_US,
+            // If the key has left in the future, that clock was wrong. The key must not stay until then.
+            Self::OfEntry(now) => can_recur(key) && now.0.abs_diff(left_at.0) >= RECURRING_KEPT_US,
+        }
+    }
 }
 
 impl Jobs {
@@ -73,6 +102,7 @@ impl Jobs {
     pub(crate) fn remove(&mut self, lock: &LockName) {
         self.forget_keys(lock);
         self.by_lock.remove(lock);
+        self.details.remove(lock);
     }
 
     pub(crate) fn forget_keys(&mut self, lock: &LockName) {
@@ -95,13 +125,13 @@ impl Jobs {
     }
 
     /// Removes an older key, and returns whether it counts as done.
-    pub(crate) fn take_key(&mut self, lock: &LockName, key: &str, now: WallTime) -> bool {
+    pub(crate) fn take_key(&mut self, lock: &LockName, key: &str, clock: KeyClock) -> bool {
         let wanted = hash(key);
         let position =
             self.get(lock).and_then(|job| job.older_keys.iter().rposition(|older| older.hash == wanted));
         let taken = position.and_then(|position| self.change_keys(lock, |keys| keys.remove(position)));
-        taken
-            .is_some_and(|older| !can_recur(key) || now.0.saturating_sub(older.left_at.0) < RECURRING_KEPT_US)
+        let keeps_keys = self.details.get(lock).is_some_and(|details| details.options.keeps_keys);
+        taken.is_some_and(|older| keeps_keys || !clock.has_expired(key, older.left_at))
     }
 
     fn change_keys<T>(&mut self, lock: &LockName, change: impl FnOnce(&mut VecDeque<OlderKey>) -> T) -> T {
@@ -119,17 +149,6 @@ impl Jobs {
     }
 }
 
-/// Returns whether a key has no year, like `02:30`, `Mon-14` or the number of a week. Jobs with such keys rely on being forgotten.
-fn can_recur(key: &str) -> bool {
-    let digits = key.bytes().filter(u8::is_ascii_digit).count();
-    let has_year = key
-        .as_bytes()
-        .windows(4)
-        .any(|part| matches!(&part[..2], b"19" | b"20") && part.iter().all(u8::is_ascii_digit));
-    // `2030` alone can be a time of day. A number of 9 digits or more is a Unix time or an ID.
-    !((has_year && digits > 4) || digits >= 9)
-}
-
 /// FNV-1a with 64 bits. The hashes are stored, so this must never change.
 fn hash(key: &str) -> u64 {
     key.bytes()
@@ -145,7 +164,7 @@ mod tests {
         let (mut jobs, lock) = (Jobs::default(), LockName::new("job").unwrap());
         let mut is_kept = |key, age| {
             jobs.keep_key(&lock, key, WallTime(0));
-            jobs.take_key(&lock, key, WallTime(age))
+            jobs.take_key(&lock, key, KeyClock::OfEntry(WallTime(age)))
         };
         for key in ["02:30", "2030", "20:30:00", "Mon-14", "52", "12-31"] {
             assert!(is_kept(key, RECURRING_KEPT_US - 1) && !is_kept(key, RECURRING_KEPT_US), "{key}");
@@ -158,13 +177,14 @@ mod tests {
     #[test]
     fn the_jobs_with_the_most_keys_lose_their_oldest() {
         let (mut jobs, now) = (Jobs::default(), WallTime(0));
+        let clock = KeyClock::OfEntry(now);
         let lock = |number: u64| LockName::new(&format!("job/{number}")).unwrap();
         jobs.keep_key(&lock(0), "rare", now);
         for busy in (1..=51).map(lock) {
             (0..=KEYS_PER_JOB_MAX).for_each(|key| jobs.keep_key(&busy, &key.to_string(), now));
-            assert!(!jobs.take_key(&busy, "0", now));
+            assert!(!jobs.take_key(&busy, "0", clock));
         }
         assert_eq!(jobs.by_lock.values().map(|job| job.older_keys.len() as u64).sum::<u64>(), KEYS_MAX);
-        assert!(jobs.take_key(&lock(0), "rare", now) && jobs.take_key(&lock(1), "500", now));
+        assert!(jobs.take_key(&lock(0), "rare", clock) && jobs.take_key(&lock(1), "500", clock));
     }
 }

@@ -163,6 +163,8 @@ impl ClusterVersion {
     pub const REMEMBERS_JOBS: Self = Self(5);
     /// From this version on, the history keeps the last holds of quiet locks, and the next holder of each incident (`history.rs`).
     pub const HAS_LASTING_HISTORY: Self = Self(6);
+    /// From this version on, the table keeps the schedules and options of jobs (`job_details.rs`).
+    pub const HAS_JOB_DETAILS: Self = Self(6);
 }
 
 /// Starts a new lease epoch at the index of this entry. A repeated command with the same fields has no

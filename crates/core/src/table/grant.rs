@@ -14,7 +14,6 @@ use crate::ids::{AcquisitionId, ClientName, LockName, LogIndex, Slot};
 use crate::lock::{Holder, Lock, SlotState, Tenure};
 use crate::mode::Mode;
 use crate::reply::{EndReason, EntryMeta, Grant, GrantedPart, PreviousHolder};
-use crate::runs::Label;
 use crate::session::{Acquisition, AcquisitionState, HeldPart, ProgressReports};
 use crate::small_map::SmallMap;
 use crate::token::Token;
@@ -123,10 +122,8 @@ impl LockTable {
         }
         acquisition.state =
             AcquisitionState::Holding { grant: ctx.at.index, held, reports: ProgressReports::default() };
-        if let ([part], (_, Some(label))) =
-            (&acquisition.parts[..], Label::split(acquisition.options.metadata.as_bytes()))
-        {
-            self.recall_key(&part.lock, label.key);
+        if let [part] = &acquisition.parts[..] {
+            self.begin_run(&part.lock, acquisition.options.metadata.as_bytes(), ctx.at.wall);
         }
         Some(self.build_grant(id, acquisition))
     }

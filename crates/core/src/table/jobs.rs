@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::LockTable;
 use crate::command::{ClusterVersion, SetCheckpoint};
-use crate::ids::{AcquisitionId, LockName, Principal, Slot};
+use crate::ids::{AcquisitionId, LockName, Principal, Slot, WallTime};
+use crate::job_details::JobOptions;
 use crate::jobs::JobSummary;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::payload::{Checkpoint, Payload};
@@ -23,7 +24,7 @@ impl LockTable {
     /// Returns all jobs, in no particular order. One whose first run hasn't ended has no results.
     pub fn jobs(&self) -> impl Iterator<Item = JobSummary<'_>> {
         let only_in_runs = self.runs.locks().filter(|lock| self.jobs.get(lock).is_none());
-        let only_in_runs = only_in_runs.map(|lock| self.summary(lock)).filter(|job| {
+        let only_in_runs = only_in_runs.map(|lock| self.job(lock)).filter(|job| {
             let is_recent =
                 |run: &Run| self.header.wall_max.0.saturating_sub(run.hold.ended_at.0) < UNRECORDED_LISTED_US;
             let has_record =
@@ -32,7 +33,25 @@ impl LockTable {
         });
         let is_job =
             |lock: &&LockName| self.jobs.get(lock).is_some_and(|job| !job.is_plain || job.last_run.is_some());
-        self.jobs.locks().filter(is_job).map(|lock| self.summary(lock)).chain(only_in_runs)
+        self.jobs.locks().filter(is_job).map(|lock| self.job(lock)).chain(only_in_runs)
+    }
+
+    /// Returns the jobs of which only the keys are known, for example after a restore. [`jobs`](Self::jobs) leaves them out, because
+    /// this reads all checkpoints.
+    pub fn jobs_without_runs(&self) -> impl Iterator<Item = JobSummary<'_>> {
+        let saved = self
+            .slot_memories
+            .iter()
+            .filter(|(_, slot, (_, memory))| *slot == Slot(0) && memory.checkpoint.is_some());
+        let is_unknown =
+            |lock: &&LockName| self.jobs.get(lock).is_none() && self.runs.of_lock(lock).next().is_none();
+        let unknown = saved.map(|(lock, _, _)| lock).filter(is_unknown);
+        unknown.filter(|lock| self.last_key(lock).is_some()).map(|lock| self.job(lock))
+    }
+
+    /// Returns the newest key in the record of a job.
+    pub fn last_key(&self, lock: &LockName) -> Option<String> {
+        self.record(lock).filter(|_| !self.has_plain_list(lock))?.pop()
     }
 
     /// Returns whether the checkpoint of a lock is a user's own list, although it looks like a record.
@@ -44,8 +63,9 @@ impl LockTable {
         self.header.version >= ClusterVersion::REMEMBERS_JOBS
     }
 
-    /// Earlier releases store a run that was cut short as a success, and all nodes must store the same. So only readers skip it.
-    fn summary<'a>(&'a self, lock: &'a LockName) -> JobSummary<'a> {
+    /// Returns the last results of a lock's job. A lock without a job has none.
+    pub fn job<'a>(&'a self, lock: &'a LockName) -> JobSummary<'a> {
+        // Earlier releases store a run that was cut short as a success, and all nodes must store the same. So only readers skip it.
         let stored = self.stored_summary(lock);
         let last_success = match stored.last_success {
             Some(run) if !run.is_success() => self.runs.of_lock(lock).find(|run| run.is_success()),
@@ -84,6 +104,7 @@ impl LockTable {
         if !self.remembers_jobs() || self.record(lock).is_none() {
             return;
         }
+        self.change_details(lock, |details| details.count(run));
         let before = self.stored_summary(lock);
         let last_run = if run.outcome == Outcome::Skipped { before.last_run } else { Some(run) }.cloned();
         let last_success =
@@ -94,13 +115,14 @@ impl LockTable {
         job.last_success = last_success;
     }
 
-    /// Call this before a checkpoint is saved or deleted. `holder` is `None` in a restore.
+    /// Call this before a checkpoint is saved or deleted. `saved_by` has the holder and the time of the entry, or is
+    /// `None` in a restore.
     pub(super) fn follow_record(
         &mut self,
         lock: &LockName,
         slot: Slot,
         new: Option<&Checkpoint>,
-        holder: Option<AcquisitionId>,
+        saved_by: Option<(AcquisitionId, WallTime)>,
     ) {
         if slot != Slot(0) || !self.remembers_jobs() {
             return;
@@ -113,16 +135,21 @@ impl LockTable {
             }
             return;
         };
-        let Some(holder) = holder.filter(|_| old.as_ref() != Some(&new)) else { return };
+        let Some((holder, wall)) = saved_by.filter(|_| old.as_ref() != Some(&new)) else { return };
         let is_record =
             self.has_label(holder) || (!self.has_plain_list(lock) && is_next_record(old.as_deref(), &new));
+        let now = self.key_clock(wall).now();
         let jobs = Arc::make_mut(&mut self.jobs);
         jobs.entry(lock).is_plain = !is_record;
         if !is_record {
             return jobs.forget_keys(lock);
         }
         for key in old.iter().flatten().take(RECORD_KEYS_MAX).take_while(|key| !new.contains(key)) {
-            jobs.keep_key(lock, key, self.header.wall_max);
+            jobs.keep_key(lock, key, now);
+        }
+        // At the grant of its first start, the job had no record yet.
+        if let (_, Some(options)) = JobOptions::split(self.metadata_of(holder)) {
+            self.take_options(lock, options, wall);
         }
     }
 
@@ -144,17 +171,29 @@ impl LockTable {
     }
 
     fn has_label(&self, id: AcquisitionId) -> bool {
-        let acquisition =
-            self.sessions.get(&id.session).and_then(|session| session.acquisitions.get_full(id.number));
-        acquisition
-            .is_some_and(|acquisition| Label::split(acquisition.options.metadata.as_bytes()).1.is_some())
+        Label::split(self.metadata_of(id)).1.is_some()
+    }
+
+    fn metadata_of(&self, id: AcquisitionId) -> &[u8] {
+        self.full_acquisition(id).map_or(&[], |acquisition| acquisition.options.metadata.as_bytes())
+    }
+
+    /// Call this when a lock is granted alone, with the metadata of its new holder.
+    pub(super) fn begin_run(&mut self, lock: &LockName, metadata: &[u8], wall: WallTime) {
+        let (_, Some(label)) = Label::split(metadata) else { return };
+        if let (_, Some(options)) = JobOptions::split(metadata)
+            && self.record(lock).is_some()
+        {
+            self.take_options(lock, options, wall);
+        }
+        self.recall_key(lock, label.key, wall);
     }
 
     /// Puts the key of a new holder back into the record, if it has left it. So each client skips the run, without knowing of
     /// older keys.
-    pub(super) fn recall_key(&mut self, lock: &LockName, key: &str) {
-        let now = self.header.wall_max;
-        if self.jobs.get(lock).is_none() || !Arc::make_mut(&mut self.jobs).take_key(lock, key, now) {
+    fn recall_key(&mut self, lock: &LockName, key: &str, wall: WallTime) {
+        let clock = self.key_clock(wall);
+        if self.jobs.get(lock).is_none() || !Arc::make_mut(&mut self.jobs).take_key(lock, key, clock) {
             return;
         }
         let Some(mut keys) = self.record(lock).filter(|keys| keys.iter().all(|done| done != key)) else {
@@ -164,7 +203,7 @@ impl LockTable {
         let count = keys.len();
         keys.insert(0, key.to_owned());
         while keys.len() > 2 && (keys.len() > count || json!(keys).to_string().len() > PAYLOAD_BYTES_MAX) {
-            Arc::make_mut(&mut self.jobs).keep_key(lock, &keys.remove(1), now);
+            Arc::make_mut(&mut self.jobs).keep_key(lock, &keys.remove(1), clock.now());
         }
         let Ok(data) = Payload::new(json!(keys).to_string().as_bytes()) else { return };
         let checkpoint = memory.checkpoint.map(|checkpoint| Checkpoint { data, ..checkpoint });

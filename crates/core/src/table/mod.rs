@@ -29,6 +29,7 @@ mod ending;
 mod expire_sessions;
 mod fullness;
 mod grant;
+mod job_details;
 mod jobs;
 mod leader_ready;
 mod open_session;
@@ -324,7 +325,7 @@ impl LockTable {
             Command::ChangeAccess(change) => self.change_access(ctx, change).unwrap_or_else(Reply::Refused),
             Command::SetCapacity(set) => self.set_capacity(ctx, set),
             Command::SetMetadata(set) => self.set_metadata(ctx, set),
-            Command::SetCheckpoint(set) => self.set_checkpoint(set),
+            Command::SetCheckpoint(set) => self.set_checkpoint(set, ctx.at.wall),
             Command::ReportProgress(report) => self.report_progress(ctx, report),
             Command::EndOverdue(end) => self.end_overdue(ctx, end),
             Command::BreakLock(request) => self.break_lock(ctx, request),

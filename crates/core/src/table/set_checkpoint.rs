@@ -3,6 +3,7 @@
 use super::LockTable;
 use super::token_claim::{TokenClaim, next_revision};
 use crate::command::SetCheckpoint;
+use crate::ids::WallTime;
 use crate::payload::Checkpoint;
 use crate::reply::{Refusal, Reply};
 use crate::session::{AcquisitionState, HeldPart};
@@ -10,7 +11,7 @@ use crate::session::{AcquisitionState, HeldPart};
 impl LockTable {
     /// Replaces the checkpoint that the next holder of a slot gets. An empty one deletes it (docs/internals/spec.md,
     /// section 4).
-    pub(super) fn set_checkpoint(&mut self, set: &SetCheckpoint) -> Reply {
+    pub(super) fn set_checkpoint(&mut self, set: &SetCheckpoint, wall: WallTime) -> Reply {
         let slot = Some((&set.lock, set.slot));
         let claim = TokenClaim { acquisition: set.acquisition, token: set.token, slot };
         if let Err(refusal) = self.check_token(&claim) {
@@ -51,7 +52,7 @@ impl LockTable {
         if let Some(part) = self.held_part_mut(set) {
             part.checkpoint_revision = revision;
         }
-        self.follow_record(&set.lock, set.slot, checkpoint.as_ref(), Some(set.acquisition));
+        self.follow_record(&set.lock, set.slot, checkpoint.as_ref(), Some((set.acquisition, wall)));
         self.slot_memories.save_checkpoint(&set.lock, set.slot, checkpoint, self.this_change(), limits);
         Reply::Written { revision }
     }

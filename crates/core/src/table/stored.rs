@@ -1,7 +1,8 @@
 //! Encodes the table. What later cluster versions have added follows the fields of the first one: the runs from version 4 on, the
-//! jobs from 5 on, and the lasting part of the history from 6 on.
+//! jobs from 5 on, and the lasting part of the history and the details of jobs from 6 on.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
@@ -28,7 +29,12 @@ impl<'de> Deserialize<'de> for CommonFields<LockTable> {
 
 impl Serialize for LockTable {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let additions = [self.remembers_runs(), self.remembers_jobs(), self.history.lasting.is_some()];
+        let additions = [
+            self.remembers_runs(),
+            self.remembers_jobs(),
+            self.history.lasting.is_some(),
+            self.has_job_details(),
+        ];
         let mut parts = serializer.serialize_tuple(1 + additions.map(usize::from).iter().sum::<usize>())?;
         parts.serialize_element(&CommonFields(self))?;
         if self.remembers_runs() {
@@ -40,13 +46,16 @@ impl Serialize for LockTable {
         if let Some(lasting) = &self.history.lasting {
             parts.serialize_element(lasting)?;
         }
+        if self.has_job_details() {
+            parts.serialize_element(&self.jobs.details)?;
+        }
         parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for LockTable {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(4, TableVisitor)
+        deserializer.deserialize_tuple(5, TableVisitor)
     }
 }
 
@@ -71,6 +80,10 @@ impl<'de> Visitor<'de> for TableVisitor {
         if table.header.version >= ClusterVersion::HAS_LASTING_HISTORY {
             table.history.lasting =
                 Some(parts.next_element()?.ok_or_else(|| Error::invalid_length(3, &self))?);
+        }
+        if table.has_job_details() {
+            Arc::make_mut(&mut table.jobs).details =
+                parts.next_element()?.ok_or_else(|| Error::invalid_length(4, &self))?;
         }
         Ok(table)
     }

@@ -11,10 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use palisade_core::ids::{
     AcquisitionId, ClientName, LockName, Millis, RequestNumber, SessionId, Slot, WallTime,
 };
+use palisade_core::job_details::JobOptions;
 use palisade_core::mode::Mode;
 use palisade_core::payload::Payload;
 use palisade_core::reply::{EndReason, Grant, GrantedPart, HolderView, PreviousHolder};
-use palisade_core::runs::Label;
 use palisade_core::token::Token;
 
 use super::BadArgument;
@@ -123,9 +123,9 @@ pub fn text(payload: &Payload) -> String {
     bytes_to_text(payload.as_bytes())
 }
 
-/// Converts metadata to the text that its holder has published, without the label of a job.
+/// Converts metadata to the text that its holder has published, without the options and the label of a job.
 pub(crate) fn metadata(payload: &Payload) -> String {
-    bytes_to_text(Label::split(payload.as_bytes()).0)
+    bytes_to_text(JobOptions::split(payload.as_bytes()).0)
 }
 
 pub fn text_from(text: &str) -> Result<Payload, BadArgument> {

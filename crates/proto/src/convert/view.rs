@@ -66,7 +66,7 @@ pub struct JobList {
 
 impl JobList {
     pub fn new(message: &v1::ListJobsRequest) -> Result<Self, BadArgument> {
-        if !matches!(message.cursor.split_once(':'), Some(("failed" | "other", _)))
+        if !matches!(message.cursor.split_once(':'), Some(("failed" | "late" | "other", _)))
             && !message.cursor.is_empty()
         {
             return Err(BadArgument::new("the cursor must be empty, or `next` of the previous page"));
@@ -81,6 +81,11 @@ impl JobList {
     /// Returns a text by which jobs are sorted.
     pub fn position(job: &JobSummary<'_>) -> String {
         [if job.has_failed() { "failed:" } else { "other:" }, job.lock.as_str()].concat()
+    }
+
+    /// Like [`position`](Self::position), for a job that is late.
+    pub fn late_position(job: &JobSummary<'_>) -> String {
+        [if job.has_failed() { "failed:" } else { "late:" }, job.lock.as_str()].concat()
     }
 }
 

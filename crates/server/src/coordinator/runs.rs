@@ -1,6 +1,6 @@
 //! Lists the jobs that must succeed once for each key, and their runs.
 
-use palisade_core::ids::{LockName, Slot};
+use palisade_core::ids::{LockName, Slot, WallTime};
 use palisade_core::jobs::JobSummary;
 use palisade_core::rights::Rights;
 use palisade_core::runs::{Label, Outcome, Run, recorded_keys};
@@ -17,7 +17,9 @@ impl Call<'_> {
     pub(crate) fn list_runs(&self, request: &v1::ListRunsRequest) -> Option<Proposal> {
         let v1::ListRunsRequest { lock, limit, before } = request.clone();
         match watch::get_history(&v1::GetHistoryRequest { lock, limit, before }) {
-            Ok(query) => self.read_list(move |_, table| response::Result::ListRuns(runs(table, &query))),
+            Ok(query) => self.read_list(move |node, table| {
+                response::Result::ListRuns(runs(table, &query, node.wall_time()))
+            }),
             Err(bad) => self.fail(bad),
         }
     }
@@ -25,29 +27,30 @@ impl Call<'_> {
     pub(crate) fn list_jobs(&self, request: &v1::ListJobsRequest) -> Option<Proposal> {
         let rights = self.rights();
         match JobList::new(request) {
-            Ok(list) => self
-                .read_in_background(move |_, table| response::Result::ListJobs(jobs(table, &list, &rights))),
+            Ok(list) => self.read_in_background(move |node, table| {
+                response::Result::ListJobs(jobs(table, &list, &rights, node.wall_time()))
+            }),
             Err(bad) => self.fail(bad),
         }
     }
 }
 
-fn jobs(table: &LockTable, list: &JobList, rights: &Rights) -> v1::ListJobsResponse {
+fn jobs(table: &LockTable, list: &JobList, rights: &Rights, now: WallTime) -> v1::ListJobsResponse {
     let is_listed = |job: &JobSummary<'_>| {
         job.lock.as_str().to_lowercase().contains(&list.search)
             && rights.may_observe(job.lock.as_str())
-            && (job.last_run.is_some() || running(table, job.lock).is_some())
+            && is_known(table, job)
     };
-    let mut all: Vec<_> = table.jobs().filter(is_listed).map(|job| (JobList::position(&job), job)).collect();
+    let is_late = |job: &JobSummary<'_>| table.is_job_late(job.lock, now);
+    let position = |job: &JobSummary<'_>| {
+        if is_late(job) { JobList::late_position(job) } else { JobList::position(job) }
+    };
+    let listed = table.jobs().chain(table.jobs_without_runs()).filter(is_listed);
+    let mut all: Vec<_> = listed.map(|job| (position(&job), job)).collect();
     all.sort_by(|a, b| a.0.cmp(&b.0));
     let rest = &all[all.partition_point(|(position, _)| *position <= list.cursor)..];
     let mut more = rest.len() > list.limit;
-    let jobs = rest.iter().take(list.limit).map(|(_, job)| v1::Job {
-        lock: job.lock.as_str().to_owned(),
-        last_run: job.last_run.map(|run| ended(table, run)),
-        last_success: job.last_success.map(|run| ended(table, run)),
-        running: running(table, job.lock),
-    });
+    let jobs = rest.iter().take(list.limit).map(|(_, summary)| job(table, summary, now));
     let jobs = page(jobs, &mut more);
     let last = rest[..jobs.len()].last().filter(|_| more);
     v1::ListJobsResponse {
@@ -55,10 +58,40 @@ fn jobs(table: &LockTable, list: &JobList, rights: &Rights) -> v1::ListJobsRespo
         next: last.map(|(position, _)| position.clone()).unwrap_or_default(),
         total: all.len() as u32,
         failed: all.partition_point(|(_, job)| job.has_failed()) as u32,
+        late: all.iter().filter(|(_, job)| is_late(job)).count() as u32,
     }
 }
 
-fn runs(table: &LockTable, query: &HistoryQuery) -> v1::ListRunsResponse {
+/// An empty list alone can be anybody's checkpoint.
+fn is_known(table: &LockTable, job: &JobSummary<'_>) -> bool {
+    job.last_run.is_some()
+        || running(table, job.lock).is_some()
+        || table.last_key(job.lock).is_some()
+        || table.job_details(job.lock).options.schedule.is_some()
+}
+
+fn job(table: &LockTable, summary: &JobSummary<'_>, now: WallTime) -> v1::Job {
+    let details = table.job_details(summary.lock);
+    v1::Job {
+        lock: summary.lock.as_str().to_owned(),
+        last_run: summary.last_run.map(|run| ended(table, run)),
+        last_success: summary.last_success.map(|run| ended(table, run)),
+        running: running(table, summary.lock),
+        schedule: details.options.schedule.map(|schedule| v1::JobSchedule {
+            expression: schedule.expression,
+            zone: schedule.zone,
+            due_at_us: schedule.due.0,
+            grace_ms: schedule.grace.0,
+        }),
+        late: table.is_job_late(summary.lock, now),
+        successes: details.successes,
+        skipped: details.skipped,
+        last_key: table.last_key(summary.lock).unwrap_or_default(),
+        keeps_keys: details.options.keeps_keys,
+    }
+}
+
+fn runs(table: &LockTable, query: &HistoryQuery, now: WallTime) -> v1::ListRunsResponse {
     let checkpoint = table.slot_memory(&query.lock, Slot(0)).and_then(|memory| memory.checkpoint.as_ref());
     let checkpoint = checkpoint.filter(|_| !table.has_plain_list(&query.lock));
     let done_keys =
@@ -76,7 +109,9 @@ fn runs(table: &LockTable, query: &HistoryQuery) -> v1::ListRunsResponse {
     all.retain(|run| query.before.is_none_or(|before| run.hold.number < before));
     let mut more = all.len() > query.limit;
     let runs = page(all.into_iter().take(query.limit).map(|run| ended(table, run)), &mut more);
-    v1::ListRunsResponse { runs, more, running: running(table, &query.lock), done_keys }
+    let summary = table.job(&query.lock);
+    let job = is_known(table, &summary).then(|| job(table, &summary, now));
+    v1::ListRunsResponse { runs, more, running: running(table, &query.lock), done_keys, job }
 }
 
 fn ended(table: &LockTable, run: &Run) -> v1::Run {

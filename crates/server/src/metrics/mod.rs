@@ -120,6 +120,8 @@ metrics! {
         => jobs: Gauge;
     "palisade_jobs_failed", "Jobs whose last run has failed, lost its lock, or was cut short"
         => jobs_failed: Gauge;
+    "palisade_jobs_late", "Jobs with a schedule whose next run hasn't begun within its grace time, by this node's clock"
+        => jobs_late: Gauge;
     "palisade_checkpoint_bytes", "Size of all checkpoints; at checkpoint_bytes_max, new ones are refused"
         => checkpoint_bytes: Gauge;
     "palisade_checkpoints", "Number of checkpoints; at slot_memories_max, new ones are refused"
@@ -239,7 +241,9 @@ impl Metrics {
             self.waiters.set(counts.waiting);
             self.slots_in_lock_delay.set(counts.delayed);
             self.shards_without_owner.set(self.groups.shards_without_owner(table, now));
-            let ran: Vec<_> = table.jobs().filter(|job| job.last_run.is_some()).collect();
+            let mut ran: Vec<_> = table.jobs().collect();
+            self.jobs_late.set(ran.iter().filter(|job| table.is_job_late(job.lock, now)).count() as u64);
+            ran.retain(|job| job.last_run.is_some());
             self.jobs.set(ran.len() as u64);
             self.jobs_failed.set(ran.iter().filter(|job| job.has_failed()).count() as u64);
             self.checkpoint_bytes.set(table.checkpoint_bytes());

@@ -2,7 +2,8 @@
 
 use super::set_checkpoint::save_checkpoint;
 use crate::command::HoldOptions;
-use crate::ids::{SessionId, Slot};
+use crate::ids::{Millis, SessionId, Slot, WallTime};
+use crate::job_details::{JobOptions, Schedule};
 use crate::runs::{Label, Outcome, Runs, recorded_keys};
 use crate::table::tests::test_table::{TestTable, lock, payload, request};
 
@@ -83,7 +84,11 @@ fn a_label_leaves_the_metadata_of_the_user_unchanged() {
 
 /// Does what `once` of a client does, and returns whether the job has run.
 fn once(test: &mut TestTable, key: &str) -> bool {
-    let session = start(test, &Label { key, detail: "" }.append_to(""), "");
+    once_with(test, key, &JobOptions::default())
+}
+
+fn once_with(test: &mut TestTable, key: &str, options: &JobOptions) -> bool {
+    let session = start(test, &Label { key, detail: "" }.append_to(&options.append_to("")), "");
     let checkpoint =
         test.table.slot_memory(&lock("job"), Slot(0)).and_then(|memory| memory.checkpoint.as_ref());
     let mut keys = recorded_keys(checkpoint.map_or(&[], |checkpoint| checkpoint.data.as_bytes()));
@@ -136,4 +141,110 @@ fn a_job_keeps_its_results_until_its_record_is_gone() {
     assert!(job.has_failed());
     run(&mut test, "", "row 7");
     assert_eq!(test.table.jobs().count(), 0);
+}
+
+const HOUR: u64 = 3_600_000_000;
+
+/// Starts an hourly job for this hour.
+fn hourly(test: &mut TestTable, hour: u64) {
+    let (tick, due) = (WallTime(hour * HOUR), WallTime((hour + 1) * HOUR));
+    let schedule =
+        Schedule { expression: "@hourly".into(), zone: "UTC".into(), tick, due, grace: Millis(600_000) };
+    once_with(test, &format!("2027-{hour}"), &JobOptions { schedule: Some(schedule), keeps_keys: false });
+}
+
+fn due_hour(test: &TestTable) -> Option<u64> {
+    Some(test.table.job_details(&lock("job")).options.schedule?.due.0 / HOUR)
+}
+
+#[test]
+fn a_job_is_late_after_its_grace_time_until_it_is_deleted() {
+    let mut test = TestTable::new();
+    hourly(&mut test, 0);
+    once(&mut test, "backfill");
+    let is_late =
+        |test: &TestTable, minute: u64| test.table.is_job_late(&lock("job"), WallTime(minute * HOUR / 60));
+    assert_eq!([70, 71].map(|minute| is_late(&test, minute)), [false, true]);
+    run(&mut test, "", "row 7");
+    assert!(!is_late(&test, 71));
+}
+
+#[test]
+fn only_a_wrong_clock_lets_the_due_time_go_back() {
+    let mut test = TestTable::new();
+    test.wall_offset = 5 * HOUR;
+    let due = [5, 4, 9_000, 5].map(|hour| {
+        hourly(&mut test, hour);
+        due_hour(&test)
+    });
+    assert_eq!(due, [6, 6, 9_001, 6].map(Some));
+}
+
+#[test]
+fn version_5_ignores_the_options_of_a_job() {
+    let mut test = TestTable::new().in_version(5);
+    hourly(&mut test, 0);
+    assert_eq!((due_hour(&test), outcomes(&test).len()), (None, 1));
+}
+
+#[test]
+fn a_job_counts_its_results_also_across_an_upgrade() {
+    let mut test = TestTable::new().in_version(5);
+    once(&mut test, "a");
+    once(&mut test, "a");
+    let mut test = test.in_version(6);
+    let counts = |test: &TestTable| {
+        let details = test.table.job_details(&lock("job"));
+        (details.successes, details.skipped)
+    };
+    once(&mut test, "a");
+    assert_eq!(counts(&test), (vec![true], 2));
+    run(&mut test, "\npalisade-once: b", "");
+    assert_eq!(counts(&test), (vec![true, false], 0));
+    (0..10).for_each(|key| assert!(once(&mut test, &key.to_string())));
+    assert_eq!(counts(&test), (vec![true; 10], 0));
+}
+
+/// Returns whether a key runs again an hour after 32 other keys.
+fn runs_again(mut test: TestTable, key: &str) -> bool {
+    once(&mut test, key);
+    (0..32).for_each(|other| assert!(once(&mut test, &format!("2027-{other}"))));
+    test.wall_offset += HOUR;
+    once(&mut test, key)
+}
+
+#[test]
+fn keys_that_can_recur_stay_only_with_the_option() {
+    for (version, keeps_keys, key, expected) in [
+        (6, false, "a.csv", true),
+        (6, true, "a.csv", false),
+        (5, true, "a.csv", true),
+        (6, false, "193000", true),
+        (5, false, "193000", false),
+    ] {
+        let mut test = TestTable::new().in_version(version);
+        once_with(&mut test, "setup", &JobOptions { schedule: None, keeps_keys });
+        assert_eq!(runs_again(test, key), expected, "{key} in version {version}");
+    }
+}
+
+#[test]
+fn a_clock_that_was_ahead_does_not_keep_keys() {
+    for (version, expected) in [(5, false), (6, true)] {
+        let mut test = TestTable::new().in_version(version);
+        test.wall_offset = 9_000 * HOUR;
+        once(&mut test, "in the future");
+        test.wall_offset = 0;
+        assert_eq!(runs_again(test, "02:30"), expected);
+    }
+}
+
+#[test]
+fn options_leave_the_metadata_of_the_user_unchanged() {
+    let (options, label) = (JobOptions { schedule: None, keeps_keys: true }, Label { key: "a", detail: "" });
+    let metadata = label.append_to(&options.append_to("own"));
+    assert_eq!(JobOptions::split(metadata.as_bytes()), (&b"own"[..], Some(options.clone())));
+    for own in [options.append_to("without a label"), "\npalisade-job: no JSON".to_owned()] {
+        assert_eq!(JobOptions::split(own.as_bytes()), (own.as_bytes(), None));
+    }
 }

@@ -40,6 +40,8 @@ pub(crate) struct TestTable {
     replica: LockTable,
     /// The index of the last entry.
     pub(crate) index: u64,
+    /// Added to the time of the next entries, in microseconds.
+    pub(crate) wall_offset: u64,
     /// The events of the last entry.
     pub(crate) events: Vec<Event>,
     /// The session that the last entry renewed.
@@ -187,7 +189,16 @@ impl TestTable {
 
     pub(crate) fn not_bootstrapped() -> Self {
         let (table, replica) = (LockTable::new(), LockTable::new());
-        Self { table, replica, index: 0, events: Vec::new(), renewed: None, keys: 0, search_aborted: false }
+        Self {
+            table,
+            replica,
+            index: 0,
+            wall_offset: 0,
+            events: Vec::new(),
+            renewed: None,
+            keys: 0,
+            search_aborted: false,
+        }
     }
 
     /// Applies a command as the next log entry.
@@ -199,7 +210,12 @@ impl TestTable {
     pub(crate) fn apply_from(&mut self, caller: Option<Caller>, command: Command) -> Reply {
         self.index += 1;
         let index = LogIndex(self.index);
-        let envelope = Envelope { wall: WallTime(1_000_000 + self.index), node: NodeId(1), command, caller };
+        let envelope = Envelope {
+            wall: WallTime(1_000_000 + self.wall_offset + self.index),
+            node: NodeId(1),
+            command,
+            caller,
+        };
         let Applied { reply, events, renewed } = self.table.apply(index, &envelope);
         let again = self.replica.apply(index, &envelope);
         assert_eq!(

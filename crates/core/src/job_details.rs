@@ -1,0 +1,117 @@
+//! Remembers the schedule, the options and the recent results of a job, from cluster version 6 on (docs/internals/spec.md,
+//! section 10).
+//!
+//! The program calculates the times of a schedule, and sends them as [`JobOptions`] with each start. So the nodes need no time zones.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Millis, WallTime};
+use crate::runs::{Label, Outcome, Run};
+
+const OPTIONS_START: &str = "\npalisade-job: ";
+/// Number of results that a job remembers.
+const RESULTS_MAX: usize = 10;
+/// Maximum size of the expression and of the zone of a schedule, in bytes.
+pub const SCHEDULE_BYTES_MAX: usize = 200;
+/// A tick that is further ahead of the leader's clock comes from a machine with a wrong clock.
+const AHEAD_MAX_US: u64 = 5 * 60 * 1_000_000;
+
+/// What a start says about its job. It is a line of the metadata before the [`Label`]: `palisade-job: ` and JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobOptions {
+    pub schedule: Option<Schedule>,
+    /// The job also keeps the keys that can recur.
+    pub keeps_keys: bool,
+}
+
+/// When a job runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// For people, like `zone`. The nodes only compare them.
+    pub expression: String,
+    pub zone: String,
+    /// The scheduled time of the start.
+    pub tick: WallTime,
+    /// The tick after it.
+    pub due: WallTime,
+    /// The job is late if no start has got the lock this long after `due`.
+    pub grace: Millis,
+}
+
+/// The part of a job that cluster version 6 has added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobDetails {
+    pub options: JobOptions,
+    /// Whether each of the last runs was a success, the oldest first. Skipped starts don't count.
+    pub successes: Vec<bool>,
+    /// Number of starts that were skipped since the last run.
+    pub skipped: u64,
+}
+
+impl JobOptions {
+    /// Returns the user's part of the metadata, and the options before its label.
+    pub fn split(metadata: &[u8]) -> (&[u8], Option<Self>) {
+        let (rest, label) = Label::split(metadata);
+        let split = |_| {
+            let (own, line) = str::from_utf8(rest).ok()?.rsplit_once(OPTIONS_START)?;
+            let options: Self = serde_json::from_str(line).ok()?;
+            options
+                .schedule
+                .as_ref()
+                .is_none_or(Schedule::is_valid)
+                .then_some((own.as_bytes(), Some(options)))
+        };
+        label.and_then(split).unwrap_or((rest, None))
+    }
+
+    /// Returns the metadata with these options. The label must follow.
+    pub fn append_to(&self, metadata: &str) -> String {
+        if *self == Self::default() {
+            return metadata.to_owned();
+        }
+        format!("{metadata}{OPTIONS_START}{}", serde_json::json!(self))
+    }
+
+    /// Takes over the options of a start. What it leaves out stays, because a backfill or a library may use the same lock.
+    pub(crate) fn update(&mut self, start: Self, now: WallTime) {
+        self.keeps_keys |= start.keeps_keys;
+        let is_news = |new: &Schedule| self.schedule.as_ref().is_none_or(|old| !old.is_ahead_of(new, now));
+        if let Some(new) = start.schedule.filter(is_news) {
+            self.schedule = Some(new);
+        }
+    }
+}
+
+impl Schedule {
+    pub fn is_late(&self, now: WallTime) -> bool {
+        now.0.saturating_sub(self.due.0) / 1_000 > self.grace.0
+    }
+
+    fn is_valid(&self) -> bool {
+        let is_short_line = |text: &str| text.len() <= SCHEDULE_BYTES_MAX && !text.contains(char::is_control);
+        is_short_line(&self.expression) && is_short_line(&self.zone)
+    }
+
+    /// Returns whether `other` is from a slow start for an earlier tick, which must not make the job late again.
+    fn is_ahead_of(&self, other: &Self, now: WallTime) -> bool {
+        let is_same = self.expression == other.expression && self.zone == other.zone;
+        is_same && self.tick > other.tick && self.tick.0.saturating_sub(now.0) <= AHEAD_MAX_US
+    }
+}
+
+impl JobDetails {
+    pub(crate) fn count(&mut self, run: &Run) {
+        if run.outcome == Outcome::Skipped {
+            self.skipped = self.skipped.saturating_add(1);
+            return;
+        }
+        self.skipped = 0;
+        if self.successes.len() >= RESULTS_MAX {
+            self.successes.remove(0);
+        }
+        self.successes.push(run.is_success());
+    }
+}
